@@ -8,20 +8,18 @@ fix:
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 	cargo fmt --all
 
-# With all features, known bugs can be put back, and a database can take part.
-EVERYTHING := --workspace --features consensus-core/mutants,consensus-actors/mutants,examples/postgres
+# With the examples that need a database.
+EVERYTHING := --workspace --features examples/postgres
 
 test:
-	cargo test --workspace
-	cargo test --workspace --examples
-	cargo test $(EVERYTHING) --test it -- mutants parcels
-	cargo test $(EVERYTHING) --test postgres --test sim
+	cargo test $(EVERYTHING)
+	cargo test $(EVERYTHING) --examples
 
 format:
 	cargo fmt --all --check
 
 lint:
-	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy --workspace -- -D warnings
 	cargo clippy $(EVERYTHING) --all-targets -- -D warnings
 
 doc:

@@ -1,4 +1,4 @@
-//! A cluster that agrees once on its layout, and works by it for good.
+//! A cluster whose nodes agree once on a layout, and then use it permanently.
 //!
 //! ```console
 //! $ cargo run --release --example agree -- dev     # three nodes, each with a layout of its own
@@ -10,28 +10,30 @@
 //! {"value":"blue"}
 //! ```
 //!
-//! Whichever node comes first, and whatever dies meanwhile: all have the same layout, the next time
-//! they start as well. A setting that differs from node to node cannot split the data.
+//! All nodes use the same layout, no matter which node proposes first and which nodes crash. The
+//! layout stays the same after a restart. A setting that differs between nodes therefore cannot
+//! split the data.
 
 use std::process;
 
 use consensus_actors::{Code, prelude::*};
 
-/// How the keys are spread. It can never change: whoever counted on another would not find them.
+/// How the keys are distributed. It must never change, because existing keys would no longer be
+/// found.
 #[derive(Debug, Serialize, Deserialize)]
 struct Layout {
     shards: u64,
-    /// The node whose proposal it was.
+    /// The id of the node that proposed it.
     by: u64,
 }
 
 #[consensus_actors::main]
 async fn main(node: Node) -> consensus_actors::Result {
-    // Each would do it in its own way.
+    // Each node proposes a different layout.
     let own = Layout { shards: 2 * node.id(), by: node.id() };
     let layout: Layout = loop {
         match node.decide("layout", &own).await {
-            // Most of the others are not up yet. To ask again is safe.
+            // Most of the other nodes are still starting. It is safe to propose again.
             Err(error) if error.code() == Code::Deadline => eprintln!("{error}"),
             decided => break decided?,
         }

@@ -21,7 +21,7 @@ async fn main(node: Node) -> consensus_actors::Result {
     node.run().await
 }
 
-/// What is in stock.
+/// The number of items in stock.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Stock {
     count: u64,

@@ -1,4 +1,4 @@
-//! A replicated counter that survives the death of its leader.
+//! A replicated counter that survives a crash of its leader.
 //!
 //! ```console
 //! $ cargo run --release --example counter -- dev                  # three nodes on this machine
@@ -8,8 +8,8 @@
 //! {"reply":1}
 //! ```
 //!
-//! Kill any node with `kill -9`: the others go on, and the counter with them.
-//! `cargo test -p examples --example counter` ends them hundreds of times, in simulated time.
+//! Kill any node with `kill -9`: the other nodes continue to serve the counter.
+//! `cargo test -p examples --example counter` crashes nodes hundreds of times, in simulated time.
 
 use consensus_actors::prelude::*;
 

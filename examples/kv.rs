@@ -40,7 +40,7 @@ impl Kv {
         self.map.remove(&key)
     }
 
-    /// Sets `key` to `new` if its value is `expect` (`null`: if it is absent), and tells whether it
+    /// Sets `key` to `new` if its value is `expect` (`null`: if it is absent). Returns whether it
     /// was.
     #[command]
     fn cas(&mut self, key: String, expect: Option<String>, new: String) -> bool {
@@ -65,6 +65,6 @@ impl Kv {
     }
 }
 
-// Commands and queries are made up from the types of their arguments.
+// Commands and queries are generated from the types of their arguments.
 #[simulate]
 fn kv_is_linearizable(sim: Sim<Kv>) {}

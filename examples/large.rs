@@ -1,4 +1,4 @@
-//! A state of a gigabyte, to see what its snapshots cost.
+//! A state of a gigabyte, for measuring the cost of its snapshots.
 //!
 //! ```console
 //! $ cargo run --release --example large -- dev --snapshot-every 1000000
@@ -8,8 +8,9 @@
 //! snapshot of shelf up to 4
 //! ```
 //!
-//! Each item has a kibibyte, so `fill` with a `count` of 20,000, fifty times over, makes about a
-//! gigabyte. The state has a thread of its own: copying it holds up its own callers only.
+//! Each item has a size of 1 KiB, so fifty calls of `fill` with a `count` of 20,000 make about a
+//! gigabyte. The state has a thread of its own, so copying it delays only the callers of this
+//! group.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ struct Shelf {
 
 #[replicated]
 impl Shelf {
-    /// Puts `count` items of a kibibyte each at `from` and after it; returns how many there are.
+    /// Puts `count` items of 1 KiB each at the positions from `from` on. Returns the number of
+    /// items.
     #[command]
     fn fill(&mut self, from: u64, count: u64) -> u64 {
         let items = from..from.saturating_add(count.min(20_000));

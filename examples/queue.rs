@@ -89,7 +89,7 @@ mod state {
     }
 
     impl Jobs {
-        /// Tells whether each job is in one place only.
+        /// Returns whether each job is either waiting or taken, and not both.
         #[cfg(test)]
         pub(crate) fn is_consistent(&self) -> bool {
             self.waiting.iter().all(|job| !self.taken.contains_key(&job.id))
@@ -128,7 +128,7 @@ mod tests {
             let added = jobs.enqueue(format!("resize {upload}")).key(upload).await;
             match added {
                 Err(error) if error.outcome() != Outcome::Applied => {
-                    // Not applied, or nobody knows: with the same key it is safe to ask again.
+                    // Not applied, or unknown: it is safe to repeat the call with the same key.
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
                 added => return added,
@@ -144,7 +144,7 @@ mod tests {
         Ok([now, lately, after])
     }
 
-    // Goal: what the guide shows works.
+    // Goal: the code in the guide works.
     #[tokio::test]
     async fn jobs_are_done_once() -> consensus_actors::Result {
         let cluster = MemoryCluster::start(3)?;

@@ -1,4 +1,4 @@
-//! A program that is no member of the cluster, and calls the counter all the same.
+//! A program that calls the counter without being a member of the cluster.
 //!
 //! ```console
 //! $ cargo run --release --example counter -- dev      # three nodes on this machine
@@ -8,7 +8,7 @@
 //! 2
 //! ```
 //!
-//! Kill a node in between, also the one that leads: the client goes on with the others.
+//! Kill a node in between, even the leader: the client continues with the other nodes.
 
 use std::io::Write;
 
@@ -23,7 +23,7 @@ async fn main() -> consensus_actors::Result {
     Ok(())
 }
 
-/// What both programs agree on: as a rule it lies in a library that both use.
+/// The definition that both programs use. It is usually in a shared library.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Counter {
     value: i64,

@@ -1,4 +1,5 @@
-//! A cell of the comparison: one peer, in one mode, with so many clients, in a process of its own.
+//! A cell of the comparison: one peer in one mode with one number of clients. It runs in a process
+//! of its own.
 
 use std::{
     fmt::{self, Debug},
@@ -19,13 +20,13 @@ use crate::{
     with_etcd, with_omnipaxos, with_openraft,
 };
 
-/// Who is measured.
+/// A measured library or program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Peer {
-    /// This project; it measures itself, and the driver asks it to.
+    /// This project with Raft. It has a benchmark program of its own, which the driver starts.
     Consensus,
-    /// This project, by Multi-Paxos.
+    /// This project with Multi-Paxos.
     ConsensusMultiPaxos,
     /// The crate `openraft`.
     Openraft,
@@ -35,43 +36,44 @@ pub enum Peer {
     Etcd,
 }
 
-/// How three replicas are run.
+/// How the three replicas are run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Mode {
-    /// All in one process, on two threads, with the log in memory and channels for a network.
+    /// All replicas in one process, on two threads, with logs in memory and channels instead of a
+    /// network.
     Mem,
-    /// Three processes, with a log on disk each, and TCP; the clients are in the leader's process.
+    /// Three processes with durable logs and TCP. The clients are in the leader's process.
     Durable,
-    /// Three processes, with a log on disk each, and TCP; the clients are in a fourth.
+    /// Three processes with durable logs and TCP. The clients are in a fourth process.
     DurableRemote,
 }
 
-/// What a cell is asked to be.
+/// The options of a cell.
 #[derive(Clone, Debug, Args)]
 pub struct Cell {
-    /// Who is measured
+    /// The peer to measure
     #[arg(long)]
     pub peer: Peer,
-    /// How it is run
+    /// The mode in which the replicas run
     #[arg(long)]
     pub mode: Mode,
-    /// How many clients there are
+    /// The number of clients
     #[arg(long)]
     pub clients: usize,
-    /// For how long it counts
+    /// The measured time, in seconds
     #[arg(long, default_value_t = 3.0)]
     pub seconds: f64,
-    /// For how long it runs before that, in seconds
+    /// The time before that to warm up, in seconds
     #[arg(long, default_value_t = 1.0)]
     pub warm_up: f64,
-    /// Where replicas keep what they keep on disk; emptied afterwards
+    /// The directory for the replicas' data; the data is deleted afterwards
     #[arg(long, default_value = "target")]
     pub data: PathBuf,
 }
 
 impl Peer {
-    /// The protocol that a peer speaks.
+    /// Returns the protocol that the peer uses.
     pub fn protocol(self) -> &'static str {
         match self {
             Self::Consensus | Self::Openraft | Self::Etcd => "raft",
@@ -82,10 +84,10 @@ impl Peer {
 }
 
 impl Mode {
-    /// All modes there are.
+    /// All modes.
     pub const ALL: [Self; 3] = [Self::Mem, Self::Durable, Self::DurableRemote];
 
-    /// Those who can be run in this mode on this machine, but for ours by Raft.
+    /// Returns the peers that can run in this mode on this machine, without this project's Raft.
     pub fn peers(self) -> &'static [Peer] {
         match self {
             Self::Mem | Self::Durable => {
@@ -98,8 +100,8 @@ impl Mode {
         }
     }
 
-    /// How many clients there are where nothing else is said: one, whom only the way there and
-    /// back keeps waiting, to more than any peer can do with.
+    /// Returns the default numbers of clients. They go from one, which measures the latency, to
+    /// more than any peer needs for its highest throughput.
     pub fn clients(self) -> &'static [usize] {
         match self {
             Self::Mem => &[1, 64, 256, 1_024, 4_096],
@@ -121,10 +123,10 @@ impl fmt::Display for Mode {
 }
 
 impl Cell {
-    /// Runs the cell and prints its figures, one line of JSON.
+    /// Runs the cell and prints its figures as a line of JSON.
     ///
     /// # Errors
-    /// If the cell cannot be set up, or there is no such cell.
+    /// If the cell cannot be set up, or the peer has no such mode.
     pub fn run(&self) -> Result {
         let figures = match (self.peer, self.mode) {
             (Peer::Openraft, Mode::Mem) => with_openraft::mem(self)?,
@@ -133,18 +135,19 @@ impl Cell {
             (Peer::Omnipaxos, Mode::Durable) => with_omnipaxos::durable(self)?,
             (Peer::Etcd, Mode::DurableRemote) => with_etcd::durable_remote(self)?,
             (Peer::Openraft | Peer::Omnipaxos | Peer::Etcd, _) => {
-                return Err(format!("there is no mode {} of {}", self.mode, self.peer).into());
+                let (peer, mode) = (self.peer, self.mode);
+                return Err(format!("{peer} cannot be measured in mode {mode}").into());
             }
             (Peer::Consensus | Peer::ConsensusMultiPaxos, _) => {
-                return Err("our own figures come from our own bench".into());
+                return Err("this project has its own benchmark; `comparison run` starts it".into());
             }
         };
         writeln!(io::stdout(), "{}", serde_json::to_string(&figures)?)?;
         Ok(())
     }
 
-    /// Lets the clients work, on the runtime that this is called on, and says what came of it.
-    /// `call` puts, and is ready once the put is answered.
+    /// Runs the clients on the current runtime, and returns the results. `call` sends a put, and
+    /// completes when the put is answered.
     ///
     /// # Panics
     /// If a put fails.
@@ -180,16 +183,16 @@ impl Cell {
     }
 }
 
-/// Runs a follower for as long as its cell lasts.
+/// Runs a follower until its cell ends.
 ///
 /// # Errors
-/// If it cannot be set up, or nobody of that name has followers.
+/// If it cannot be set up, or this peer's followers are not run by this program.
 pub fn member(member: &Member) -> Result {
     match member.peer {
-        Peer::Openraft => with_openraft::member(member.seat()?),
-        Peer::Omnipaxos => with_omnipaxos::member(member.seat()?),
+        Peer::Openraft => with_openraft::member(member.setup()?),
+        Peer::Omnipaxos => with_omnipaxos::member(member.setup()?),
         Peer::Consensus | Peer::ConsensusMultiPaxos | Peer::Etcd => {
-            Err("its members are processes of another program".into())
+            Err("the members of this peer are not run by this program".into())
         }
     }
 }

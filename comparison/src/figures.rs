@@ -1,21 +1,21 @@
-//! What one cell of the comparison comes to.
+//! The results of a run.
 
 use serde::{Deserialize, Serialize};
 
 use crate::cell::{Mode, Peer};
 
-/// The figures of one run of one cell; a line of JSON.
+/// The results of one run of one cell. They are printed as a line of JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Figures {
-    /// Whose figures these are.
+    /// The measured peer.
     pub peer: Peer,
-    /// The protocol that it speaks.
+    /// The protocol that the peer uses.
     pub protocol: String,
-    /// How it was run.
+    /// The mode in which the replicas ran.
     pub mode: Mode,
-    /// How many clients there were, each of which waits for its answer.
+    /// The number of clients. Each waits for the answer to its put before the next one.
     pub clients: usize,
-    /// Answered puts a second.
+    /// The number of answered puts per second.
     pub ops_per_s: f64,
     /// The median of the time from a put to its answer, in microseconds.
     pub p50_us: f64,

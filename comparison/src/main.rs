@@ -1,7 +1,7 @@
-//! Compares this project with other consensus libraries, and with a database that rests on one, at
-//! the same work: puts to a map that three replicas hold, by clients that wait for each answer.
+//! Compares this project with other consensus libraries, and with a database that uses one. The
+//! work is the same for all: puts to a map on three replicas, by clients that wait for each answer.
 //!
-//! `comparison cell` measures one peer in one mode, `comparison run` all of them, in turn.
+//! `comparison cell` measures one peer in one mode. `comparison run` measures all of them in turn.
 
 use std::{
     error::Error,
@@ -23,7 +23,7 @@ mod with_etcd;
 mod with_omnipaxos;
 mod with_openraft;
 
-/// What may fail here fails for good, and is told to whoever ran it.
+/// All errors end the program, and are reported to its user.
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Compares consensus libraries at the same work.

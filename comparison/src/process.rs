@@ -1,11 +1,11 @@
-//! Processes that end with whoever started them.
+//! Child processes that end together with their parent.
 
 use std::{
     io,
     process::{Child, Command},
 };
 
-/// A process of ours, which is killed when this is dropped.
+/// A child process. It is killed when this is dropped.
 #[derive(Debug)]
 pub struct Process(pub Child);
 
@@ -21,7 +21,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // One that has ended needs neither.
+        // Both calls fail if the process has already ended.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

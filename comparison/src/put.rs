@@ -1,4 +1,4 @@
-//! The one command there is, and the map that it changes.
+//! The command of the measured state machine, and the map that it changes.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -6,8 +6,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::load::{KEY_BYTES, VALUE_BYTES, key};
 
-/// Puts a value under a key: the bytes of the key, which are [`KEY_BYTES`], then those of the
-/// value. Copies share them.
+/// Puts a value under a key. Contains the bytes of the key, which are [`KEY_BYTES`], followed by
+/// those of the value. Clones share the bytes.
 #[derive(Clone)]
 pub struct Put(pub Arc<[u8]>);
 
@@ -16,7 +16,7 @@ pub struct Put(pub Arc<[u8]>);
 pub struct Map(BTreeMap<String, Vec<u8>>);
 
 impl Put {
-    /// Makes the put of an operation.
+    /// Returns the put for an operation's number.
     pub fn of(operation: u64) -> Self {
         let mut bytes = [b'v'; KEY_BYTES + VALUE_BYTES];
         bytes[..KEY_BYTES].copy_from_slice(key(operation).as_bytes());
@@ -36,7 +36,7 @@ impl<'de> Deserialize<'de> for Put {
     }
 }
 
-// Peers want to be able to say what they replicate; nothing that is measured does.
+// The libraries require `Debug` and `Display` for commands. The measured code does not use it.
 impl fmt::Debug for Put {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "put of {} bytes", self.0.len())
@@ -50,10 +50,10 @@ impl fmt::Display for Put {
 }
 
 impl Map {
-    /// Applies a put, as a state machine does that owns its commands.
+    /// Applies a put. It copies the key and the value, like a state machine that owns its commands.
     ///
     /// # Panics
-    /// If the put is no [`Put::of`].
+    /// If the put was not created by [`Put::of`].
     pub fn apply(&mut self, put: &Put) {
         let (key, value) = put.0.split_at(KEY_BYTES);
         let key = str::from_utf8(key).expect("keys are digits");

@@ -1,4 +1,5 @@
-//! Runs the program: cells for a moment each, and a comparison with a stand-in for ours.
+//! Tests of the program: short runs of cells, and a comparison with a script in place of this
+//! project's benchmark.
 
 use std::{
     env,
@@ -14,14 +15,14 @@ use std::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// How long is waited for what must happen.
+/// The maximum time to wait for an expected event.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 fn comparison() -> Command {
     Command::new(env!("CARGO_BIN_EXE_comparison"))
 }
 
-/// A directory for what a test keeps on disk, where there is room for the logs of replicas.
+/// Returns a new directory for a test's data, on a disk with enough space for the replicas' logs.
 fn data() -> TempDir {
     TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
@@ -32,7 +33,7 @@ fn cell(peer: &str, mode: &str, data: &Path) -> Command {
     command
 }
 
-/// Runs a cell for a moment, and returns what it printed.
+/// Runs a cell briefly, and returns its output.
 fn figures(peer: &str, mode: &str) -> Value {
     let data = data();
     let mut command = cell(peer, mode, data.path());
@@ -42,16 +43,18 @@ fn figures(peer: &str, mode: &str) -> Value {
     serde_json::from_slice(&output.stdout).expect("a cell prints one line of JSON")
 }
 
-/// The processes that were told of a directory.
+/// Returns the number of processes with this directory in their arguments.
 fn processes(data: &Path) -> usize {
-    let told = |process: &Path| {
+    let has_directory = |process: &Path| {
         let arguments = fs::read(process.join("cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&arguments).contains(data.to_str().unwrap())
     };
-    fs::read_dir("/proc").unwrap().filter(|process| told(&process.as_ref().unwrap().path())).count()
+    let processes = fs::read_dir("/proc").unwrap().map(|process| process.unwrap().path());
+    processes.filter(|process| has_directory(process)).count()
 }
 
-/// How many replicas have written a record to their logs, which begins with its length.
+/// Returns the number of replicas that have written a record. The length at the start of the log
+/// shows this.
 fn logs_with_records(data: &Path) -> usize {
     let Some(Ok(directory)) = fs::read_dir(data).unwrap().next() else { return 0 };
     let has_record = |id: &i32| {
@@ -70,9 +73,10 @@ fn wait_until(what: &str, mut happened: impl FnMut() -> bool) {
     }
 }
 
-/// Goal: every cell that a machine without etcd can run gives figures. Method: run each.
+/// Goal: every cell that does not need etcd prints its figures.
+/// Method: run each.
 #[test]
-fn cells_give_figures() {
+fn cells_print_figures() {
     for peer in ["openraft", "omnipaxos"] {
         for mode in ["mem", "durable"] {
             let figures = figures(peer, mode);
@@ -85,10 +89,10 @@ fn cells_give_figures() {
     }
 }
 
-/// Goal: etcd is measured where it is installed, and refused with a reason where it is not.
-/// Method: run its cell, with the path as it is and with none.
+/// Goal: etcd is measured if it is installed, and otherwise refused with a reason.
+/// Method: run its cell with the current `PATH`, and with an empty one.
 #[test]
-fn etcd_is_measured_where_it_is() {
+fn etcd_is_measured_if_it_is_installed() {
     let path = env::var_os("PATH").unwrap_or_default();
     if env::split_paths(&path).any(|directory| directory.join("etcd").is_file()) {
         assert!(figures("etcd", "durable-remote")["ops_per_s"].as_f64() > Some(0.0));
@@ -96,12 +100,12 @@ fn etcd_is_measured_where_it_is() {
     let data = data();
     let output = cell("etcd", "durable-remote", data.path()).env("PATH", "").output().unwrap();
     assert!(!output.status.success());
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(said, "error: there is no etcd on the path\n");
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(error, "error: etcd was not found on the PATH\n");
 }
 
-/// Goal: followers end with their cell, even if it is killed. Method: kill one once
-/// all three replicas have written to their logs.
+/// Goal: followers end with their cell, even if it is killed.
+/// Method: kill a cell after all three replicas have written to their logs.
 #[test]
 fn followers_end_with_their_cell() {
     for peer in ["openraft", "omnipaxos"] {
@@ -116,10 +120,12 @@ fn followers_end_with_their_cell() {
     }
 }
 
-/// Goal: a comparison says of everybody what it measured, and of peers how we compare. Method: one
-/// round with a script for ours that claims a million operations a second.
+/// Goal: a comparison reports the figures of this project and its peers, and for each peer the
+/// ratio.
+/// Method: one round, with a script in place of this project's benchmark that reports a million
+/// operations per second.
 #[test]
-fn comparison_relates_us_to_peers() {
+fn comparison_reports_the_ratio_to_each_peer() {
     let data = data();
     let ours = data.path().join("ours");
     let line = r#"{"peer":"consensus","protocol":"raft","mode":"mem","clients":8,"ops_per_s":1e6,"p50_us":1,"p99_us":2}"#;

@@ -1,22 +1,23 @@
-//! What macros expand to. Not for use by hand: it changes without notice.
+//! Items that macro output uses. This is not a public API and may change in any release.
 
-use std::io::Read;
+use std::{fmt, io::Read};
 
 pub use actix;
 use consensus_core::encoded_fields;
 pub use consensus_core::{self as core, StateError, is_default, read_state};
 pub use serde;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Serialize, Serializer, de::DeserializeOwned, ser::Impossible};
 
 use crate::client;
 pub use crate::{
     Answer, Apply, Argument, Call, Client, Command, Commands, Connecting, Cx, Deterministic, Error,
-    Interface, Operation, Protocol, Query, ReadLevel, Reads, Replica, Replicated, Sim,
-    StateMachine, cli::main, cli::tools, saga, saga::macro_support as steps,
+    Interface, KeyedState, MayRefuse, Operation, Protocol, Query, ReadLevel, Reads, Replica,
+    Replicated, Sim, StateMachine, Transacts, cli::main, cli::tools, saga,
+    saga::macro_support as steps,
 };
 
-/// What `#[derive(Replicated)]` says of a state; `#[replicated]` makes [`StateMachine`] and
-/// [`Replicated`] of it and of the commands.
+/// The properties that `#[derive(Replicated)]` reads from a state type. `#[replicated]` combines
+/// them with the commands to implement [`StateMachine`] and [`Replicated`].
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has a `#[replicated]` block but does not derive `Replicated`",
     label = "`#[derive(Replicated)]` is missing on `{Self}`",
@@ -35,8 +36,10 @@ pub trait Declared: Sized {
     const FORM: u32;
     /// [`StateMachine::FIELDS`].
     const FIELDS: &'static [&'static str];
+    /// Whether the type is [`KeyedState`].
+    const IS_KEYED: bool;
 
-    /// Reads a state of a former form; `None` if it has the present one.
+    /// Reads a state in an older format. Returns `None` if `form` is the current format.
     fn former(form: u32, state: &mut impl Read) -> Option<Result<Self, StateError>> {
         let _ = (form, state);
         None
@@ -51,17 +54,17 @@ pub trait Declared: Sized {
         Self: Serialize + Default;
 }
 
-/// Says of a generic state that the type parameters in its fields are deterministic.
+/// Implemented for a generic state if the type parameters in its fields are deterministic.
 #[diagnostic::on_unimplemented(
     message = "the type parameters of `{Self}` are not known to behave alike on every replica",
     label = "not replicable"
 )]
 pub trait DeterministicParameters {}
 
-/// Returns what a function makes of a former state.
+/// Converts a state that was read in an older format.
 ///
 /// # Errors
-/// That of reading it.
+/// The error of reading the older state.
 pub fn convert<F, S>(
     former: Result<F, StateError>,
     convert: impl FnOnce(F) -> S,
@@ -69,10 +72,10 @@ pub fn convert<F, S>(
     former.map(convert)
 }
 
-/// Returns a state that was read from a former form, or else reads one of the present form.
+/// Returns the state that was read in an older format, or reads one in the current format.
 ///
 /// # Errors
-/// What does not fit.
+/// The bytes do not match the format.
 pub fn or_present<S: DeserializeOwned>(
     former: Option<Result<S, StateError>>,
     state: &mut impl Read,
@@ -85,12 +88,49 @@ pub fn default_in_words<T: Default + Serialize>() -> String {
     serde_json::to_string(&T::default()).unwrap_or_else(|error| error.to_string())
 }
 
-/// Tells whether a field of this name is written, and is not among the known ones.
+/// Returns whether the encoded state has a field `name` that is not in `known`.
 pub fn is_withheld(state: &impl Serialize, known: &[String], name: &str) -> bool {
     !known.iter().any(|known| known == name) && encoded_fields(state).contains(&name)
 }
 
-/// Returns the protocol that an attribute names; the macros have looked that there is one.
+/// A reply of a `#[command(tx)]` whose type is not written as `Result<..>`. `refuses` returns
+/// whether the reply refuses the transaction.
+///
+/// A call of `refuses` does not compile if the type is a `Result` behind another name.
+pub struct ReplyOfOtherType<'a, R>(pub &'a R);
+
+impl<T, E> ReplyOfOtherType<'_, Result<T, E>> {
+    /// Hides [`RefusesIfError::refuses`]. A call does not compile.
+    pub fn refuses(self) -> bool
+    where
+        Result<T, E>: WrittenAsResult,
+    {
+        self.0.is_err()
+    }
+}
+
+/// Implemented for no type, so that the compiler reports this message.
+#[diagnostic::on_unimplemented(
+    message = "the reply of this `#[command(tx)]` is a `Result` behind another name",
+    label = "write `{Self}` here",
+    note = "an error refuses the transaction, and the macro must see that the reply can be one"
+)]
+pub trait WrittenAsResult {}
+
+/// The method of [`ReplyOfOtherType`] for type parameters, and for types that are not `Result`.
+pub trait RefusesIfError {
+    /// Returns whether the reply is the `Err` of a `Result`. It can be one if its type is a type
+    /// parameter.
+    fn refuses(self) -> bool;
+}
+
+impl<R: Serialize> RefusesIfError for ReplyOfOtherType<'_, R> {
+    fn refuses(self) -> bool {
+        self.0.serialize(OnlyErrors).is_ok()
+    }
+}
+
+/// Returns the protocol that an attribute names. The macros have checked that it exists.
 pub fn protocol(name: &str) -> Protocol {
     name.parse().unwrap_or_else(|()| panic!("there is no protocol {name:?}"))
 }
@@ -101,7 +141,7 @@ pub fn command<C: Command>(
     command: C,
     ctx: &mut actix::Context<Replica<C::State>>,
 ) -> actix::ResponseFuture<Result<C::Reply, Error>> {
-    client::respond(replica, client::once(&command.into()), ctx)
+    client::respond(replica, client::command_request(&command.into()), ctx)
 }
 
 /// Serves a query that was sent to a replica's address.
@@ -110,5 +150,78 @@ pub fn query<Q: Query>(
     query: Q,
     ctx: &mut actix::Context<Replica<Q::State>>,
 ) -> actix::ResponseFuture<Result<Q::Reply, Error>> {
-    client::respond(replica, client::question::<Q::State>(&query.into()), ctx)
+    client::respond(replica, client::query_request::<Q::State>(&query.into()), ctx)
+}
+
+/// A serializer that accepts the `Err` of a `Result`, and refuses all other values.
+struct OnlyErrors;
+
+macro_rules! refuse {
+    ($($method:ident($($kind:ty),*) -> $accepted:ident),* $(,)?) => {
+        $(fn $method(self, $(_: $kind),*) -> Result<Self::$accepted, fmt::Error> {
+            Err(fmt::Error)
+        })*
+    };
+}
+
+impl Serializer for OnlyErrors {
+    type Ok = ();
+    type Error = fmt::Error;
+    type SerializeSeq = Impossible<(), fmt::Error>;
+    type SerializeTuple = Impossible<(), fmt::Error>;
+    type SerializeTupleStruct = Impossible<(), fmt::Error>;
+    type SerializeTupleVariant = Impossible<(), fmt::Error>;
+    type SerializeMap = Impossible<(), fmt::Error>;
+    type SerializeStruct = Impossible<(), fmt::Error>;
+    type SerializeStructVariant = Impossible<(), fmt::Error>;
+
+    refuse!(
+        serialize_bool(bool) -> Ok,
+        serialize_i8(i8) -> Ok,
+        serialize_i16(i16) -> Ok,
+        serialize_i32(i32) -> Ok,
+        serialize_i64(i64) -> Ok,
+        serialize_u8(u8) -> Ok,
+        serialize_u16(u16) -> Ok,
+        serialize_u32(u32) -> Ok,
+        serialize_u64(u64) -> Ok,
+        serialize_f32(f32) -> Ok,
+        serialize_f64(f64) -> Ok,
+        serialize_char(char) -> Ok,
+        serialize_str(&str) -> Ok,
+        serialize_bytes(&[u8]) -> Ok,
+        serialize_none() -> Ok,
+        serialize_unit() -> Ok,
+        serialize_unit_struct(&'static str) -> Ok,
+        serialize_unit_variant(&'static str, u32, &'static str) -> Ok,
+        serialize_seq(Option<usize>) -> SerializeSeq,
+        serialize_tuple(usize) -> SerializeTuple,
+        serialize_tuple_struct(&'static str, usize) -> SerializeTupleStruct,
+        serialize_tuple_variant(&'static str, u32, &'static str, usize) -> SerializeTupleVariant,
+        serialize_map(Option<usize>) -> SerializeMap,
+        serialize_struct(&'static str, usize) -> SerializeStruct,
+        serialize_struct_variant(&'static str, u32, &'static str, usize) -> SerializeStructVariant,
+    );
+
+    fn serialize_some<T: Serialize + ?Sized>(self, _: &T) -> Result<(), fmt::Error> {
+        Err(fmt::Error)
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        _: &T,
+    ) -> Result<(), fmt::Error> {
+        Err(fmt::Error)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        name: &'static str,
+        _: u32,
+        variant: &'static str,
+        _: &T,
+    ) -> Result<(), fmt::Error> {
+        if (name, variant) == ("Result", "Err") { Ok(()) } else { Err(fmt::Error) }
+    }
 }

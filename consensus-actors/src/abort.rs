@@ -1,10 +1,10 @@
-//! What becomes of a panic in an actor of ours.
+//! Handling of panics in this crate's actors.
 
-/// Ends the process when dropped by a panic.
+/// Ends the process if it is dropped by a panic.
 ///
-/// A panic in an actor is a bug of ours, for users' commands are caught before. The actor would be
-/// gone and its seat, queue or file with it, while the process went on looking healthy: better that
-/// its peers take over.
+/// A panic in an actor is a bug in this crate, because panics in users' commands are caught
+/// earlier. The panic would end the actor, and its role, queue or file would be missing while the
+/// process still looked healthy. It is better that the process ends and its peers take over.
 pub(crate) struct AbortOnPanic(pub(crate) &'static str);
 
 impl Drop for AbortOnPanic {

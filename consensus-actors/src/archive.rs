@@ -1,10 +1,10 @@
-//! The node's snapshots: the actor that keeps, reads and removes them, and the work that it has
-//! done elsewhere.
+//! The node's snapshots: the actor that stores, reads and removes them, and the slow work that it
+//! gives to other threads.
 //!
-//! A snapshot may have gigabytes. So what takes long (encoding a state, writing it, reading it
-//! back) is done by a [worker](Workers), each piece on a thread of its own, and what is short (a
-//! part for a peer, a part from one) by this actor, on the thread of its disk: no role waits for
-//! either.
+//! A snapshot may have gigabytes. Slow work (encoding a state, writing it, reading it back) is done
+//! by a [worker](Workers), with one thread for each task. Fast work (one part of a snapshot, read
+//! for a peer or received from one) is done by this actor, on the thread of its disk. No role actor
+//! waits for either.
 
 use std::{
     collections::BTreeMap,
@@ -25,43 +25,43 @@ use consensus_core::{
 
 use crate::abort::AbortOnPanic;
 
-/// A view of the directory where a group's snapshots lie.
-pub(crate) type ShelfDisk = Box<dyn Disk + Send>;
+/// The directory with a group's snapshots.
+pub(crate) type SnapshotDisk = Box<dyn Disk + Send>;
 
-/// Opens another view of a group's snapshots.
-pub(crate) type SnapshotDisks = Arc<dyn Fn(GroupId) -> io::Result<ShelfDisk> + Send + Sync>;
+/// Opens a group's snapshot directory. Each caller gets a handle of its own.
+pub(crate) type SnapshotDisks = Arc<dyn Fn(GroupId) -> io::Result<SnapshotDisk> + Send + Sync>;
 
-/// Has something done that takes long: on a thread of its own, but in tests.
+/// Runs slow work on a new thread. In tests it may run on the calling thread.
 pub(crate) type Workers = Arc<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
-/// Who is told what has come of a group's snapshots.
+/// Receives reports about a group's snapshots.
 pub(crate) trait Reports: Send + Sync {
-    /// Tells it.
+    /// Handles a report.
     fn report(&self, report: Report);
 }
 
-/// Who is shown which snapshots a group has on this node, oldest first.
-pub(crate) trait Shown: Send + Sync {
-    /// Shows them.
-    fn show(&self, snapshots: Vec<Manifest>);
+/// Receives the list of the snapshots that this node has of a group, oldest first.
+pub(crate) trait SnapshotListener: Send + Sync {
+    /// Replaces the list.
+    fn set_snapshots(&self, snapshots: Vec<Manifest>);
 
-    /// Tells whether a node runs a release that can read the group's snapshots.
+    /// Returns whether a node runs a release that can read the group's snapshots.
     fn is_readable_on(&self, node: NodeId) -> bool;
 }
 
-/// What takes a replica that was read back, or why there is none.
-pub(crate) type Return<S> = Box<dyn FnOnce(Result<replica::Replica<S>, String>) + Send>;
+/// Receives a replica that was restored from a snapshot, or the reason why it was not.
+pub(crate) type OnRestored<S> = Box<dyn FnOnce(Result<replica::Replica<S>, String>) + Send>;
 
 /// The snapshots of one group.
 struct SnapshotDir {
     name: Arc<str>,
-    store: Store<ShelfDisk>,
+    store: Store<SnapshotDisk>,
     keep: usize,
     reports: Arc<dyn Reports>,
-    shown: Arc<dyn Shown>,
+    listener: Arc<dyn SnapshotListener>,
 }
 
-/// The actor of the snapshots' disk.
+/// The actor that manages the snapshots of all groups of a node.
 pub(crate) struct Archive {
     disks: SnapshotDisks,
     workers: Workers,
@@ -69,9 +69,9 @@ pub(crate) struct Archive {
 }
 
 impl Archive {
-    /// Makes the actor of a node without groups.
-    pub(crate) fn new(shelves: SnapshotDisks, workers: Workers) -> Self {
-        Self { disks: shelves, workers, groups: BTreeMap::new() }
+    /// Creates the actor without any group.
+    pub(crate) fn new(disks: SnapshotDisks, workers: Workers) -> Self {
+        Self { disks, workers, groups: BTreeMap::new() }
     }
 
     /// Starts the actor on the arbiter's thread.
@@ -80,141 +80,144 @@ impl Archive {
     }
 
     fn carry_out(&mut self, group: GroupId, order: Order) {
-        let Some(shelf) = self.groups.get_mut(&group) else { return };
+        let Some(dir) = self.groups.get_mut(&group) else { return };
         match order {
-            // The leader asks again until the node runs a release that can read it.
-            Order::Fetch { to, .. } if !shelf.shown.is_readable_on(to) => {}
+            // No answer is sent. The leader repeats the request until the node runs a release that
+            // can read the snapshot.
+            Order::Fetch { to, .. } if !dir.listener.is_readable_on(to) => {}
             Order::Fetch { to, snapshot, part } => {
-                let bytes = shelf.store.part(snapshot, part);
+                let bytes = dir.store.part(snapshot, part);
                 if let Err(error) = &bytes {
-                    tracing::error!(group = %shelf.name, %error, "a snapshot cannot be sent");
-                    shelf.store.forget(snapshot);
+                    tracing::error!(group = %dir.name, %error, "a snapshot cannot be sent");
+                    dir.store.forget(snapshot);
                 }
                 let bytes = bytes.ok();
-                shelf.reports.report(Report::Fetched { to, snapshot, part, bytes });
+                dir.reports.report(Report::Fetched { to, snapshot, part, bytes });
             }
             Order::Store { from, snapshot, part, bytes } => {
-                let received = shelf.store.receive(snapshot, part, &bytes);
+                let received = dir.store.receive(snapshot, part, &bytes);
                 let (next, whole) = match received {
                     Ok(received) => (received.next, received.whole),
                     Err(error) => {
-                        shelf.failed(&error);
-                        shelf.store.give_up_receiving().ok();
+                        dir.log_failure(&error);
+                        dir.store.give_up_receiving().ok();
                         (0, None)
                     }
                 };
                 if whole.is_some() {
-                    shelf.show();
+                    dir.publish_list();
                 }
-                shelf.reports.report(Report::Stored { from, snapshot, next, whole });
+                dir.reports.report(Report::Stored { from, snapshot, next, whole });
             }
             Order::Prune { used } => {
-                if let Err(error) = shelf.store.prune(shelf.keep, &used) {
-                    shelf.failed(&error.into());
+                if let Err(error) = dir.store.prune(dir.keep, &used) {
+                    dir.log_failure(&error.into());
                 }
-                shelf.show();
+                dir.publish_list();
             }
-            // In order with what is applied: the replica's.
+            // The replica handles these, in order with the entries that it applies.
             Order::Take(_) | Order::Restore(_) | Order::Decline => {}
         }
     }
 }
 
 impl SnapshotDir {
-    fn show(&self) {
-        self.shown.show(self.store.manifests().cloned().collect());
+    fn publish_list(&self) {
+        self.listener.set_snapshots(self.store.manifests().cloned().collect());
     }
 
-    /// Takes note of a snapshot that failed. The log is there still: nothing is lost, and the next
-    /// one may fare better.
-    fn failed(&self, error: &SnapshotError) {
+    /// Logs that a snapshot failed. No data is lost, because the log still has all entries, and the
+    /// next snapshot may succeed.
+    fn log_failure(&self, error: &SnapshotError) {
         let group = &self.name;
         if matches!(error, SnapshotError::Disk(DiskError::Full)) {
-            tracing::error!(%group, "the disk is full: a snapshot is left out until there is room");
+            tracing::error!(%group, "the disk is full: no snapshot is written until space is free");
         } else {
-            tracing::error!(%group, %error, "a snapshot failed; the log is kept instead");
+            tracing::error!(%group, %error, "a snapshot failed; the log is not shortened");
         }
     }
 }
 
-/// Reads a whole snapshot, and says whether it is what was written.
-fn verify(disk: ShelfDisk, manifest: &Manifest) -> io::Result<()> {
+/// Reads a whole snapshot and checks its checksums.
+fn verify(disk: SnapshotDisk, manifest: &Manifest) -> io::Result<()> {
     let mut reader = Reader::new(disk, manifest.clone());
     io::copy(&mut reader.by_ref().take(manifest.length), &mut io::sink()).map(drop)
 }
 
-/// Reads a replica back.
+/// Restores a replica from a snapshot.
 fn restore<S: StateMachine>(
-    disk: ShelfDisk,
+    disk: SnapshotDisk,
     manifest: &Manifest,
 ) -> Result<replica::Replica<S>, RestoreError> {
     Reader::new(disk, manifest.clone()).restore()
 }
 
-/// Says that a replica has no state, and waits for one.
-const LOST: &str = "the snapshot that the log rests on is damaged or gone: this replica asks its peers \
-                    for theirs, and serves nothing until one of them has sent it";
+/// The log message for a replica that has lost its state and waits for a snapshot of a peer.
+const LOST: &str = "the snapshot before the first log entry is damaged or missing: this replica \
+                    waits for a snapshot from a peer, and serves nothing until then";
 
-/// Tells whether a snapshot is whole, and of a state that this program does not know.
+/// Returns whether a snapshot could not be restored because this program does not know its state
+/// type or version.
 fn is_of_another_program(error: &RestoreError) -> bool {
     matches!(error, RestoreError::OtherState(_) | RestoreError::OtherVersion(_))
 }
 
-/// Tells whether a snapshot on the disk is what was written.
-fn is_whole(shelves: &SnapshotDisks, manifest: &Manifest) -> bool {
-    shelves(manifest.group).and_then(|disk| verify(disk, manifest)).is_ok()
+/// Returns whether a snapshot on the disk matches its checksums.
+fn is_intact(disks: &SnapshotDisks, manifest: &Manifest) -> bool {
+    disks(manifest.group).and_then(|disk| verify(disk, manifest)).is_ok()
 }
 
-/// Registers a group, and reads back what its log rests on.
+/// Registers a group and restores the snapshot that its log begins after.
 pub(crate) struct Open<S: StateMachine> {
     pub(crate) group: GroupId,
     pub(crate) name: Arc<str>,
     pub(crate) keep: usize,
     pub(crate) reports: Arc<dyn Reports>,
-    pub(crate) shown: Arc<dyn Shown>,
-    /// The point that the log rests on.
+    pub(crate) listener: Arc<dyn SnapshotListener>,
+    /// The snapshot position that the log begins after.
     pub(crate) cut: Option<Cut>,
-    pub(crate) back: Return<S>,
+    pub(crate) on_restored: OnRestored<S>,
 }
 
-/// Carries out what a group's protocol asks for.
+/// Carries out a snapshot order of a group's protocol.
 pub(crate) struct SnapshotJob(pub(crate) GroupId, pub(crate) Order);
 
-/// No snapshot is taken of a group for now, though one was asked for.
+/// Reports that a requested snapshot of a group is not taken now.
 pub(crate) struct Skip(pub(crate) GroupId);
 
-/// A group's state on this node is another than on the others: it is to be replaced by theirs.
+/// Reports that a group's state on this node differs from the state on other nodes. A snapshot of
+/// another node must replace it.
 pub(crate) struct Discard(pub(crate) GroupId);
 
-/// Writes a snapshot of a copy of a replica.
+/// Writes a snapshot from a copy of a replica.
 pub(crate) struct Save<S: StateMachine> {
     pub(crate) group: GroupId,
     pub(crate) cut: Cut,
     pub(crate) replica: replica::Replica<S>,
-    /// Told that it has ended, well or not.
+    /// Called when the work has ended. The argument is `None` if it failed.
     pub(crate) done: Box<dyn FnOnce(Option<Saved>) + Send>,
 }
 
-/// Reads a replica back, to take the place of the present one.
+/// Restores a replica from a snapshot, to replace the current one.
 pub(crate) struct Restore<S: StateMachine> {
     pub(crate) group: GroupId,
     pub(crate) snapshot: SnapshotId,
-    pub(crate) back: Return<S>,
+    pub(crate) on_restored: OnRestored<S>,
 }
 
-/// A worker has written a snapshot, or has not.
+/// Sent by a worker that has written a snapshot, or failed to.
 struct Written {
     group: GroupId,
     written: Result<Manifest, String>,
     done: Box<dyn FnOnce(Option<Saved>) + Send>,
 }
 
-/// A worker has verified what lay on the disk at the start.
-struct Found {
+/// Sent by a worker that has verified the snapshots that were on the disk at the start.
+struct Verified {
     group: GroupId,
-    /// Whether what the log rests on is lost.
-    lost: bool,
-    sound: Vec<Manifest>,
+    /// Whether the snapshot that the log begins after is lost.
+    is_lost: bool,
+    intact: Vec<Manifest>,
     damaged: Vec<SnapshotId>,
 }
 
@@ -246,7 +249,7 @@ impl Message for Written {
     type Result = ();
 }
 
-impl Message for Found {
+impl Message for Verified {
     type Result = ();
 }
 
@@ -259,7 +262,7 @@ impl<S: StateMachine> Handler<Open<S>> for Archive {
 
     fn handle(&mut self, open: Open<S>, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        let Open { group, name, keep, reports, shown, cut, back } = open;
+        let Open { group, name, keep, reports, listener, cut, on_restored } = open;
         let opened = (self.disks)(group).map_err(|error| error.to_string());
         let opened =
             opened.and_then(|disk| Store::open(disk, group).map_err(|error| error.to_string()));
@@ -269,83 +272,82 @@ impl<S: StateMachine> Handler<Open<S>> for Archive {
                 tracing::error!(group = %name, %error, "the snapshots cannot be read");
                 if cut.is_some() {
                     reports.report(Report::Lost);
-                    back(Err(format!("the snapshots cannot be read: {error}")));
+                    on_restored(Err(format!("the snapshots cannot be read: {error}")));
                 }
                 return;
             }
         };
         for file in &found.damaged {
-            tracing::error!(group = %name, %file, "a snapshot is damaged and not used");
+            tracing::error!(group = %name, %file, "a damaged snapshot is ignored");
         }
         let covered = cut.as_ref().map(|cut| cut.index).unwrap_or_default();
         let manifests: Vec<_> =
             store.manifests().filter(|it| it.cut.index >= covered).cloned().collect();
-        let shelf = SnapshotDir { name: Arc::clone(&name), store, keep, reports, shown };
-        shelf.show();
-        self.groups.insert(group, shelf);
-        let (shelves, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
+        let dir = SnapshotDir { name: Arc::clone(&name), store, keep, reports, listener };
+        dir.publish_list();
+        self.groups.insert(group, dir);
+        let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
         (self.workers)(Box::new(move || {
-            let (mut sound, mut damaged, mut restored) = (Vec::new(), Vec::new(), None);
+            let (mut intact, mut damaged, mut restored) = (Vec::new(), Vec::new(), None);
             let mut unreadable = None;
             for manifest in manifests {
-                let mine = cut.as_ref() == Some(&manifest.cut);
-                let read = shelves(group).map_err(RestoreError::from).and_then(|disk| {
-                    if mine {
+                let is_log_start = cut.as_ref() == Some(&manifest.cut);
+                let read = disks(group).map_err(RestoreError::from).and_then(|disk| {
+                    if is_log_start {
                         return restore::<S>(disk, &manifest).map(Some);
                     }
                     Ok(verify(disk, &manifest).map(|()| None)?)
                 });
                 match read {
-                    // It is whole, and this program takes the state for another.
-                    Err(error)
-                        if is_of_another_program(&error) && is_whole(&shelves, &manifest) =>
-                    {
+                    // The snapshot is intact, but this program does not know its state type or
+                    // version.
+                    Err(error) if is_of_another_program(&error) && is_intact(&disks, &manifest) => {
                         unreadable = Some(error.to_string());
-                        sound.push(manifest);
+                        intact.push(manifest);
                     }
                     Ok(replica) => {
                         restored = replica.or(restored);
-                        sound.push(manifest);
+                        intact.push(manifest);
                     }
                     Err(error) => {
-                        tracing::error!(group = %name, %error, "a snapshot is damaged and not used");
+                        tracing::error!(group = %name, %error, "a damaged snapshot is ignored");
                         damaged.push(manifest.id());
                     }
                 }
             }
-            let lost = cut.is_some() && restored.is_none() && unreadable.is_none();
-            if lost {
+            let is_lost = cut.is_some() && restored.is_none() && unreadable.is_none();
+            if is_lost {
                 tracing::error!(
                     group = %name,
-                    "{LOST}; if all have lost theirs, restore the data directory of one from a backup"
+                    "{LOST}; if no peer has one, restore one node's data directory from a backup"
                 );
             }
             match (restored, unreadable) {
-                (Some(restored), _) => back(Ok(restored)),
-                (None, Some(reason)) => back(Err(reason)),
-                (None, None) if lost => back(Err(LOST.to_owned())),
-                // There is no state of old.
+                (Some(restored), _) => on_restored(Ok(restored)),
+                (None, Some(reason)) => on_restored(Err(reason)),
+                (None, None) if is_lost => on_restored(Err(LOST.to_owned())),
+                // The log is complete from its first entry, so no snapshot is needed.
                 (None, None) => {}
             }
-            archive.do_send(Found { group, lost, sound, damaged });
+            archive.do_send(Verified { group, is_lost, intact, damaged });
         }));
     }
 }
 
-impl Handler<Found> for Archive {
+impl Handler<Verified> for Archive {
     type Result = ();
 
-    fn handle(&mut self, found: Found, _: &mut Self::Context) {
+    fn handle(&mut self, verified: Verified, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        let Some(shelf) = self.groups.get_mut(&found.group) else { return };
-        found.damaged.into_iter().for_each(|id| shelf.store.forget(id));
-        if found.lost {
-            shelf.reports.report(Report::Lost);
+        let Some(dir) = self.groups.get_mut(&verified.group) else { return };
+        verified.damaged.into_iter().for_each(|id| dir.store.forget(id));
+        if verified.is_lost {
+            dir.reports.report(Report::Lost);
         }
-        for manifest in &found.sound {
-            shelf.reports.report(Report::Saved(Saved::from(manifest)));
+        for manifest in &verified.intact {
+            dir.reports.report(Report::Saved(Saved::from(manifest)));
         }
-        shelf.show();
+        dir.publish_list();
     }
 }
 
@@ -363,8 +365,8 @@ impl Handler<Discard> for Archive {
 
     fn handle(&mut self, Discard(group): Discard, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        if let Some(shelf) = self.groups.get(&group) {
-            shelf.reports.report(Report::Lost);
+        if let Some(dir) = self.groups.get(&group) {
+            dir.reports.report(Report::Lost);
         }
     }
 }
@@ -374,8 +376,8 @@ impl Handler<Skip> for Archive {
 
     fn handle(&mut self, Skip(group): Skip, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        if let Some(shelf) = self.groups.get(&group) {
-            shelf.reports.report(Report::Failed);
+        if let Some(dir) = self.groups.get(&group) {
+            dir.reports.report(Report::Failed);
         }
     }
 }
@@ -385,11 +387,11 @@ impl<S: StateMachine> Handler<Save<S>> for Archive {
 
     fn handle(&mut self, save: Save<S>, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        let (shelves, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
+        let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
         (self.workers)(Box::new(move || {
             let Save { group, cut, replica, done } = save;
             let write = move || -> Result<Manifest, String> {
-                let disk = shelves(group).map_err(|error| error.to_string())?;
+                let disk = disks(group).map_err(|error| error.to_string())?;
                 let draft = Draft::begin(disk, group, cut, CHUNK_BYTES_MAX);
                 draft
                     .and_then(|draft| draft.save_and_drop(replica))
@@ -405,22 +407,23 @@ impl Handler<Written> for Archive {
 
     fn handle(&mut self, Written { group, written, done }: Written, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        let Some(shelf) = self.groups.get_mut(&group) else { return };
+        let Some(dir) = self.groups.get_mut(&group) else { return };
         match written {
             Ok(manifest) => {
                 let saved = Saved::from(&manifest);
-                let (name, bytes) = (&shelf.name, manifest.length);
+                let (name, bytes) = (&dir.name, manifest.length);
                 tracing::info!(group = %name, index = saved.id.index.0, bytes, "snapshot taken");
-                shelf.store.add(manifest);
-                shelf.show();
-                // The protocol hears of it first: whoever waits for a newer one asks it for that.
-                shelf.reports.report(Report::Saved(saved.clone()));
+                dir.store.add(manifest);
+                dir.publish_list();
+                // The protocol is informed first, because callers that wait for a newer snapshot
+                // then request it from the protocol.
+                dir.reports.report(Report::Saved(saved.clone()));
                 done(Some(saved));
             }
             Err(error) => {
-                let group = &shelf.name;
-                tracing::error!(%group, %error, "a snapshot failed; the log is kept instead");
-                shelf.reports.report(Report::Failed);
+                let group = &dir.name;
+                tracing::error!(%group, %error, "a snapshot failed; the log is not shortened");
+                dir.reports.report(Report::Failed);
                 done(None);
             }
         }
@@ -432,17 +435,17 @@ impl<S: StateMachine> Handler<Restore<S>> for Archive {
 
     fn handle(&mut self, order: Restore<S>, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        let Restore { group, snapshot, back } = order;
-        let Some(shelf) = self.groups.get(&group) else { return };
-        let manifest = shelf.store.manifests().find(|it| it.id() == snapshot).cloned();
-        let (shelves, name) = (Arc::clone(&self.disks), Arc::clone(&shelf.name));
-        let reports = Arc::clone(&shelf.reports);
+        let Restore { group, snapshot, on_restored } = order;
+        let Some(dir) = self.groups.get(&group) else { return };
+        let manifest = dir.store.manifests().find(|it| it.id() == snapshot).cloned();
+        let (disks, name) = (Arc::clone(&self.disks), Arc::clone(&dir.name));
+        let reports = Arc::clone(&dir.reports);
         (self.workers)(Box::new(move || {
             let read = || {
                 let manifest = manifest.ok_or_else(|| io::Error::other("it is gone"))?;
-                match restore::<S>(shelves(group)?, &manifest) {
-                    // What a program makes of damaged bytes says nothing of the program.
-                    Err(error) if !is_whole(&shelves, &manifest) => {
+                match restore::<S>(disks(group)?, &manifest) {
+                    // With damaged bytes, an error about the state type or version means nothing.
+                    Err(error) if !is_intact(&disks, &manifest) => {
                         Err(io::Error::other(format!("it is damaged: {error}")).into())
                     }
                     read => read,
@@ -452,11 +455,11 @@ impl<S: StateMachine> Handler<Restore<S>> for Archive {
             if let Err(error) = &restored {
                 tracing::error!(group = %name, %error, "a snapshot cannot be installed");
                 if !is_of_another_program(error) {
-                    // Another one may fare better.
+                    // A snapshot from a peer may succeed.
                     reports.report(Report::Lost);
                 }
             }
-            back(restored.map_err(|error| error.to_string()));
+            on_restored(restored.map_err(|error| error.to_string()));
         }));
     }
 }

@@ -1,11 +1,12 @@
-//! Between what tools write (JSON, texts in a URL) and what state machines take (serde enums tagged
-//! by name).
+//! Conversion of arguments from JSON and URL texts, as tools write them, to the serde enums of
+//! state machines, whose variants are tagged by name.
 
 use consensus_core::Outcome;
 use serde::{
     Deserializer,
     de::{
-        DeserializeOwned, DeserializeSeed, EnumAccess, IntoDeserializer, VariantAccess, Visitor,
+        DeserializeOwned, DeserializeSeed, EnumAccess, IntoDeserializer, SeqAccess, VariantAccess,
+        Visitor,
         value::{Error as Reason, MapDeserializer, SeqDeserializer},
     },
     forward_to_deserialize_any,
@@ -18,28 +19,84 @@ use crate::{
     json::Json,
 };
 
-/// Makes the variant `name` of a JSON object of arguments.
+/// The name of an operation, and the key of the state that it is for, if the state is keyed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OperationName<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) key: Option<&'a str>,
+}
+
+/// Builds the variant `name` from a JSON object of arguments.
 pub(crate) fn from_json<T: DeserializeOwned>(
-    name: &str,
+    name: OperationName<'_>,
     arguments: serde_json::Map<String, Value>,
 ) -> Result<T, String> {
-    variant(name, arguments.into_iter().map(|(name, value)| (name, Given::Json(value))))
+    build_variant(name, arguments.into_iter().map(|(name, value)| (name, RawValue::Json(value))))
 }
 
-/// Makes the variant `name` of texts, each read as the type that is wanted.
+/// Builds the variant `name` from texts. Each text is parsed as the type of its field.
 pub(crate) fn from_text<T: DeserializeOwned>(
-    name: &str,
+    name: OperationName<'_>,
     arguments: Vec<(String, String)>,
 ) -> Result<T, String> {
-    variant(name, arguments.into_iter().map(|(name, text)| (name, Given::Text(Text(text)))))
+    let arguments = arguments.into_iter();
+    build_variant(name, arguments.map(|(name, text)| (name, RawValue::Text(Text(text)))))
 }
 
-fn variant<T: DeserializeOwned>(
-    name: &str,
-    arguments: impl Iterator<Item = (String, Given)>,
+fn build_variant<T: DeserializeOwned>(
+    OperationName { name, key }: OperationName<'_>,
+    arguments: impl Iterator<Item = (String, RawValue)>,
 ) -> Result<T, String> {
-    let arguments = arguments.map(|(name, given)| Argument { name, given }).collect();
-    T::deserialize(Variant { name, arguments }).map_err(|error| error.to_string())
+    let arguments = arguments.map(|(name, value)| Argument { name, value }).collect();
+    let variant = Variant { name, arguments };
+    let built = match key {
+        None => T::deserialize(variant),
+        Some(key) => T::deserialize(ForKey { key, variant }),
+    };
+    built.map_err(|error| error.to_string())
+}
+
+/// An operation for the state of one key, as `consensus_core::ForKey` reads it.
+struct ForKey<'a> {
+    key: &'a str,
+    variant: Variant<'a>,
+}
+
+impl<'de> Deserializer<'de> for ForKey<'_> {
+    type Error = Reason;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
+        visitor.visit_seq(KeyThenVariant { key: Some(self.key), variant: Some(self.variant) })
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
+        unit unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier
+        ignored_any
+    }
+}
+
+struct KeyThenVariant<'a> {
+    key: Option<&'a str>,
+    variant: Option<Variant<'a>>,
+}
+
+impl<'de> SeqAccess<'de> for KeyThenVariant<'_> {
+    type Error = Reason;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Reason> {
+        match (self.key.take(), self.variant.take_if(|_| self.key.is_none())) {
+            (Some(key), variant) => {
+                self.variant = variant;
+                seed.deserialize(key.into_deserializer()).map(Some)
+            }
+            (None, Some(variant)) => seed.deserialize(variant).map(Some),
+            (None, None) => Ok(None),
+        }
+    }
 }
 
 /// Turns an encoded reply into JSON.
@@ -118,13 +175,13 @@ impl<'de> VariantAccess<'de> for Fields {
     }
 }
 
-/// An argument as it was given, under its name: what is wrong with it is said with the name.
+/// An argument and its name. Error messages about the argument include the name.
 struct Argument {
     name: String,
-    given: Given,
+    value: RawValue,
 }
 
-enum Given {
+enum RawValue {
     Json(Value),
     Text(Text),
 }
@@ -137,8 +194,8 @@ impl<'de> IntoDeserializer<'de, Reason> for Argument {
     }
 }
 
-/// Says what is wrong with the argument of this name.
-fn wrong(name: &str, reason: &str) -> Reason {
+/// Returns an error that names the argument.
+fn argument_error(name: &str, reason: &str) -> Reason {
     serde::de::Error::custom(format!("argument `{name}`: {reason}"))
 }
 
@@ -149,15 +206,15 @@ macro_rules! named {
             $($arg: $kind,)*
             visitor: V,
         ) -> Result<V::Value, Reason> {
-            let read = match self.given {
-                Given::Json(value) => {
+            let read = match self.value {
+                RawValue::Json(value) => {
                     value.$method($($arg,)* visitor).map_err(|error| error.to_string())
                 }
-                Given::Text(text) => {
+                RawValue::Text(text) => {
                     text.$method($($arg,)* visitor).map_err(|error| error.to_string())
                 }
             };
-            read.map_err(|reason| wrong(&self.name, &reason))
+            read.map_err(|reason| argument_error(&self.name, &reason))
         })*
     };
 }
@@ -183,10 +240,10 @@ impl<'de> Deserializer<'de> for Argument {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
-        match &self.given {
-            Given::Json(Value::Null) => visitor.visit_none(),
-            Given::Text(Text(text)) if text == "null" => visitor.visit_none(),
-            Given::Json(_) | Given::Text(_) => visitor.visit_some(self),
+        match &self.value {
+            RawValue::Json(Value::Null) => visitor.visit_none(),
+            RawValue::Text(Text(text)) if text == "null" => visitor.visit_none(),
+            RawValue::Json(_) | RawValue::Text(_) => visitor.visit_some(self),
         }
     }
 
@@ -196,12 +253,12 @@ impl<'de> Deserializer<'de> for Argument {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Reason> {
-        let text = match &self.given {
-            Given::Json(Value::String(text)) | Given::Text(Text(text)) => text.as_str(),
-            Given::Json(_) => "{",
+        let text = match &self.value {
+            RawValue::Json(Value::String(text)) | RawValue::Text(Text(text)) => text.as_str(),
+            RawValue::Json(_) => "{",
         };
         let is_duration = (name, fields) == DURATION && !text.trim_start().starts_with(['{', '[']);
-        let read = match (is_duration.then(|| text.into_duration()), self.given) {
+        let read = match (is_duration.then(|| text.into_duration()), self.value) {
             (Some(duration), _) => {
                 duration.map_err(|error| error.message().to_owned()).and_then(|duration| {
                     let parts = [duration.as_secs(), duration.subsec_nanos().into()];
@@ -209,23 +266,23 @@ impl<'de> Deserializer<'de> for Argument {
                     parts.deserialize_any(visitor).map_err(|error| error.to_string())
                 })
             }
-            (None, Given::Json(value)) => {
+            (None, RawValue::Json(value)) => {
                 value.deserialize_struct(name, fields, visitor).map_err(|error| error.to_string())
             }
-            (None, Given::Text(text)) => {
+            (None, RawValue::Text(text)) => {
                 text.deserialize_struct(name, fields, visitor).map_err(|error| error.to_string())
             }
         };
-        read.map_err(|reason| wrong(&self.name, &reason))
+        read.map_err(|reason| argument_error(&self.name, &reason))
     }
 }
 
-/// How serde names a [`Duration`](std::time::Duration) and its fields. As an argument it can be
-/// written as in settings, too: `5s`.
+/// The names that serde uses for a [`Duration`](std::time::Duration) and its fields. An argument of
+/// this type can also be written as in settings: `5s`.
 const DURATION: (&str, &[&str]) = ("Duration", &["secs", "nanos"]);
 
-/// A text that is read as the type that is wanted: a number where a number is, JSON where a list or
-/// a map is.
+/// A text that is parsed as the type of its field: as a number for a number, as JSON for a list or
+/// a map.
 struct Text(String);
 
 impl Text {
@@ -338,14 +395,19 @@ mod tests {
         flag: bool,
     }
 
-    fn text(name: &str, pairs: &[(&str, &str)]) -> Result<Command, String> {
-        let pairs = pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
-        from_text(name, pairs.collect())
+    fn plain(name: &str) -> OperationName<'_> {
+        OperationName { name, key: None }
     }
 
-    // Goal: a text is read as the type that is wanted, a digit as a string where a string is.
+    fn text(name: &str, pairs: &[(&str, &str)]) -> Result<Command, String> {
+        let pairs = pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
+        from_text(plain(name), pairs.collect())
+    }
+
+    // Goal: a text is parsed as the type of its field; digits stay a string if the field is a
+    // string.
     #[test]
-    fn text_becomes_what_is_wanted() {
+    fn text_is_parsed_as_the_type_of_its_field() {
         assert_eq!(text("add", &[("by", "-7")]), Ok(Command::Add { by: -7 }));
         let put = Command::Put { key: "1".into(), value: Some("2".into()), tags: vec![3, 4] };
         assert_eq!(text("put", &[("key", "1"), ("value", "2"), ("tags", "[3,4]")]), Ok(put));
@@ -353,27 +415,40 @@ mod tests {
         assert_eq!(text("nested", &[("flag", "true")]), Ok(Command::Nested(Inner { flag: true })));
     }
 
-    // Goal: what does not fit is refused with the reason.
+    // Goal: a text that does not match the type is refused with the reason.
     #[test]
-    fn unfit_text_is_refused() {
+    fn invalid_text_is_refused() {
         assert!(text("add", &[("by", "seven")]).unwrap_err().contains("expected i64"));
         assert!(text("add", &[]).unwrap_err().contains("missing field `by`"));
         assert!(text("clear", &[("by", "1")]).unwrap_err().contains("unknown field `by`"));
         assert!(text("nested", &[("flog", "true")]).unwrap_err().contains("unknown field `flog`"));
     }
 
-    // Goal: JSON makes variants with fields and without.
+    // Goal: JSON is converted to variants with fields and without.
     #[test]
-    fn json_makes_variants() {
-        let json =
-            |name, body: Value| from_json(name, body.as_object().cloned().unwrap_or_default());
+    fn json_is_converted_to_variants() {
+        let json = |name, body: Value| {
+            from_json(plain(name), body.as_object().cloned().unwrap_or_default())
+        };
         assert_eq!(json("add", serde_json::json!({"by": 1})), Ok(Command::Add { by: 1 }));
         assert_eq!(json("clear", serde_json::json!({})), Ok(Command::Clear));
         let wrong: Result<Command, String> = json("add", serde_json::json!({"by": "x"}));
         assert!(wrong.unwrap_err().starts_with("argument `by`: invalid type"));
     }
 
-    // Goal: a duration can be written as in settings, and as serde has it, in texts and in JSON.
+    // Goal: an operation for a keyed state is read with its key, from texts and from JSON.
+    #[test]
+    fn operation_is_read_with_its_key() {
+        let name = OperationName { name: "add", key: Some("alice") };
+        let add = Ok(consensus_core::ForKey("alice".to_owned(), Command::Add { by: 1 }));
+        assert_eq!(from_text(name, vec![("by".to_owned(), "1".to_owned())]), add);
+        let body = serde_json::Map::from_iter([("by".to_owned(), 1.into())]);
+        assert_eq!(from_json(name, body), add);
+        let missing: Result<consensus_core::ForKey<Command>, _> = from_text(name, Vec::new());
+        assert!(missing.unwrap_err().contains("missing field `by`"));
+    }
+
+    // Goal: a duration can be written as in settings and as serde encodes it, in texts and in JSON.
     #[test]
     fn duration_is_written_as_in_settings() {
         let wait = |ms, then: Option<u64>| {
@@ -391,9 +466,9 @@ mod tests {
             let json = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| text.into());
             let body = [("at_most", json(at_most)), ("then", json(then))];
             let body = body.map(|(name, value)| (name.to_owned(), value));
-            assert_eq!(from_json("wait", body.into_iter().collect()), expected);
+            assert_eq!(from_json(plain("wait"), body.into_iter().collect()), expected);
         }
         let wrong = text("wait", &[("at_most", "5 parsecs")]).unwrap_err();
-        assert!(wrong.starts_with("argument `at_most`: \"5 parsecs\" is no duration"), "{wrong}");
+        assert!(wrong.starts_with("argument `at_most`: \"5 parsecs\" is not"), "{wrong}");
     }
 }

@@ -1,5 +1,5 @@
 //! The node's clocks: monotonic time for protocols, wall time for commands, and the actor that
-//! ticks.
+//! sends ticks.
 
 use std::{
     fmt,
@@ -12,45 +12,47 @@ use consensus_core::{Time, WallTime, replica::ClockReading};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
-use crate::abort::AbortOnPanic;
+use crate::{abort::AbortOnPanic, runtime};
 
-/// Where time comes from that the runtime does not know: the machine, but in tests, whose nodes
-/// disagree about it.
-pub(crate) trait Calendar: Send + Sync {
+/// Source of time that the async runtime does not control. In production it reads the machine's
+/// clocks. In tests each node has its own clocks, which disagree.
+pub(crate) trait TimeSource: Send + Sync {
     /// Reads the wall clock.
     fn wall(&self) -> WallTime;
 
-    /// Reads a monotonic clock that goes on while the machine is suspended; `None` where the
-    /// runtime's is to be used.
+    /// Reads a monotonic clock that continues while the machine is suspended. Returns `None` if the
+    /// runtime's clock is to be used.
     fn since_boot(&self) -> Option<Duration> {
         None
     }
 }
 
-/// The machine's wall clock, and nothing that a paused runtime does not govern.
-pub(crate) struct MachineCalendar;
+/// Reads the machine's wall clock. Monotonic time comes from the runtime, so tests can pause it.
+pub(crate) struct MachineTimeSource;
 
-impl Calendar for MachineCalendar {
+impl TimeSource for MachineTimeSource {
     fn wall(&self) -> WallTime {
         let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 }
 
-/// The machine's clocks, of which the monotonic one goes on while it is suspended.
-pub(crate) struct NodeCalendar;
+/// Reads the machine's wall clock, and a monotonic clock that continues while the machine is
+/// suspended.
+pub(crate) struct NodeTimeSource;
 
-/// The runtime's clock stands still while the machine is suspended.
+/// Unlike the runtime's clock, this one continues while the machine is suspended.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const SINCE_BOOT: ClockId = ClockId::Boottime;
 
-/// Whether it counts what the machine was suspended is up to the system; that of macOS does.
+/// Whether this clock continues while the machine is suspended depends on the system. On macOS it
+/// does.
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const SINCE_BOOT: ClockId = ClockId::Monotonic;
 
-impl Calendar for NodeCalendar {
+impl TimeSource for NodeTimeSource {
     fn wall(&self) -> WallTime {
-        MachineCalendar.wall()
+        MachineTimeSource.wall()
     }
 
     fn since_boot(&self) -> Option<Duration> {
@@ -58,15 +60,15 @@ impl Calendar for NodeCalendar {
     }
 }
 
-/// The clocks of a node, from its start on.
+/// The clocks of a node, which measure time since its start.
 #[derive(Clone)]
 pub(crate) struct NodeClock {
     started: Instant,
-    /// What the calendar's monotonic clock showed then.
+    /// The calendar's monotonic time at the start.
     since_boot: Option<Duration>,
-    /// What the wall clock showed then.
+    /// The wall time at the start.
     wall: WallTime,
-    calendar: Arc<dyn Calendar>,
+    time_source: Arc<dyn TimeSource>,
 }
 
 impl fmt::Debug for NodeClock {
@@ -76,22 +78,22 @@ impl fmt::Debug for NodeClock {
 }
 
 impl NodeClock {
-    /// Makes the clock of a node that starts now.
-    pub(crate) fn start(calendar: Arc<dyn Calendar>) -> Self {
-        let (since_boot, wall) = (calendar.since_boot(), calendar.wall());
-        Self { started: Instant::now(), since_boot, wall, calendar }
+    /// Creates the clock of a node that starts now.
+    pub(crate) fn start(time_source: Arc<dyn TimeSource>) -> Self {
+        let (since_boot, wall) = (time_source.since_boot(), time_source.wall());
+        Self { started: Instant::now(), since_boot, wall, time_source }
     }
 
     /// Reads the monotonic clock.
     pub(crate) fn now(&self) -> Time {
-        let since_start = match (self.calendar.since_boot(), self.since_boot) {
+        let since_start = match (self.time_source.since_boot(), self.since_boot) {
             (Some(now), Some(started)) => now.saturating_sub(started),
             (None, _) | (_, None) => self.started.elapsed(),
         };
         Time::after_start(since_start)
     }
 
-    /// Reads the clocks at `now`.
+    /// Returns the wall time, and the wall time at the start plus the monotonic time until `now`.
     pub(crate) fn reading(&self, now: Time) -> ClockReading {
         let since_start = u64::try_from(now.since(Time::ZERO).as_millis()).unwrap_or(u64::MAX);
         let steady = WallTime(self.wall.0.saturating_add(since_start));
@@ -100,40 +102,41 @@ impl NodeClock {
 
     /// Reads the wall clock.
     pub(crate) fn wall(&self) -> WallTime {
-        self.calendar.wall()
+        self.time_source.wall()
     }
 }
 
-/// Something that wants an occasion to look at the time.
-pub(crate) trait Ticked: Send + Sync {
+/// A receiver of ticks.
+pub(crate) trait TickReceiver: Send + Sync {
     /// Sends a tick.
     fn tick(&self);
 }
 
-/// Registers something to be ticked.
-pub(crate) struct Register(pub(crate) Arc<dyn Ticked>);
+/// Registers a receiver of ticks.
+pub(crate) struct Register(pub(crate) Arc<dyn TickReceiver>);
 
 impl Message for Register {
     type Result = ();
 }
 
-/// The actor that sends ticks: a message like any other, so that they cannot starve or overtake.
+/// The actor that sends ticks. A tick is an ordinary message, so it is always delivered, and never
+/// before older messages.
 pub(crate) struct Clock {
     time: NodeClock,
     period: Duration,
-    ticked: Vec<Arc<dyn Ticked>>,
+    receivers: Vec<Arc<dyn TickReceiver>>,
 }
 
 impl Clock {
     /// Starts a clock that ticks every `period`.
     pub(crate) fn launch(time: NodeClock, period: Duration) -> actix::Addr<Self> {
-        Self { time, period, ticked: Vec::new() }.start()
+        Self { time, period, receivers: Vec::new() }.start()
     }
 }
 
-struct Beat;
+struct SendTicks;
 
-impl Message for Beat {
+impl Message for SendTicks {
     type Result = ();
 }
 
@@ -141,7 +144,10 @@ impl Actor for Clock {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        // A task of its own: an actor's own timers wait until its mailbox is empty.
+        if !runtime::is_running() {
+            return;
+        }
+        // This is a separate task, because an actor's own timers wait until its mailbox is empty.
         let (clock, time, period) = (ctx.address().downgrade(), self.time.clone(), self.period);
         actix_rt::spawn(async move {
             let (mut last, mut skipped) = (time.now(), false);
@@ -150,17 +156,17 @@ impl Actor for Clock {
                 let now = time.now();
                 let late = now.since(last) > period * 4;
                 last = now;
-                // After a pause (a stopped process, a sleeping machine) what the sockets hold is
-                // read first: the leader's word may lie there, and an election without cause would
-                // end its term. One beat is enough for that; a machine that is always late must
-                // tick.
+                // After a pause of the process or the machine, messages that wait in the sockets
+                // are read before the next tick. One of them may be the leader's heartbeat, and an
+                // election without a reason would end its term. Only one tick is skipped: a machine
+                // that is always late must still tick.
                 if late && !skipped {
                     skipped = true;
                     continue;
                 }
                 skipped = false;
                 let Some(clock) = clock.upgrade() else { return };
-                clock.do_send(Beat);
+                clock.do_send(SendTicks);
             }
         });
     }
@@ -169,17 +175,17 @@ impl Actor for Clock {
 impl Handler<Register> for Clock {
     type Result = ();
 
-    fn handle(&mut self, Register(ticked): Register, _: &mut Self::Context) {
+    fn handle(&mut self, Register(receiver): Register, _: &mut Self::Context) {
         let _guard = AbortOnPanic("clock");
-        self.ticked.push(ticked);
+        self.receivers.push(receiver);
     }
 }
 
-impl Handler<Beat> for Clock {
+impl Handler<SendTicks> for Clock {
     type Result = ();
 
-    fn handle(&mut self, _: Beat, _: &mut Self::Context) {
+    fn handle(&mut self, _: SendTicks, _: &mut Self::Context) {
         let _guard = AbortOnPanic("clock");
-        self.ticked.iter().for_each(|ticked| ticked.tick());
+        self.receivers.iter().for_each(|receiver| receiver.tick());
     }
 }

@@ -1,5 +1,4 @@
-//! The decisions of a node: their roles as an actor, and where callers wait for what comes
-//! of them.
+//! The decisions of a node: the actor for their roles, and the callers that wait for results.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,18 +16,20 @@ use consensus_core::{
     Address, GroupId, Input, Members, NodeId, Process, Status, Submission, SubmitError, Ticket,
     Token,
     codec::{Decode, DecodeError, Encode},
+    colocated_roles::Colocated,
     decisions::{Control, Decides, Decisions, Name, Named},
-    ensemble::Together,
     fast_paxos, paxos,
     snapshot::Order,
 };
 use tokio::sync::oneshot;
 
 use crate::{
-    clock::Ticked,
-    journal::Records,
-    role::{Decision, EffectSink, Hosted, RoleActor, RoleContext},
-    role_slot::{Delivery, InputSink, RoleSlot},
+    clock::TickReceiver,
+    group::{
+        role::{Decision, EffectSink, Hosted, RoleActor, RoleContext},
+        role_slot::{Delivery, InputSink, RoleSlot},
+    },
+    journal::{Durability, Records},
     sync::lock,
     transport::{Arena, GroupReceiver, Item, Kind, Links, send_all},
 };
@@ -39,13 +40,13 @@ use crate::{
 pub enum DecisionProtocol {
     /// Basic Paxos: a majority decides, in two round trips.
     Paxos,
-    /// Fast Paxos: about three quarters decide, in one round trip, if nobody wants another value at
-    /// the same time; else a majority does, later.
+    /// Fast Paxos: about three quarters decide, in one round trip, if no other value is proposed at
+    /// the same time. Otherwise a majority decides later.
     FastPaxos,
 }
 
 impl DecisionProtocol {
-    /// Both of them.
+    /// All protocols.
     pub const ALL: [Self; 2] = [Self::Paxos, Self::FastPaxos];
 
     /// Returns the protocol's name as it is written in configuration.
@@ -56,7 +57,8 @@ impl DecisionProtocol {
         }
     }
 
-    /// Returns what frames and the journal call decisions by it: no group has that name.
+    /// Returns the group id that messages and the journal use for decisions of this protocol. No
+    /// group has a name with this id.
     pub(crate) fn group(self) -> GroupId {
         GroupId::named(match self {
             Self::Paxos => "/decisions",
@@ -64,7 +66,7 @@ impl DecisionProtocol {
         })
     }
 
-    /// Returns the one that it is not.
+    /// Returns the other protocol.
     pub(crate) fn other(self) -> Self {
         match self {
             Self::Paxos => Self::FastPaxos,
@@ -81,23 +83,28 @@ impl FromStr for DecisionProtocol {
     }
 }
 
-/// A protocol by which this node makes decisions: of each it has a proposer, an acceptor and a
-/// learner.
-pub(crate) trait Makes:
+/// A protocol that this node can use for decisions. The node has a proposer, an acceptor and a
+/// learner of it.
+pub(crate) trait DecisionRole:
     Decides<Message: Encode + Decode + Unpin, Record: Unpin, Common: Unpin> + Unpin
 {
-    /// Which it is.
+    /// The protocol's public name.
     const PROTOCOL: DecisionProtocol;
 
-    /// Makes what the roles of node `id` are built from: they try again after `retry`, and rest no
-    /// longer than `pause_max`.
-    fn common(id: NodeId, founders: Members, retry: Duration, pause_max: Duration) -> Self::Common;
+    /// Creates the configuration of the roles of node `id`. They send a request again after
+    /// `retry`, and wait at most `pause_max` before another attempt.
+    fn configure(
+        id: NodeId,
+        founders: Members,
+        retry: Duration,
+        pause_max: Duration,
+    ) -> Self::Common;
 }
 
-impl Makes for paxos::Role {
+impl DecisionRole for paxos::Role {
     const PROTOCOL: DecisionProtocol = DecisionProtocol::Paxos;
 
-    fn common(
+    fn configure(
         id: NodeId,
         founders: Members,
         retry: Duration,
@@ -109,10 +116,10 @@ impl Makes for paxos::Role {
     }
 }
 
-impl Makes for fast_paxos::Role {
+impl DecisionRole for fast_paxos::Role {
     const PROTOCOL: DecisionProtocol = DecisionProtocol::FastPaxos;
 
-    fn common(
+    fn configure(
         id: NodeId,
         founders: Members,
         retry: Duration,
@@ -124,67 +131,62 @@ impl Makes for fast_paxos::Role {
     }
 }
 
-/// What was chosen, or that nothing was when it was asked.
+/// The chosen value, or `None` if none had been chosen at the time of the request.
 pub(crate) type Chosen = Result<Option<Bytes>, SubmitError>;
 
-impl<R: Makes> Hosted for Decisions<R> {
+impl<R: DecisionRole> Hosted for Decisions<R> {
     fn start(
-        role: Together,
+        role: Colocated,
         post: Box<RoleContext<Self>>,
         first: bool,
     ) -> Recipient<Delivery<Self>> {
-        RoleActor::<Self, Together>::launch(role, post, first)
-    }
-
-    fn is_at_rest(decisions: &Self) -> bool {
-        decisions.is_at_rest()
-    }
-
-    /// Each protocol writes under a name of its own.
-    fn wrote(_: &[u8]) -> bool {
-        true
-    }
-
-    /// What waits for a full disk goes on when there is room.
-    fn storage_full(_: bool) -> Option<Input<Self>> {
-        None
-    }
-
-    fn make_room() -> Input<Self> {
-        Input::Control(Control::MakeRoom)
+        RoleActor::<Self, Colocated>::launch(role, post, first)
     }
 }
 
-/// Where what is asked of decisions goes: a slot, whatever protocol makes them.
-pub(crate) trait Asked: Send + Sync {
-    /// Asks.
-    fn ask(&self, control: Control);
+impl<R: DecisionRole> Durability for RoleSlot<Decisions<R>> {
+    fn persisted(&self, upto: Token) {
+        self.send(vec![Input::Persisted { upto }]);
+    }
 
-    /// Ends who is asked.
+    /// Does nothing: requests that wait for disk space continue when there is space.
+    fn storage_full(&self, _: bool) {}
+
+    fn make_room(&self) {
+        self.send(vec![Input::Control(Control::MakeRoom)]);
+    }
+}
+
+/// Receives requests for decisions. It hides which protocol the role slot uses.
+pub(crate) trait DecisionRequests: Send + Sync {
+    /// Sends a request to the roles.
+    fn request(&self, control: Control);
+
+    /// Stops the roles.
     fn close(&self);
 }
 
-impl<R: Makes> Asked for RoleSlot<Decisions<R>> {
-    fn ask(&self, control: Control) {
+impl<R: DecisionRole> DecisionRequests for RoleSlot<Decisions<R>> {
+    fn request(&self, control: Control) {
         self.send(vec![Input::Control(control)]);
     }
 
     fn close(&self) {
-        self.vacate();
+        self.end_actors();
     }
 }
 
-/// Where callers wait.
+/// The callers that wait for results of decisions.
 pub(crate) struct DecisionWaiters {
-    slot: Arc<dyn Asked>,
+    slot: Arc<dyn DecisionRequests>,
     protocol: DecisionProtocol,
     tickets: AtomicU64,
     waiting: Mutex<BTreeMap<Ticket, oneshot::Sender<Chosen>>>,
-    /// Peers that make decisions by another protocol, as they were heard last.
-    apart: Mutex<BTreeSet<NodeId>>,
+    /// Peers whose last message used the other decision protocol.
+    mismatched_peers: Mutex<BTreeSet<NodeId>>,
 }
 
-/// A caller that waits; it gives up when this is dropped.
+/// A waiting caller. Dropping this value cancels the wait.
 pub(crate) struct Waiter {
     waiters: Arc<DecisionWaiters>,
     ticket: Ticket,
@@ -198,61 +200,68 @@ impl Drop for Waiter {
 }
 
 impl DecisionWaiters {
-    /// Makes the waiters of a slot.
-    pub(crate) fn new<R: Makes>(slot: &Arc<RoleSlot<Decisions<R>>>) -> Self {
-        let slot = Arc::clone(slot) as Arc<dyn Asked>;
-        let (tickets, waiting, apart) = (AtomicU64::new(1), Mutex::default(), Mutex::default());
-        Self { slot, protocol: R::PROTOCOL, tickets, waiting, apart }
+    /// Creates the list of callers for a role slot.
+    pub(crate) fn new<R: DecisionRole>(slot: &Arc<RoleSlot<Decisions<R>>>) -> Self {
+        let slot = Arc::clone(slot) as Arc<dyn DecisionRequests>;
+        Self {
+            slot,
+            protocol: R::PROTOCOL,
+            tickets: AtomicU64::new(1),
+            waiting: Mutex::default(),
+            mismatched_peers: Mutex::default(),
+        }
     }
 
-    /// Ends what the node has of decisions.
+    /// Stops the node's roles for decisions.
     pub(crate) fn close(&self) {
         self.slot.close();
     }
 
-    /// Tells which peers make decisions by another protocol, and what to do, if any does.
-    pub(crate) fn discord(&self) -> Option<String> {
-        let apart = lock(&self.apart);
-        let peers: Vec<_> = apart.iter().map(|peer| format!("node {}", peer.number())).collect();
+    /// Returns a message if some peers use the other decision protocol. It names them and says what
+    /// to do.
+    pub(crate) fn protocol_mismatch(&self) -> Option<String> {
+        let mismatched_peers = lock(&self.mismatched_peers);
+        let peers = mismatched_peers.iter().map(|peer| format!("node {}", peer.number()));
+        let peers: Vec<_> = peers.collect();
         let (own, other) = (self.protocol.name(), self.protocol.other().name());
         (!peers.is_empty()).then(|| {
             format!(
-                "decisions are made by {own} here, and by {other} at {}; give all nodes the same \
-                 `decisions.protocol`",
+                "this node makes decisions with {own}, but {} with {other}; set the same \
+                 `decisions.protocol` on all nodes",
                 peers.join(", ")
             )
         })
     }
 
-    /// Notes by which protocol a peer makes decisions: this node's, or another.
-    fn heard(&self, peer: NodeId, alike: bool) {
-        let mut apart = lock(&self.apart);
-        if alike {
-            apart.remove(&peer);
+    /// Records whether a peer uses the same decision protocol as this node.
+    fn record_protocol(&self, peer: NodeId, is_same: bool) {
+        let mut mismatched_peers = lock(&self.mismatched_peers);
+        if is_same {
+            mismatched_peers.remove(&peer);
             return;
         }
-        let is_new = apart.insert(peer);
-        drop(apart);
-        if is_new && let Some(discord) = self.discord() {
-            tracing::warn!(%peer, "{discord}");
+        let is_new = mismatched_peers.insert(peer);
+        drop(mismatched_peers);
+        if is_new && let Some(mismatch) = self.protocol_mismatch() {
+            tracing::warn!(%peer, "{mismatch}");
         }
     }
 
-    /// Has something chosen: this value, unless there is another.
+    /// Requests a decision. `command` is chosen unless another value has been chosen.
     pub(crate) fn decide(self: &Arc<Self>, name: Name, command: Bytes) -> Waiter {
-        self.ask(|ticket| Control::Decide(Named { name, what: Submission { ticket, command } }))
+        self.request(|ticket| Control::Decide(Named { name, what: Submission { ticket, command } }))
     }
 
-    /// Asks what is chosen, if anything is.
+    /// Requests the chosen value, if there is one.
     pub(crate) fn read(self: &Arc<Self>, name: Name) -> Waiter {
-        self.ask(|what| Control::Read(Named { name, what }))
+        self.request(|what| Control::Read(Named { name, what }))
     }
 
-    fn ask(self: &Arc<Self>, control: impl FnOnce(Ticket) -> Control) -> Waiter {
+    fn request(self: &Arc<Self>, control: impl FnOnce(Ticket) -> Control) -> Waiter {
         let ticket = Ticket(self.tickets.fetch_add(1, Ordering::Relaxed));
         let (sender, answer) = oneshot::channel();
         lock(&self.waiting).insert(ticket, sender);
-        self.slot.ask(control(ticket));
+        self.slot.request(control(ticket));
         Waiter { waiters: Arc::clone(self), ticket, answer }
     }
 
@@ -263,32 +272,33 @@ impl DecisionWaiters {
     }
 }
 
-/// How frames and ticks reach the decisions of this node.
-pub(crate) struct DecisionInput<R: Makes> {
+/// Delivers messages and ticks to this node's roles for decisions.
+pub(crate) struct DecisionInput<R: DecisionRole> {
     pub(crate) slot: Arc<RoleSlot<Decisions<R>>>,
     pub(crate) waiters: Arc<DecisionWaiters>,
 }
 
-impl<R: Makes> GroupReceiver for DecisionInput<R> {
+impl<R: DecisionRole> GroupReceiver for DecisionInput<R> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         let input = |item: Item| match item.kind {
             Kind::Message => Ok(Input::Receive { from, message: Named::decode_all(item.bytes)? }),
-            Kind::Request | Kind::Response | Kind::Whereabouts | Kind::Release | Kind::Report => {
+            Kind::Request | Kind::Response | Kind::ClusterInfo | Kind::Release | Kind::Report => {
                 Err(DecodeError::Invalid("item of a peer"))
             }
         };
-        // A notice is for who makes decisions otherwise, as this node did before it started.
+        // An empty item reports that the peer uses the other protocol. It refers to messages that
+        // this node sent before it was restarted with this protocol, so it is ignored.
         let items = items.into_iter().filter(|item| !item.bytes.is_empty());
         let inputs = items.map(input).collect::<Result<Vec<_>, _>>()?;
-        self.waiters.heard(from, true);
+        self.waiters.record_protocol(from, true);
         self.slot.send(inputs);
         Ok(())
     }
 
-    fn reach(&self, _: NodeId, _: bool) {}
+    fn set_presence(&self, _: NodeId, _: bool) {}
 }
 
-impl<R: Makes> Ticked for DecisionInput<R> {
+impl<R: DecisionRole> TickReceiver for DecisionInput<R> {
     fn tick(&self) {
         if !self.slot.is_at_rest() {
             self.slot.send(vec![Input::Tick]);
@@ -296,8 +306,8 @@ impl<R: Makes> Ticked for DecisionInput<R> {
     }
 }
 
-/// Where peers speak of decisions by the protocol that is not this node's: what they say is
-/// dropped, and they are told so.
+/// Receives messages of the decision protocol that this node does not use. It drops them and
+/// notifies the sender.
 pub(crate) struct OtherProtocolInput {
     pub(crate) waiters: Arc<DecisionWaiters>,
     pub(crate) links: Links,
@@ -305,8 +315,8 @@ pub(crate) struct OtherProtocolInput {
 
 impl GroupReceiver for OtherProtocolInput {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        self.waiters.heard(from, false);
-        // Who gives notice has noticed.
+        self.waiters.record_protocol(from, false);
+        // An empty item is such a notification itself, and is not answered.
         if items.iter().any(|item| !item.bytes.is_empty()) {
             let group = self.waiters.protocol.group();
             let notice = Item { group, kind: Kind::Message, bytes: Bytes::new() };
@@ -315,10 +325,10 @@ impl GroupReceiver for OtherProtocolInput {
         Ok(())
     }
 
-    fn reach(&self, _: NodeId, _: bool) {}
+    fn set_presence(&self, _: NodeId, _: bool) {}
 }
 
-/// Where the effects of decisions go.
+/// Carries out the effects of the roles for decisions.
 pub(crate) struct DecisionEffectSink {
     pub(crate) records: Records,
     pub(crate) links: Links,
@@ -326,7 +336,7 @@ pub(crate) struct DecisionEffectSink {
     pub(crate) arena: Arena,
 }
 
-impl<R: Makes> EffectSink<Decisions<R>> for DecisionEffectSink {
+impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
     fn persist(
         &mut self,
         records: Vec<(Token, <Decisions<R> as Process>::Record)>,
@@ -349,12 +359,12 @@ impl<R: Makes> EffectSink<Decisions<R>> for DecisionEffectSink {
                     }
                 }
                 Decision::Answer { ticket, error } => self.waiters.answer(ticket, Err(error)),
-                // They have no leader, no reads at an index and no snapshots.
+                // Decisions have no leader, no reads at an index and no snapshots.
                 Decision::ReadReady { .. }
                 | Decision::Done { .. }
-                | Decision::Take(_)
-                | Decision::Decline
-                | Decision::Restore(_)
+                | Decision::TakeSnapshot(_)
+                | Decision::DeclineSnapshot
+                | Decision::RestoreSnapshot(_)
                 | Decision::Route { .. } => {}
             }
         }

@@ -1,5 +1,5 @@
-//! How many files a process may have open: connections take some, and the node's own files must
-//! find others.
+//! The limit on open files. Connections use some of them, and the node must still be able to open
+//! its own files.
 
 use std::{
     fs::File,
@@ -16,20 +16,21 @@ use rustix::{
 
 use crate::sync::lock;
 
-/// Files that are kept open for nothing but to be closed when one of the node's own finds no place.
+/// Files that are kept open only to be closed when the node cannot open one of its own files.
 static RESERVE: Mutex<Vec<File>> = Mutex::new(Vec::new());
 const RESERVE_FILES: usize = 8;
 
-/// How long a file of the node's own waits for a place once the reserve is used up, and how often
-/// it tries.
-const PATIENCE: Duration = Duration::from_secs(30);
-const PAUSE: Duration = Duration::from_millis(20);
+/// How long the node waits to open one of its own files when the reserve is used up, and how often
+/// it tries again.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The most connections that clients may have by HTTP, however many files may be open.
+/// The maximum number of HTTP connections from clients, even if more files may be open.
 const CONNECTIONS_MAX: u64 = 20_000;
 
-/// Lets the process have as many files open as it may, and keeps some back for its own; returns how
-/// many connections clients may have by HTTP: half of them.
+/// Raises the limit on open files to the maximum that the system allows, and opens the reserved
+/// files. Returns the maximum number of HTTP connections from clients: half of the limit, but at
+/// most [`CONNECTIONS_MAX`].
 pub(crate) fn prepare() -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -39,32 +40,32 @@ pub(crate) fn prepare() -> usize {
     usize::try_from(connections).unwrap_or(usize::MAX)
 }
 
-/// Opens one of the node's own files. Where too many are open, one of the reserve makes room for
-/// it, or it waits until another is closed.
+/// Opens one of the node's own files. If too many files are open, this function closes a reserved
+/// file, or waits until another file is closed.
 pub(crate) fn open<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let began = Instant::now();
     loop {
         let opened = open();
-        let is_refused = opened.as_ref().err().is_some_and(is_too_many);
-        if !is_refused {
+        let has_failed = opened.as_ref().err().is_some_and(is_limit_error);
+        if !has_failed {
             refill();
             return opened;
         }
         let reserved = lock(&RESERVE).pop();
         if reserved.is_none() {
-            if began.elapsed() >= PATIENCE {
+            if began.elapsed() >= OPEN_TIMEOUT {
                 return opened;
             }
-            thread::sleep(PAUSE);
+            thread::sleep(RETRY_PAUSE);
         }
     }
 }
 
-fn is_too_many(error: &io::Error) -> bool {
+fn is_limit_error(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Fills up the reserve as far as files may be open.
+/// Opens reserved files until the reserve is full or the limit on open files is reached.
 fn refill() {
     let mut reserve = lock(&RESERVE);
     while reserve.len() < RESERVE_FILES
@@ -78,10 +79,10 @@ fn refill() {
 mod tests {
     use super::*;
 
-    // Goal: a file that finds no place takes one of the reserve, which is filled up again; other
-    // errors are told at once.
+    // Goal: if too many files are open, a reserved file is closed, and the reserve is filled again
+    // afterwards; other errors are returned at once.
     #[test]
-    fn own_file_takes_a_place_of_the_reserve() {
+    fn reserved_file_is_closed_for_an_own_file() {
         prepare();
         let mut refusals = 3;
         let opened = open(|| {
@@ -91,7 +92,7 @@ mod tests {
             refusals -= 1;
             Err::<usize, _>(Errno::MFILE.into())
         });
-        // Other tests open files meanwhile, and fill it up.
+        // Other tests open files at the same time and fill the reserve.
         assert!(opened.is_ok_and(|left| left >= RESERVE_FILES - 3));
         assert_eq!(lock(&RESERVE).len(), RESERVE_FILES);
         let missing = open(|| File::open("/no such file")).unwrap_err();

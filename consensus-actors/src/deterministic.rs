@@ -1,4 +1,4 @@
-//! Which types may stand in a replicated state.
+//! The types that a replicated state may contain.
 
 use std::{
     borrow::Cow,
@@ -11,10 +11,10 @@ use std::{
 
 use consensus_core::WallTime;
 
-/// A type that behaves alike on every replica: the same operations give the same value, the same
+/// A type that behaves the same on every replica: the same operations give the same value, the same
 /// order of iteration and the same encoding.
 ///
-/// Derive it for types of your own: `#[derive(Deterministic)]` demands it of every field.
+/// Derive it for your own types: `#[derive(Deterministic)]` requires it of every field.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not known to behave alike on every replica",
     label = "not replicable",

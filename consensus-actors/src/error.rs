@@ -1,35 +1,40 @@
-//! What a caller or an operator is told when something did not work.
+//! The errors that callers and operators receive.
 
 mod membership;
+mod transaction;
 
 use std::fmt;
 
+use bytes::Bytes;
 use consensus_core::{
     ChangeError, Outcome, SubmitError,
     client::CallError,
     replica::{REPLY_BYTES_MAX, Rejection},
 };
-use membership::{words_of_change, words_of_transfer};
+use membership::{describe_change_error, describe_transfer_error};
 
 /// The result of an operation of this crate.
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
-/// What went wrong: a code to search for, whether the command was applied, and a sentence that says
-/// what to do.
+/// An error: a code to search for, whether the command was applied, and a sentence that says what
+/// to do.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Error {
     code: Code,
     outcome: Outcome,
     message: String,
+    /// The call that has refused a transaction, and its reply.
+    refusal: Option<Box<(usize, Bytes)>>,
 }
 
-/// The kinds of errors; `CX1..` concern a call, `CX4..` a node that cannot start or go on.
+/// The kinds of errors. `CX1..` concern a call, `CX2..` a transaction, `CX4..` a node that cannot
+/// start or continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Code {
-    /// CX101: no leader took the call before its deadline.
+    /// CX101: no leader accepted the call before its deadline.
     NoLeader,
-    /// CX102: the deadline passed while the command was on its way.
+    /// CX102: the deadline passed after the command was sent.
     Deadline,
     /// CX103: the session expired while the command was retried.
     SessionExpired,
@@ -39,86 +44,86 @@ pub enum Code {
     StorageFull,
     /// CX112: the command is larger than a log entry may be.
     TooLarge,
-    /// CX113: the state could not be proven to be as fresh as a query wants it.
+    /// CX113: the state could not be proven to be as fresh as the query requires.
     TooStale,
-    /// CX114: the node has not applied what a query must see.
+    /// CX114: the node has not applied the entries that the query must see.
     Behind,
-    /// CX115: a query is to rest on a lease, and the group's members keep none.
+    /// CX115: the query requires a leader lease, but the group's members use no leases.
     NoLeases,
     /// CX120: only a voting member of the group can lead it.
     NotAVoter,
-    /// CX121: the leader has heard of nobody lately who could lead.
+    /// CX121: the leader has received no recent message from a node that could take over.
     NoSuccessor,
-    /// CX122: leadership is on its way to another node.
+    /// CX122: a transfer of leadership is in progress.
     TransferUnderWay,
-    /// CX123: the node that was to lead did not take the lead in time.
+    /// CX123: the chosen node did not become leader in time.
     TransferAborted,
-    /// CX130: another change of the membership is under way.
+    /// CX130: another membership change is in progress.
     ChangeUnderWay,
-    /// CX131: a learner lacks too much to vote.
+    /// CX131: the learner lacks too many log entries to become a voter.
     CatchingUp,
     /// CX132: the change would leave too few voters that are up.
     NoMajority,
-    /// CX133: the id was a member's that was removed.
+    /// CX133: the id belonged to a member that was removed.
     IdUsed,
-    /// CX134: the node takes no part.
+    /// CX134: the node is not a member of the group.
     NotAMember,
-    /// CX135: the change makes no sense for the membership as it is.
+    /// CX135: the change is not possible with the current membership.
     BadChange,
-    /// CX136: the node that is to be added is not there, or not fit.
+    /// CX136: the node to be added cannot be reached, or cannot become a member.
     CannotJoin,
     /// CX138: a snapshot could not be taken.
     SnapshotFailed,
-    /// CX140: the command panicked, or its reply reads back as something else, on every replica
-    /// alike.
+    /// CX140: the command panicked, or its encoded reply cannot be decoded to the same value. This
+    /// happened on every replica.
     Panicked,
-    /// CX141: the command was applied before and its reply is gone.
+    /// CX141: the command was applied before, and its reply is no longer stored.
     AlreadyAnswered,
     /// CX150: an argument is missing, unknown, or of the wrong type.
     InvalidArgument,
-    /// CX151: no such group on this node.
+    /// CX151: the node hosts no such group.
     UnknownGroup,
     /// CX152: the group has no such command or query.
     UnknownOperation,
-    /// CX153: the body is no JSON.
+    /// CX153: the body is not JSON.
     MalformedBody,
-    /// CX154: no such page.
+    /// CX154: no such URL path.
     UnknownPath,
-    /// CX155: the page takes another HTTP method.
+    /// CX155: the URL path requires another HTTP method.
     WrongMethod,
-    /// CX156: the request comes from a web page of another machine's.
+    /// CX156: the request comes from a web page of another machine.
     ForeignOrigin,
-    /// CX157: nothing is decided under the name.
+    /// CX157: no value has been decided under this name.
     Undecided,
-    /// CX158: no such saga, or it ended so long ago that it is forgotten.
+    /// CX158: no such saga, or it ended so long ago that its record was removed.
     UnknownSaga,
-    /// CX159: a saga does not stand so that it can be done what an operator asks.
+    /// CX159: the current state of the saga does not allow the requested operation.
     OrderRefused,
     /// CX160: the idempotency key was used with another body.
     KeyReused,
-    /// CX161: the idempotency key is not usable.
+    /// CX161: the idempotency key is invalid.
     InvalidKey,
-    /// CX162: a commit token is of another group than is asked, or is none.
+    /// CX162: the commit token belongs to another group, or is invalid.
     ForeignToken,
-    /// CX163: another saga holds a key that this one is to hold.
+    /// CX163: another saga holds a key that this saga requires.
     KeyHeld,
     /// CX170: the node is stopping.
     Stopping,
-    /// CX171: the node has just started and may host the group in a moment.
+    /// CX171: the node has just started and may host the group soon.
     Starting,
-    /// CX172: the node takes no part in its cluster.
+    /// CX172: the node is not an active member of its cluster.
     NoPart,
-    /// CX180: a reply that this program cannot decode.
+    /// CX180: this program cannot decode the reply.
     Undecodable,
     /// CX190: no node answers at the address.
     Unreachable,
-    /// CX191: the nodes speak another version of the protocol.
+    /// CX191: the nodes use another version of the wire protocol.
     OtherVersion,
-    /// CX192: the group is of another type than the client.
+    /// CX192: the group has another type than the client.
     OtherType,
-    /// CX193: the node has as many clients as it takes.
+    /// CX193: the node has reached its maximum number of clients.
     TooManyClients,
-    /// CX401: the data directory, or the node that was called, belongs to another cluster.
+    /// CX401: the data directory, or the called node, belongs to another cluster.
     OtherCluster,
     /// CX402: the data directory belongs to another node.
     OtherNode,
@@ -126,23 +131,32 @@ pub enum Code {
     DirectoryInUse,
     /// CX404: an address cannot be listened on.
     AddressInUse,
-    /// CX405: the configuration cannot work.
+    /// CX405: the configuration is invalid.
     Config,
     /// CX406: the journal is damaged.
     JournalCorrupt,
-    /// CX407: an address beyond loopback, without TLS.
+    /// CX407: the address is not a loopback address, and there is no TLS.
     NotLoopback,
-    /// CX408: a group of that name is hosted already.
+    /// CX408: the node already hosts a group of this name.
     GroupExists,
     /// CX409: the disk failed.
     Disk,
-    /// CX410: the application's own error.
+    /// CX410: an error of the application.
     Application,
-    // What came after the first release stands last: programs may use the numbers of the others.
+    // Codes that were added after the first release are last, because programs may use the numbers
+    // of the other variants.
     /// CX116: not all members run a release that knows the command.
     NotYet,
     /// CX117: no node can apply the group's commands.
     GroupStopped,
+    /// CX118: until the deadline, a transaction had locked what the call uses.
+    Locked,
+    /// CX201: a call has refused the transaction that it is part of.
+    Refused,
+    /// CX202: other transactions were in the way until the deadline.
+    Conflict,
+    /// CX203: the node knows no such unfinished transaction.
+    UnknownTransaction,
 }
 
 impl Code {
@@ -160,6 +174,10 @@ impl Code {
             Self::NoLeases => "CX115",
             Self::NotYet => "CX116",
             Self::GroupStopped => "CX117",
+            Self::Locked => "CX118",
+            Self::Refused => "CX201",
+            Self::Conflict => "CX202",
+            Self::UnknownTransaction => "CX203",
             Self::NotAVoter => "CX120",
             Self::NoSuccessor => "CX121",
             Self::TransferUnderWay => "CX122",
@@ -211,12 +229,13 @@ impl Code {
 }
 
 impl Error {
-    /// Makes an error of something that has not been applied.
+    /// Creates an error with the outcome that the command was not applied.
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code, outcome: Outcome::NotApplied, message: message.into() }
+        let (outcome, message) = (Outcome::NotApplied, message.into());
+        Self { code, outcome, message, refusal: None }
     }
 
-    /// Makes an error of the application's own, to return from `main`.
+    /// Creates an error of the application, to return from `main`.
     pub fn application(message: impl fmt::Display) -> Self {
         Self::new(Code::Application, message.to_string())
     }
@@ -227,14 +246,14 @@ impl Error {
         self
     }
 
-    /// Words why the membership of `group` does not change.
+    /// Returns the error for a refused membership change of `group`.
     pub(crate) fn of_change(error: &ChangeError, group: &str) -> Self {
-        let (code, message) = words_of_change(error, group);
+        let (code, message) = describe_change_error(error, group);
         Self::new(code, message)
     }
 
-    /// Returns the error with the place that it concerns before its sentence.
-    pub(crate) fn within(mut self, place: &str) -> Self {
+    /// Returns the error with `place` in front of its message.
+    pub(crate) fn with_prefix(mut self, place: &str) -> Self {
         self.message.insert_str(0, place);
         self
     }
@@ -244,7 +263,7 @@ impl Error {
         self.code
     }
 
-    /// Tells whether the command was applied.
+    /// Returns whether the command was applied.
     pub fn outcome(&self) -> Outcome {
         self.outcome
     }
@@ -254,20 +273,20 @@ impl Error {
         &self.message
     }
 
-    /// Says why a node knows no leader of `group`, where that is known.
+    /// Returns the error for a node that cannot reach the leader of `group`, with the known cause.
     pub(crate) fn without_leader(group: &str, cause: &str) -> Self {
-        let message = format!("this node reaches no leader of {group:?}: {cause}");
+        let message = format!("this node cannot reach a leader of {group:?}: {cause}");
         Self::new(Code::NoLeader, message)
     }
 
-    /// Words what a client of `group` met.
+    /// Returns the error for a failed call to `group`.
     pub(crate) fn of_call(error: &CallError, group: &str) -> Self {
         let outcome = error.outcome();
         let (code, message) = match error {
             CallError::Deadline { leader: None, outcome: Outcome::NotApplied } => (
                 Code::NoLeader,
                 format!(
-                    "no leader of {group:?} took the call before its deadline: fewer than a \
+                    "no leader of {group:?} accepted the call before its deadline: fewer than a \
                      majority of its members can be reached; start the missing nodes, then call \
                      again"
                 ),
@@ -282,17 +301,24 @@ impl Error {
             CallError::Deadline { leader, .. } => {
                 let leader = leader.map_or_else(|| "none known".to_owned(), |id| id.to_string());
                 let message = format!(
-                    "the deadline passed while the command was on its way (leader of {group:?}: \
-                     {leader}); it may be applied or not: read the state before you repeat it, or \
-                     give it an idempotency key, as `.key(\"order-17\")`"
+                    "the deadline passed before the command was answered (leader of {group:?}: \
+                     {leader}); it may have been applied: read the state before you repeat it, or \
+                     use an idempotency key: `.key(\"order-17\")`"
                 );
                 (Code::Deadline, message)
             }
             CallError::Busy { limit } => (
                 Code::Busy,
                 format!(
-                    "{limit} calls to {group:?} are in flight, the most it takes; back off, then \
+                    "{limit} calls to {group:?} are in flight, which is the maximum; wait, then \
                      call again"
+                ),
+            ),
+            CallError::Locked => (
+                Code::Locked,
+                format!(
+                    "until the deadline, a transaction had locked what the call to {group:?} uses; \
+                     call again, or see `tx list`"
                 ),
             ),
             CallError::StorageFull => (
@@ -303,92 +329,95 @@ impl Error {
             ),
             CallError::SessionExpired => (
                 Code::SessionExpired,
-                "the client's session expired while the command was retried; it may be applied or \
-                 not: read the state before you repeat it"
+                "the client's session expired while the command was retried; it may have been \
+                 applied: read the state before you repeat it"
                     .to_owned(),
             ),
             CallError::TooStale { max_lag, age } => {
                 let known = match age {
                     Some(age) => format!("the state of this node is at most {age:.1?} old"),
-                    None => "nothing is known of the age of this node's state".to_owned(),
+                    None => "the age of this node's state is unknown".to_owned(),
                 };
                 let message = format!(
-                    "no state of {group:?} was proven to be at most {max_lag:?} old before the \
-                     deadline: {known}, and no leader confirmed another; allow more lag, or call \
-                     a node that reaches the leader"
+                    "the state of {group:?} could not be proven to be at most {max_lag:?} old \
+                     before the deadline: {known}, and no leader confirmed a newer one; allow more \
+                     lag, or call a node that can reach the leader"
                 );
                 (Code::TooStale, message)
             }
             CallError::Behind { index } => {
                 let message = format!(
-                    "this node has not applied {group:?} up to {index}, where the commit token \
-                     stands, before the deadline; allow more time, or call another node"
+                    "this node has not applied entry {index} of {group:?}, which the commit token \
+                     requires, before the deadline; allow more time, or call another node"
                 );
                 (Code::Behind, message)
             }
-            CallError::Refused(SubmitError::Transfer(error)) => words_of_transfer(error, group),
-            CallError::Refused(SubmitError::Change(error)) => words_of_change(error, group),
+            CallError::Refused(SubmitError::Transfer(error)) => {
+                describe_transfer_error(error, group)
+            }
+            CallError::Refused(SubmitError::Change(error)) => describe_change_error(error, group),
             CallError::Refused(SubmitError::TooManyKeys { limit }) => {
                 let message = format!(
-                    "{limit} keys of the last day are kept for {group:?}, the most it takes; call \
-                     without a key, wait until some have expired, or raise \
+                    "{group:?} has {limit} idempotency keys of the last day, which is the maximum; \
+                     call without a key, wait until some have expired, or raise \
                      `idempotency_keys_max` on all nodes"
                 );
                 (Code::Busy, message)
             }
             CallError::Refused(SubmitError::NoLeases) => {
                 let message = format!(
-                    "the members of {group:?} keep no leases; set `lease` to true on all nodes, or \
+                    "the members of {group:?} use no leases; set `lease` to true on all nodes, or \
                      read linearizably"
                 );
                 (Code::NoLeases, message)
             }
             CallError::Unanswered(Rejection::Panicked) => (
                 Code::Panicked,
-                "the query panicked, or its answer reads back as something else, and there is none; \
-                 see the log of the node that was asked for the place"
+                "the query panicked, or its reply cannot be decoded to the same value; see the log \
+                 of the node that was called"
                     .to_owned(),
             ),
             CallError::Rejected(rejection) | CallError::Unanswered(rejection) => {
-                Self::words_of(*rejection)
+                Self::describe_rejection(*rejection)
             }
             _ => (Code::Deadline, error.to_string()),
         };
-        Self { code, outcome, message }
+        Self { code, outcome, message, refusal: None }
     }
 
-    fn words_of(rejection: Rejection) -> (Code, String) {
+    pub(crate) fn describe_rejection(rejection: Rejection) -> (Code, String) {
         let (code, message) = match rejection {
             Rejection::Panicked => (
                 Code::Panicked,
-                "the command panicked, or its reply reads back as something else, on every replica \
-                 alike; what it had changed by then stays: see the log of a node for the place, and \
-                 check before you change in the command",
+                "the command panicked, or its reply cannot be decoded to the same value, on every \
+                 replica; its changes up to that point remain: see the log of a node, and check \
+                 all conditions before the command changes the state",
             ),
             Rejection::Malformed => (
                 Code::InvalidArgument,
-                "the bytes are no command of this state machine; use a client built from the same \
-                 version",
+                "the bytes are not a command of this state machine; use a client built from the \
+                 same version",
             ),
             Rejection::ReplyTooLarge => {
                 let message = format!(
-                    "the reply takes more than {REPLY_BYTES_MAX} bytes; ask for less at a time (a \
-                     command was applied all the same)"
+                    "the reply is larger than {REPLY_BYTES_MAX} bytes; request less data at a time \
+                     (a command was applied)"
                 );
                 return (Code::TooLarge, message);
             }
             Rejection::AlreadyAnswered => (
                 Code::AlreadyAnswered,
-                "the command was answered or given up before, and its reply is gone; read the state",
+                "the command was answered or cancelled before, and its reply is no longer stored; \
+                 read the state",
             ),
             Rejection::ReplyDropped => (
                 Code::AlreadyAnswered,
-                "the command was applied under this idempotency key before, and its reply is kept no \
-                 more; read the state",
+                "the command was applied with this idempotency key before, and its reply is no \
+                 longer stored; read the state",
             ),
             Rejection::KeyReused => (
                 Code::KeyReused,
-                "this idempotency key was used with another body; take a new key for a new command",
+                "this idempotency key was used with another body; use a new key for a new command",
             ),
             Rejection::UnknownSession | Rejection::SessionWindow | Rejection::RequestReused => {
                 (Code::SessionExpired, "the session refused the request; call again")
@@ -398,22 +427,24 @@ impl Error {
         (code, message.to_owned())
     }
 
-    /// Says that more calls wait to be looked at than the node takes.
-    pub(crate) fn no_place(limit: usize) -> Self {
+    /// Returns the error for a call that was refused because too many calls already wait for the
+    /// node to handle them.
+    pub(crate) fn too_many_waiting(limit: usize) -> Self {
         let message = format!(
-            "{limit} calls wait for this node to look at them, the most it takes; back \
-             off, then call again"
+            "{limit} calls already wait for this node, which is the maximum; wait, then call \
+             again"
         );
         Self::new(Code::Busy, message)
     }
 
-    /// Says that a call which has no place in the log was asked for a token.
-    pub(crate) fn no_token() -> Self {
-        let message = "what was asked is no command or query, and has no commit token";
+    /// Returns the error for a request that has no commit token because it is neither a command nor
+    /// a query.
+    pub(crate) fn without_token() -> Self {
+        let message = "only commands and queries have a commit token";
         Self::new(Code::InvalidArgument, message)
     }
 
-    /// Says that a node is stopping while a call was in flight.
+    /// Returns the error for a call that was in progress when the node began to stop.
     pub(crate) fn stopping(outcome: Outcome) -> Self {
         Self::new(Code::Stopping, "the node is stopping; call another node").with_outcome(outcome)
     }

@@ -1,21 +1,22 @@
 //! The node's journal: the actor that writes for all groups.
 //!
-//! # Room for all groups
+//! # Removal of old files
 //!
-//! The journal gives up its files from the oldest on, so a group that is asked for little would
-//! keep those of all others. When more than eight complete ones wait, whoever needs the oldest is
-//! asked to write anew what it rests on (`MakeRoom`): a snapshot where something has come since the
-//! last, else its last records once more.
+//! The journal removes its files from the oldest on. So a group with few requests could prevent the
+//! removal of files that no other group needs. When more than eight complete files exist, the
+//! groups that need the oldest one receive `MakeRoom`. Such a group takes a snapshot if entries
+//! were committed since the last one. Otherwise it writes the records that it needs once more.
 //!
-//! # What is durable
+//! # Durability
 //!
-//! One journal a node (`journal/mod.rs` has the layout). A batch is written and synced before the
-//! next is begun, so whatever is invalid *before* a valid batch is corruption, and only the end can
-//! be torn. Segments are preallocated with zeros, each while the one before it is written, in
-//! pieces that hold up no sync for long (`journal/spare.rs`). A group's records are numbered
-//! without gaps. `Compact` lets records go, and segments that nobody needs are removed. A full disk
-//! refuses writes, keeps reads, and recovers; any other failure of a write or a sync ends the
-//! process.
+//! A node has one journal (`journal/mod.rs` of `consensus-core` describes the layout). A batch is
+//! written and synced before the next one is started. So an invalid batch *before* a valid one is
+//! corruption, and only the last batch can be torn. Segments are preallocated with zeros. Each one
+//! is prepared while the previous one is written, in small pieces, so that no sync is delayed for
+//! long (`journal/spare.rs`). A group's records are numbered without gaps. `Compact` releases
+//! records, and segments that no group needs are removed. When the disk is full, writes are
+//! refused, reads continue, and writes are accepted again when there is space. Any other failure of
+//! a write or a sync ends the process.
 
 mod files;
 mod records;
@@ -40,18 +41,18 @@ use writer::SharedJournal;
 
 use crate::abort::AbortOnPanic;
 
-/// Who is told how a group's records fare.
+/// Receives notifications about a group's records in the journal.
 pub(crate) trait Durability: Send + Sync {
     /// Every record up to `upto` is durable.
     fn persisted(&self, upto: Token);
-    /// The disk is full, or has room again.
+    /// The disk is full (true), or has space again (false).
     fn storage_full(&self, full: bool);
-    /// The journal would give up old records that the group needs: it is to write anew what it
-    /// rests on.
+    /// The journal cannot remove old files because the group needs records in them. The group must
+    /// take a snapshot or write these records again.
     fn make_room(&self);
 }
 
-/// Registers who is told about a group's records.
+/// Registers the receiver of notifications about a group's records.
 pub(crate) struct Register {
     pub(crate) group: GroupId,
     pub(crate) durability: Arc<dyn Durability>,
@@ -61,20 +62,22 @@ pub(crate) struct Register {
 pub(crate) struct Append {
     pub(crate) group: GroupId,
     pub(crate) records: Vec<(Token, Vec<u8>)>,
-    /// The last of them, and of what the sender has staged itself.
+    /// The last record of this message. If the sender has staged the records itself, `records` is
+    /// empty.
     pub(crate) upto: Token,
 }
 
-/// Gives up a group's records before one.
+/// Releases the records of a group before `before`.
 pub(crate) struct Compact {
     pub(crate) group: GroupId,
     pub(crate) before: Token,
 }
 
-/// Writes all that waits, and answers when that is done.
+/// Writes all waiting records. The answer is sent afterwards.
 pub(crate) struct Flush;
 
-/// Writes what has gathered; behind everything that waited when it was sent.
+/// Writes the collected records. The actor sends this message to itself, so messages that already
+/// wait are handled first.
 struct Commit;
 
 impl Message for Register {
@@ -97,71 +100,74 @@ impl Message for Commit {
     type Result = ();
 }
 
-/// How many complete segments may wait for groups to let them go before those are asked.
+/// The maximum number of complete segments. With more, the groups that need the oldest one are
+/// asked to make room.
 const SEGMENTS_MAX: usize = 8;
 
-/// How long a full disk is left alone before the next attempt.
+/// The pause before the next attempt to write to a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 
 /// The disk that a node's journal is on.
 pub(crate) type NodeDisk = Box<dyn Disk + Send>;
 
-/// What becomes of the node once its journal cannot be trusted any more; nothing is written after.
-pub(crate) type GiveUp = Box<dyn FnMut(&JournalError) + Send>;
+/// Ends the node after an error that makes its journal unreliable. Nothing is written afterwards.
+pub(crate) type OnFatalError = Box<dyn FnMut(&JournalError) + Send>;
 
-/// The actor of the disk, on a thread of its own: one write and one sync for all that waits, of all
-/// groups.
+/// The actor that writes the journal, on a thread of its own. It writes all waiting records of all
+/// groups with one write and one sync.
 pub(crate) struct JournalActor {
-    desk: Arc<SharedJournal>,
+    shared: Arc<SharedJournal>,
     groups: BTreeMap<GroupId, Arc<dyn Durability>>,
-    /// The youngest record that waits for the disk, of each group.
+    /// The newest waiting record of each group.
     waiting: BTreeMap<GroupId, Token>,
-    /// How many messages brought what waits.
-    brought: usize,
-    committing: bool,
-    /// The oldest segment that groups were asked for last.
-    wanted: Option<u64>,
+    /// The number of messages whose records wait.
+    waiting_messages: usize,
+    is_commit_scheduled: bool,
+    /// The newest segment for which groups were asked to make room. They are asked once for each
+    /// segment.
+    segment_asked_for: Option<u64>,
 }
 
 impl JournalActor {
-    /// Makes the actor of a recovered journal.
-    pub(crate) fn new(journal: Journal<NodeDisk>, give_up: GiveUp) -> Self {
+    /// Creates the actor for a recovered journal.
+    pub(crate) fn new(journal: Journal<NodeDisk>, on_fatal_error: OnFatalError) -> Self {
         Self {
-            desk: Arc::new(SharedJournal::new(journal, give_up)),
+            shared: Arc::new(SharedJournal::new(journal, on_fatal_error)),
             groups: BTreeMap::new(),
             waiting: BTreeMap::new(),
-            brought: 0,
-            committing: false,
-            wanted: None,
+            waiting_messages: 0,
+            is_commit_scheduled: false,
+            segment_asked_for: None,
         }
     }
 
-    /// Returns the count of durable batches, which goes on for as long as there is the journal.
+    /// Returns the counter of durable batches. It counts from the creation of the journal, not from
+    /// this start.
     pub(crate) fn durable(&self) -> Arc<AtomicU64> {
-        self.desk.durable()
+        self.shared.durable()
     }
 
-    /// Starts the actor on the arbiter's thread; returns the way of records to it.
+    /// Starts the actor on the arbiter's thread. Returns the handle that sends records to it.
     pub(crate) fn launch(self, arbiter: &Arbiter) -> Records {
-        let desk = Arc::clone(&self.desk);
+        let shared = Arc::clone(&self.shared);
         let journal = Self::start_in_arbiter(&arbiter.handle(), move |_| self);
-        Records::Kept { journal, desk }
+        Records::Durable { journal, shared }
     }
 
-    /// Starts the actor on this thread; returns the way of records to it.
+    /// Starts the actor on this thread. Returns the handle that sends records to it.
     #[cfg(test)]
     pub(crate) fn launch_here(self) -> Records {
-        let desk = Arc::clone(&self.desk);
-        Records::Kept { journal: self.start(), desk }
+        let shared = Arc::clone(&self.shared);
+        Records::Durable { journal: self.start(), shared }
     }
 
     fn commit(&mut self, ctx: &mut Context<Self>) {
-        let committed = self.desk.writer().commit();
+        let committed = self.shared.writer().commit();
         match committed {
             Ok(()) => {
-                self.desk.settle(std::mem::take(&mut self.brought));
+                self.shared.subtract_unsettled(std::mem::take(&mut self.waiting_messages));
                 self.make_room();
-                self.tell_full(false);
+                self.report_full(false);
                 for (group, upto) in std::mem::take(&mut self.waiting) {
                     if let Some(durability) = self.groups.get(&group) {
                         durability.persisted(upto);
@@ -169,54 +175,55 @@ impl JournalActor {
                 }
             }
             Err(JournalError::Full) => {
-                self.tell_full(true);
-                self.committing = true;
+                self.report_full(true);
+                self.is_commit_scheduled = true;
                 ctx.notify_later(Commit, FULL_RETRY);
             }
-            // The node was given up; nothing more is taken where that does not end the process.
+            // The fatal error was reported. If the process does not end, as in tests, the actor
+            // stops and accepts no more records.
             Err(_) => ctx.terminate(),
         }
     }
 
-    /// Asks the groups that need the oldest segment to write anew what they rest on, if many wait
-    /// for it.
+    /// If there are too many complete segments, asks the groups that need the oldest one to make
+    /// room.
     fn make_room(&mut self) {
-        let Some((segment, holders)) = self.desk.writer().holders(SEGMENTS_MAX) else { return };
-        if self.wanted.is_some_and(|wanted| segment <= wanted) {
+        let Some((segment, holders)) = self.shared.writer().holders(SEGMENTS_MAX) else { return };
+        if self.segment_asked_for.is_some_and(|wanted| segment <= wanted) {
             return;
         }
-        self.wanted = Some(segment);
+        self.segment_asked_for = Some(segment);
         for group in holders {
             match self.groups.get(&group) {
                 Some(holder) => holder.make_room(),
                 None => tracing::warn!(
                     ?group,
-                    "the journal keeps old files for a group that this node does not host: host it \
-                     to have them removed"
+                    "the journal keeps old files for a group that this node does not host; host \
+                     the group again, so that the files can be removed"
                 ),
             }
         }
     }
 
-    fn tell_full(&mut self, full: bool) {
-        if self.desk.set_full(full) == full {
+    fn report_full(&mut self, full: bool) {
+        if self.shared.set_full(full) == full {
             return;
         }
         if full {
-            tracing::error!("the disk is full: writes are refused until there is room");
+            tracing::error!("the disk is full: writes are refused until space is free");
         } else {
-            tracing::info!("the disk has room again");
+            tracing::info!("the disk has free space again");
         }
         self.groups.values().for_each(|group| group.storage_full(full));
     }
 }
 
-/// Ends the process: after a failed write or sync nobody can say what the disk holds.
+/// Ends the process, because after a failed write or sync the content of the disk is unknown.
 pub(crate) fn end_process(error: &JournalError) {
     tracing::error!(
         %error,
-        "the journal cannot be trusted any more, so this process ends; check the disk, then start \
-         it again: it recovers what is durable"
+        "a write to the journal failed, so this process ends; check the disk, then start the node \
+         again: no answered command is lost"
     );
     std::process::exit(74)
 }
@@ -239,14 +246,14 @@ impl Handler<Append> for JournalActor {
 
     fn handle(&mut self, append: Append, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
-        let staged = self.desk.writer().stage(append.group, &append.records);
+        let staged = self.shared.writer().stage(append.group, &append.records);
         if staged.is_err() {
             return ctx.terminate();
         }
-        self.brought += 1;
+        self.waiting_messages += 1;
         self.waiting.insert(append.group, append.upto);
-        if !self.committing {
-            self.committing = true;
+        if !self.is_commit_scheduled {
+            self.is_commit_scheduled = true;
             ctx.notify(Commit);
         }
     }
@@ -257,7 +264,7 @@ impl Handler<Compact> for JournalActor {
 
     fn handle(&mut self, compact: Compact, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
-        let released = self.desk.writer().release(compact.group, compact.before);
+        let released = self.shared.writer().release(compact.group, compact.before);
         match released {
             Ok(()) => self.make_room(),
             Err(_) => ctx.terminate(),
@@ -270,7 +277,7 @@ impl Handler<Flush> for JournalActor {
 
     fn handle(&mut self, _: Flush, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
-        if self.committing {
+        if self.is_commit_scheduled {
             self.commit(ctx);
         }
     }
@@ -281,7 +288,7 @@ impl Handler<Commit> for JournalActor {
 
     fn handle(&mut self, _: Commit, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
-        self.committing = false;
+        self.is_commit_scheduled = false;
         self.commit(ctx);
     }
 }

@@ -1,7 +1,7 @@
-//! From MessagePack, as replies are encoded, to JSON, as tools read them.
+//! Conversion of replies from MessagePack to JSON, for tools.
 //!
-//! JSON has less: keys become texts, bytes become lists of numbers (and so do integers of 128 bits,
-//! which MessagePack writes as bytes), and floats that are no numbers become null.
+//! JSON has fewer types. Map keys become strings. Bytes become lists of numbers, and so do 128-bit
+//! integers, which MessagePack writes as bytes. NaN and infinite floats become null.
 
 use std::fmt;
 
@@ -13,13 +13,13 @@ pub(crate) struct Json(pub(crate) Value);
 
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Reader).map(Self)
+        deserializer.deserialize_any(JsonVisitor).map(Self)
     }
 }
 
-struct Reader;
+struct JsonVisitor;
 
-impl<'de> Visitor<'de> for Reader {
+impl<'de> Visitor<'de> for JsonVisitor {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -82,7 +82,7 @@ impl<'de> Visitor<'de> for Reader {
                 other => other.to_string(),
             };
             if map.insert(key, value).is_some() {
-                return Err(A::Error::custom("two keys read alike"));
+                return Err(A::Error::custom("two map keys have the same text"));
             }
         }
         Ok(map.into())
@@ -98,19 +98,19 @@ mod tests {
 
     use super::*;
 
-    fn shown(value: &impl Serialize) -> Value {
+    fn convert(value: &impl Serialize) -> Value {
         let bytes = rmp_serde::to_vec_named(value).expect("it encodes");
         let Json(json) = rmp_serde::from_slice(&bytes).expect("it is shown");
         json
     }
 
-    // Goal: whatever a deterministic state may answer can be shown.
+    // Goal: every reply that a deterministic state can return is converted.
     #[test]
-    fn every_reply_is_shown() {
-        assert_eq!(shown(&BTreeMap::from([(7_u64, Some(-1_i8))])), json!({"7": -1}));
-        assert_eq!(shown(&BTreeMap::from([((1, true), ())])), json!({"[1,true]": null}));
-        assert_eq!(shown(&(u64::MAX, 'x', "y")), json!([u64::MAX, "x", "y"]));
-        assert_eq!(shown(&Err::<(), _>("no")), json!({"Err": "no"}));
-        assert!(shown(&u128::MAX).is_array());
+    fn every_reply_is_converted() {
+        assert_eq!(convert(&BTreeMap::from([(7_u64, Some(-1_i8))])), json!({"7": -1}));
+        assert_eq!(convert(&BTreeMap::from([((1, true), ())])), json!({"[1,true]": null}));
+        assert_eq!(convert(&(u64::MAX, 'x', "y")), json!([u64::MAX, "x", "y"]));
+        assert_eq!(convert(&Err::<(), _>("no")), json!({"Err": "no"}));
+        assert!(convert(&u128::MAX).is_array());
     }
 }

@@ -37,15 +37,13 @@
 //! `counter`: `hits.add(1).await?` and `addr.send(counter::Add { by: 1 }).await??` do the same.
 #![forbid(unsafe_code)]
 
-// The macros name the crate by its name, also in its own tests.
+// The macros refer to this crate by its name, also in the crate's own tests.
 #[cfg(test)]
 extern crate self as consensus_actors;
 
 mod abort;
 mod archive;
 mod arguments;
-mod backlog;
-mod call;
 mod cli;
 mod client;
 mod clock;
@@ -54,24 +52,20 @@ mod decisions;
 mod descriptors;
 mod deterministic;
 mod error;
-mod group_status;
+mod family;
+mod group;
 mod http;
-mod inbox;
 mod journal;
 mod json;
 mod lock;
 mod memory;
-mod multi_paxos;
 mod node;
 #[cfg(test)]
 mod paused;
-mod placement;
-mod raft;
-mod remote;
-mod replica;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod replicated;
-mod role;
-mod role_slot;
+mod runtime;
 mod simulation;
 mod suggest;
 mod sync;
@@ -79,11 +73,15 @@ mod transport;
 
 pub mod prelude;
 pub mod saga;
+pub mod transaction;
 
 #[doc(hidden)]
 pub mod __private;
 
-pub use call::{Call, Calling, Reads, WithToken, Writes};
+pub use client::call::{
+    Call, Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes,
+};
+pub use client::remote::Connecting;
 pub use client::{COMMAND_BYTES_MAX, Client, IntoDuration};
 pub use consensus_core::{
     Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
@@ -95,10 +93,11 @@ pub use consensus_macros::{
 pub use decisions::DecisionProtocol;
 pub use deterministic::Deterministic;
 pub use error::{Code, Error, Result};
+pub use family::{Family, HostingFamily};
+pub use group::placement::Placement;
+pub use group::protocols::Protocol;
+pub use group::replica::Replica;
 pub use memory::MemoryCluster;
 pub use node::{Decided, Deciding, Hosting, Node, NodeBuilder};
-pub use placement::Placement;
-pub use remote::Connecting;
-pub use replica::Replica;
-pub use replicated::{Answer, Apply, Command, Commands, Protocol, Query, Replicated};
+pub use replicated::{Answer, Apply, Command, Commands, KeyedState, Query, Replicated};
 pub use simulation::{Checked, Generator, Sim, Whole};

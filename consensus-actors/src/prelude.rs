@@ -1,4 +1,4 @@
-//! What a file with a replicated struct needs: `use consensus_actors::prelude::*;`.
+//! The items that a file with a replicated struct needs: `use consensus_actors::prelude::*;`.
 
 pub use consensus_core::Rng as _;
 pub use serde::{Deserialize, Serialize};

@@ -1,15 +1,15 @@
-//! What makes a struct a replicated actor: the traits behind the macros.
+//! The traits that make a struct a replicated actor. The macros implement them.
 //!
-//! `#[replicated]` writes all of them and [`StateMachine`]; `#[derive(Replicated)]` tells it the
-//! name and the protocol, and checks the fields. Who wants no macro implements [`StateMachine`] and
-//! [`Replicated`] by hand.
+//! `#[replicated]` implements all of them and [`StateMachine`]. `#[derive(Replicated)]` provides
+//! the name and the protocol, and checks the fields. To do without the macros, implement
+//! [`StateMachine`] and [`Replicated`] by hand.
 
-use std::{path::Path, str::FromStr};
+use std::path::Path;
 
 use consensus_core::{Cx, StateMachine};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{client::Client, lock, simulation::Sim};
+use crate::{client::Client, group::protocols::Protocol, lock, simulation::Sim};
 
 /// A state machine that a node can host.
 #[diagnostic::on_unimplemented(
@@ -18,54 +18,40 @@ use crate::{client::Client, lock, simulation::Sim};
     note = "derive `Replicated` for it, and put its commands into a `#[replicated] impl` block"
 )]
 pub trait Replicated: StateMachine {
-    /// The typed client of a group; [`Client<Self>`] where the state machine is written by hand.
+    /// The typed client of a group. For a state machine written by hand it is [`Client<Self>`].
     type Client: From<Client<Self>> + Clone + Send + Sync + 'static;
 
-    /// The state machine's stable name, which survives a rename of the type.
+    /// The state machine's stable name. It does not change when the type is renamed.
     const NAME: &'static str;
 
-    /// The protocol that replicates it unless the configuration says otherwise.
+    /// The protocol that replicates the state machine, unless the configuration sets another one.
     const PROTOCOL: Protocol = Protocol::Raft;
 
-    /// Settings of its groups unless the configuration says otherwise, by name and as flags have
-    /// them: `[("deadline", "2s")]`.
+    /// Settings of the state machine's groups, unless the configuration sets others. Names and
+    /// values are written as in command-line options: `[("deadline", "2s")]`.
     const SETTINGS: &'static [(&'static str, &'static str)] = &[];
 
-    /// Starts a simulation of it: `Counter::simulate().check()`.
+    /// Whether the state is one of a family, with a state for each key: see [`KeyedState`].
+    #[doc(hidden)]
+    const IS_KEYED: bool = false;
+
+    /// Creates a simulation of the state machine: `Counter::simulate().check()`.
     fn simulate() -> Sim<Self> {
         Sim::new()
     }
 }
 
-/// A replication protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Protocol {
-    /// Raft: a leader, majorities, crash faults.
-    Raft,
-    /// Multi-Paxos: a leader, quorums of two sizes, crash faults.
-    MultiPaxos,
-}
-
-impl Protocol {
-    /// All of them.
-    pub const ALL: [Self; 2] = [Self::Raft, Self::MultiPaxos];
-
-    /// Returns the protocol's name as it is written in attributes and configuration.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Raft => "raft",
-            Self::MultiPaxos => "multi_paxos",
-        }
-    }
-}
-
-impl FromStr for Protocol {
-    type Err = ();
-
-    fn from_str(name: &str) -> Result<Self, ()> {
-        Self::ALL.into_iter().find(|protocol| protocol.name() == name).ok_or(())
-    }
+/// A state of which a family has one for each key: `#[replica(keyed = String)]`.
+///
+/// [`Node::family`](crate::Node::family) hosts the family.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no keys",
+    label = "a single state",
+    note = "add `#[replica(keyed = String)]` to it, or host it with `node.host::<{Self}>(..)`"
+)]
+pub trait KeyedState: Replicated {
+    /// The type of the keys. Two keys with the same text are the same key.
+    type Key: ToString;
 }
 
 /// What `#[replicated]` adds to a state machine.
@@ -81,24 +67,26 @@ pub trait Commands: StateMachine {
     /// The typed client with a method for each command and query.
     type Client: From<Client<Self>> + Clone + Send + Sync + 'static;
 
-    /// The names of the commands, each with a text that changes when its method does.
+    /// The names of the commands, each with a text that changes whenever the code of its method
+    /// changes.
     const BODIES: &'static [(&'static str, &'static str)] = &[];
 
-    /// Returns what the arguments of commands are that are left out, in words: the command, the
-    /// argument, its default.
+    /// Returns the arguments that a caller may omit: the command, the argument, and its default as
+    /// text.
     fn defaults() -> Vec<(&'static str, &'static str, String)> {
         Vec::new()
     }
 
-    /// Compares what the state machine reads and writes with a file, which is kept with the source:
-    /// the commands with their arguments, and the state.
+    /// Compares the commands, their arguments and the state format with a lock file that is kept
+    /// with the source.
     ///
-    /// `#[replica(lock = "state.lock")]` writes a test that does so; of a generic state, or one
-    /// written by hand, call it in a test. With `UPDATE_STATE_LOCK=1` in the environment it writes
-    /// the file.
+    /// `#[replica(lock = "state.lock")]` generates a test that calls this function. For a generic
+    /// state, or a state machine written by hand, call it in a test of your own. With
+    /// `UPDATE_STATE_LOCK=1` in the environment, it writes the file.
     ///
     /// # Panics
-    /// Panics with all that has changed, whether it is safe, and what makes it safe.
+    /// Panics if anything has changed. The message lists each change, whether it is safe, and what
+    /// makes it safe.
     fn check_lock(file: impl AsRef<Path>)
     where
         Self: Replicated,
@@ -111,7 +99,7 @@ pub trait Commands: StateMachine {
 pub trait Command: Into<<Self::State as StateMachine>::Command> + Send + 'static {
     /// The state machine that applies it.
     type State: Replicated;
-    /// What it answers.
+    /// The type of the reply.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
 
     /// The command's name in the log and over HTTP.
@@ -122,7 +110,7 @@ pub trait Command: Into<<Self::State as StateMachine>::Command> + Send + 'static
 pub trait Query: Into<<Self::State as StateMachine>::Query> + Send + 'static {
     /// The state machine that answers it.
     type State: Replicated;
-    /// What it answers.
+    /// The type of the reply.
     type Reply: Serialize + DeserializeOwned + Send + 'static;
 
     /// The query's name over HTTP.
@@ -131,7 +119,7 @@ pub trait Query: Into<<Self::State as StateMachine>::Query> + Send + 'static {
 
 /// A state machine that applies the command `C`.
 pub trait Apply<C: Command<State = Self>>: Replicated {
-    /// Applies a decided command.
+    /// Applies a committed command.
     fn apply(&mut self, cx: &mut Cx, command: C) -> C::Reply;
 }
 

@@ -2,12 +2,12 @@
 
 use std::{fmt::Write as _, fs, process::Command};
 
-/// Checks a history; returns the exit code and what was printed, errors included.
+/// Checks a history. Returns the exit code and everything that was printed, also errors.
 fn check(model: &str, history: &str) -> (Option<i32>, String) {
     check_with(model, history, &[])
 }
 
-/// Checks a history under some flags.
+/// Checks a history with these flags.
 fn check_with(model: &str, history: &str, flags: &[&str]) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("history.jsonl");
@@ -23,13 +23,14 @@ fn check_with(model: &str, history: &str, flags: &[&str]) -> (Option<i32>, Strin
     (run.status.code(), printed)
 }
 
-/// Process, type, operation, value.
+/// The process, the type, the operation and the value.
 type Event = (u64, &'static str, &'static str, &'static str);
 
-/// A model, events, a read, a value that it may return then, and one that it may not.
+/// A model, its events, the name of a read, a value that the read may then return, and one that it
+/// may not.
 type Case = (&'static str, &'static [Event], &'static str, &'static str, &'static str);
 
-/// Writes a line for each event.
+/// Returns one line for each event.
 fn history(events: &[Event]) -> String {
     events.iter().fold(String::new(), |mut text, (process, kind, op, value)| {
         let line = format!(
@@ -75,9 +76,10 @@ const CASES: [Case; 4] = [
     ),
 ];
 
-// Goal: each model tells a history with an order from one without, in words and by the exit code.
+// Goal: each model distinguishes a linearizable history from another one, in its output and its
+// exit code.
 #[test]
-fn each_model_is_judged() {
+fn each_model_finds_violations() {
     for (model, events, read, right, wrong) in CASES {
         for (value, code, verdict) in [(right, 0, ": linearizable"), (wrong, 1, "not linearizable")]
         {
@@ -92,7 +94,7 @@ fn each_model_is_judged() {
     }
 }
 
-// Goal: what is no history is refused with its line and what is wrong, and exit code 2.
+// Goal: an invalid history is refused with the line, the reason and exit code 2.
 #[test]
 fn malformed_history_is_refused_with_its_line() {
     let refused = |text: &str, words: &str| {
@@ -101,14 +103,17 @@ fn malformed_history_is_refused_with_its_line() {
         assert!(printed.contains(words), "{printed}");
     };
     refused("{", "line 1: ");
-    refused(&history(&[(1, "ok", "read", "null")]), "line 1: process 1 ends a call that it never");
+    refused(
+        &history(&[(1, "ok", "read", "null")]),
+        "line 1: process 1 ends a call that it has not",
+    );
     let twice = [(1, "invoke", "read", "null"), (1, "invoke", "read", "null")];
-    refused(&history(&twice), "line 2: process 1 calls before its former call has ended");
-    refused(&history(&[(1, "invoke", "put", "1")]), "\"put\" is none of: read, write, cas");
+    refused(&history(&twice), "line 2: process 1 begins a call before its previous call has ended");
+    refused(&history(&[(1, "invoke", "put", "1")]), "\"put\" is not an operation of this model");
     refused(&history(&[(1, "invoke", "cas", "1")]), "cas takes a value of the form [from, to]");
 }
 
-// Goal: events are ordered by their time where all have one.
+// Goal: events are ordered by their time if all of them have one.
 #[test]
 fn time_orders_events() {
     let line = |kind: &str, op: &str, value: &str, time: u64| {
@@ -126,8 +131,9 @@ fn time_orders_events() {
     assert_eq!(check("register", &lines.join("\n")).0, Some(0));
 }
 
-// Goal: the window is what the documentation shows, no more than what cannot be reconciled.
-// Method: the example of the documentation, cut out of it.
+// Goal: the output is exactly what the documentation shows, and contains only the operations that
+// conflict.
+// Method: use the example from the documentation.
 #[test]
 fn documented_example_prints_what_is_documented() {
     let page = include_str!("../../docs/histories.md");
@@ -142,9 +148,10 @@ fn documented_example_prints_what_is_documented() {
     assert_eq!(printed, expected);
 }
 
-// Goal: reads are held to their level, and levels where none can be are refused.
+// Goal: each read is checked by its consistency level. A level is refused for operations that
+// cannot have one.
 #[test]
-fn reads_are_held_to_their_level() {
+fn reads_are_checked_by_their_level() {
     let read = |process: u64, level: &str| {
         let lines = [
             r#"{"process":1,"type":"invoke","op":"write","value":"a","time":10}"#.to_owned(),
@@ -164,8 +171,8 @@ fn reads_are_held_to_their_level() {
 
     for (level, words) in [
         (r#""level":"fresh""#, "line 3: unknown variant `fresh`"),
-        (r#""bound":9"#, "line 3: a bound is for reads of the level \"stale\""),
-        (r#""level":"stale","bound":-1"#, "line 3: a bound is not negative"),
+        (r#""bound":9"#, "line 3: `bound` is only for reads with"),
+        (r#""level":"stale","bound":-1"#, "line 3: `bound` must not be negative"),
     ] {
         let (exit, printed) = read(2, level);
         assert_eq!(exit, Some(2), "{printed}");
@@ -174,11 +181,12 @@ fn reads_are_held_to_their_level() {
     let write = r#"{"process":1,"type":"invoke","op":"write","value":"a","level":"session"}"#;
     let (exit, printed) = check("register", write);
     assert_eq!(exit, Some(2), "{printed}");
-    assert!(printed.contains("line 1: write has no level"), "{printed}");
+    assert!(printed.contains("line 1: `level` is only for reads"), "{printed}");
 }
 
-/// Forty additions that run at once, each of another even number, and then a read of an odd one.
-fn hopeless() -> String {
+/// Returns a history of forty concurrent additions of different even numbers, and then a read of an
+/// odd number.
+fn undecidable_history() -> String {
     let value = |process: u64| format!(r#""value":{}"#, 2_u64 << process);
     let mut lines = Vec::new();
     for (kind, processes) in [("invoke", 0..40), ("ok", 0..40)] {
@@ -192,19 +200,19 @@ fn hopeless() -> String {
     lines.join("\n")
 }
 
-// Goal: a search that meets a limit says that it does not know, and fails.
+// Goal: a search that reaches a limit reports that the result is unknown, and fails.
 #[test]
 fn unknown_counts_as_a_failure() {
     for flags in [["--time-limit", "300ms"], ["--steps-max", "1000"]] {
-        let (exit, printed) = check_with("counter", &hopeless(), &flags);
+        let (exit, printed) = check_with("counter", &undecidable_history(), &flags);
         assert_eq!(exit, Some(1), "{printed}");
         assert!(printed.contains(": unknown (41 operations, 1 keys)"), "{printed}");
     }
 }
 
-// Goal: a history of a hundred thousand operations over many keys is judged in little time.
-// Method: a thousand keys, each written and read in turn by processes that overlap. Unoptimized, it
-// has ten times the seconds that it may take.
+// Goal: a history of a hundred thousand operations over many keys is checked within seconds.
+// Method: a thousand keys, each written and read in turn by concurrent processes. The limit is ten
+// times as high as it would be for an optimized build.
 #[test]
 fn long_history_over_many_keys_takes_seconds() {
     let mut history = String::new();

@@ -1,5 +1,5 @@
-//! The clients of a program: typed, by address, under every runtime; and what `Node::builder`
-//! refuses.
+//! The clients of a program: typed ones, by address, and under every runtime. Also the
+//! configurations that `Node::builder` refuses.
 
 use std::{collections::BTreeMap, net::TcpListener, time::Duration};
 
@@ -23,7 +23,7 @@ impl Counter {
         self.value
     }
 
-    /// Panics after it has changed something.
+    /// Changes the state, and then panics.
     #[command]
     fn fail(&mut self) -> i64 {
         self.value += 1_000;
@@ -43,7 +43,7 @@ fn free_port() -> u16 {
     listener.local_addr().expect("it is bound").port()
 }
 
-/// A single node that hosts a counter.
+/// Starts a single node that hosts a counter.
 async fn single() -> (Node, CounterClient, TempDir) {
     let data = tempfile::tempdir().expect("a temporary directory");
     let node = Node::builder().data(data.path()).start().expect("a single node starts");
@@ -51,7 +51,7 @@ async fn single() -> (Node, CounterClient, TempDir) {
     (node, hits, data)
 }
 
-/// What a program does with a client.
+/// Uses a client like a program does.
 async fn use_it(hits: &CounterClient) {
     assert_eq!(hits.add(2).await.expect("added"), 2);
     let elsewhere = hits.clone();
@@ -90,7 +90,8 @@ async fn client_works_under_actix_web() {
     node.stop();
 }
 
-// Goal: the replica's address takes commands and queries as messages, as an actor's does.
+// Goal: the address of the replica accepts commands and queries as messages, like the address of an
+// actor.
 #[actix::test]
 async fn address_takes_messages() {
     let (node, hits, _data) = single().await;
@@ -102,9 +103,9 @@ async fn address_takes_messages() {
     node.stop();
 }
 
-// Goal: a command that panics is an outcome, and the node lives.
+// Goal: the panic of a command is returned as an outcome, and the node continues.
 #[actix::test]
-async fn panic_is_an_outcome() {
+async fn panicking_command_returns_an_error() {
     let (node, hits, _data) = single().await;
     let error = hits.fail().await.expect_err("the command panics");
     assert_eq!((error.code(), error.outcome()), (Code::Panicked, Outcome::Applied));
@@ -112,9 +113,9 @@ async fn panic_is_an_outcome() {
     node.stop();
 }
 
-// Goal: a restart from disk keeps what was answered, and goes on.
+// Goal: after a restart from disk, the node has everything that it had confirmed, and continues.
 #[actix::test]
-async fn restart_keeps_what_was_answered() {
+async fn confirmed_commands_survive_a_restart() {
     let (node, hits, data) = single().await;
     for _ in 0..10 {
         hits.add(1).await.expect("added");
@@ -129,7 +130,7 @@ async fn restart_keeps_what_was_answered() {
     node.stop();
 }
 
-// Goal: a key applies a command once, and stands for that command alone.
+// Goal: a command with a key is applied once, and the key is refused for another command.
 #[actix::test]
 async fn key_applies_once() {
     let (node, hits, _data) = single().await;
@@ -154,7 +155,7 @@ async fn key_applies_once() {
     node.stop();
 }
 
-// Goal: without a majority a call ends at its deadline and says that nothing was applied.
+// Goal: without a majority, a call ends at its deadline and reports that nothing was applied.
 #[actix::test]
 async fn no_majority_ends_at_the_deadline() {
     let data = tempfile::tempdir().expect("a temporary directory");
@@ -170,8 +171,8 @@ async fn no_majority_ends_at_the_deadline() {
     node.stop();
 }
 
-// Goal: three nodes in one process replicate, whichever is called; many calls at once are each
-// applied once.
+// Goal: three nodes in one process replicate, whichever node is called. Many concurrent calls are
+// each applied once.
 #[actix::test]
 async fn three_nodes_replicate() {
     let data = tempfile::tempdir().expect("a temporary directory");
@@ -204,7 +205,7 @@ async fn three_nodes_replicate() {
     nodes.iter().for_each(Node::stop);
 }
 
-// Goal: hosting the same name twice, or under a name that no URL takes, is refused.
+// Goal: a group name is refused if it is already hosted, or if it is not valid in a URL.
 #[actix::test]
 async fn group_name_is_checked() {
     let (node, _hits, _data) = single().await;
@@ -215,10 +216,9 @@ async fn group_name_is_checked() {
     node.stop();
 }
 
-// Goal: arguments beyond the bound, and a deadline that is none, are refused before anything is
-// sent.
+// Goal: arguments that are too large, and an invalid deadline, are refused before anything is sent.
 #[actix::test]
-async fn unfit_calls_are_refused() {
+async fn invalid_calls_are_refused() {
     let (node, hits, _data) = single().await;
     let error = hits.add(1).deadline("soon").await.expect_err("no duration");
     assert_eq!((error.code(), error.outcome()), (Code::InvalidArgument, Outcome::NotApplied));
@@ -229,7 +229,7 @@ async fn unfit_calls_are_refused() {
     node.stop();
 }
 
-// Goal: a configuration that cannot work is refused with a sentence that says what to set.
+// Goal: an invalid configuration is refused with a message that says what to set.
 #[test]
 fn builder_refuses_what_cannot_work() {
     let refused = |builder: consensus_actors::NodeBuilder| {

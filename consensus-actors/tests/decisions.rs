@@ -1,11 +1,12 @@
-//! What a cluster decides once is the same for everybody, whatever protocol decides it.
+//! Decisions of a cluster: each value is decided once and is the same on all nodes, under each
+//! protocol.
 
 use std::cell::Cell;
 
 use consensus_actors::{Code, DecisionProtocol, MemoryCluster, Node, Outcome};
 use serde::{Deserialize, Serialize};
 
-/// Tests that hold under both protocols.
+/// Defines tests that run under both protocols.
 macro_rules! under_both {
     ($($test:ident),+ $(,)?) => {
         mod by_paxos {
@@ -24,7 +25,9 @@ macro_rules! under_both {
     };
 }
 
-under_both! { all_are_told_the_same, refusals_say_why, without_a_majority_nothing_is_promised }
+under_both! {
+    all_nodes_get_the_same_value, refusals_say_why, without_a_majority_no_value_is_returned
+}
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Runtime::new().unwrap()
@@ -44,14 +47,14 @@ fn layout(shards: u32) -> Layout {
     Layout { shards, zones: vec!["eu".to_owned(), "us".to_owned()] }
 }
 
-// Goal: whoever proposes, and however many do at once, all are told the one value that is chosen,
-// which one of them proposed; who only asks is told that, too, and before that nothing.
-fn all_are_told_the_same(protocol: DecisionProtocol) {
+// Goal: all proposers get the same chosen value, however many propose at the same time, and it is
+// one of the proposals. A caller that only reads gets it too, and gets nothing before the decision.
+fn all_nodes_get_the_same_value(protocol: DecisionProtocol) {
     let cluster = cluster(3, protocol);
-    runtime().block_on(told_the_same(cluster.nodes()));
+    runtime().block_on(decide_on_all_nodes(cluster.nodes()));
 }
 
-async fn told_the_same(nodes: &[Node]) {
+async fn decide_on_all_nodes(nodes: &[Node]) {
     assert_eq!(nodes[1].decided::<Layout>("layout").await.unwrap(), None);
     let proposals: Vec<Layout> = (1..=12).map(layout).collect();
     let calls = proposals.iter().zip(nodes.iter().cycle()).map(|(proposal, node)| {
@@ -72,13 +75,13 @@ async fn told_the_same(nodes: &[Node]) {
     assert_eq!(nodes[0].decide("another", &7).await.unwrap(), 7);
 }
 
-// Goal: what cannot be is refused with a code that says why, and decides nothing.
+// Goal: an invalid call is refused with a code that gives the reason, and decides nothing.
 fn refusals_say_why(protocol: DecisionProtocol) {
     let cluster = cluster(1, protocol);
-    runtime().block_on(refused(&cluster.nodes()[0]));
+    runtime().block_on(check_refusals(&cluster.nodes()[0]));
 }
 
-async fn refused(node: &Node) {
+async fn check_refusals(node: &Node) {
     let code = |error: consensus_actors::Error| error.code();
     assert_eq!(node.decide("", &1).await.map_err(code), Err(Code::InvalidArgument));
     let long = "x".repeat(2 << 20);
@@ -93,9 +96,9 @@ async fn refused(node: &Node) {
     });
 }
 
-// Goal: without a majority nobody is told anything, and a proposer that gave up may still have its
-// value chosen: its error says so.
-fn without_a_majority_nothing_is_promised(protocol: DecisionProtocol) {
+// Goal: without a majority no caller gets a value. The value of a proposer that gave up may still
+// be chosen, and its error says so.
+fn without_a_majority_no_value_is_returned(protocol: DecisionProtocol) {
     let directory = tempfile::tempdir().unwrap();
     let ports: Vec<u16> = (0..3)
         .map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port())
@@ -120,22 +123,22 @@ fn without_a_majority_nothing_is_promised(protocol: DecisionProtocol) {
     let known =
         runtime.block_on(async { first.decided::<String>("color").deadline("20s").await.unwrap() });
     assert_eq!(known.as_ref(), Some(&chosen));
-    // It outlives the processes.
+    // The decision survives a restart of the processes.
     first.stop();
     second.stop();
     let (second, third) = (start(2), start(3));
     let known = runtime
         .block_on(async { second.decided::<String>("color").deadline("20s").await.unwrap() });
     assert_eq!(known, Some(chosen));
-    // Before their data goes away.
+    // The nodes must stop before their data is deleted.
     second.stop();
     third.stop();
 }
 
-// Goal: nodes that are set differently decide nothing together, and say so, with what to do: both
-// those that are fewer, who get nothing decided, and those who do.
+// Goal: nodes with different protocols decide nothing together. On both sides, the error names the
+// difference and what to do.
 #[tokio::test]
-async fn nodes_set_differently_say_so() {
+async fn different_protocols_are_reported() {
     let id = Cell::new(0);
     let cluster = MemoryCluster::configured(4, |node| {
         id.set(id.get() + 1);
@@ -145,20 +148,21 @@ async fn nodes_set_differently_say_so() {
     let cluster = cluster.unwrap();
     let nodes = cluster.nodes();
     for (node, told) in [
-        (&nodes[0], "made by paxos here, and by fast_paxos at node 3, node 4; give all nodes"),
-        (&nodes[2], "made by fast_paxos here, and by paxos at node 1, node 2; give all nodes"),
+        (&nodes[0], "with paxos, but node 3, node 4 with fast_paxos; set the same"),
+        (&nodes[2], "with fast_paxos, but node 1, node 2 with paxos; set the same"),
     ] {
         let error = node.decide("color", &node.id()).deadline("1s").await.unwrap_err();
         assert_eq!(error.code(), Code::Deadline);
         assert!(error.message().contains(told), "{error}");
     }
-    // Who has only listened so far knows, too.
+    // A node that has made no proposal knows the difference too.
     let error = nodes[3].decided::<u64>("color").deadline("1s").await.unwrap_err();
-    assert!(error.message().contains("by paxos at node 1, node 2"), "{error}");
+    assert!(error.message().contains("node 1, node 2 with paxos"), "{error}");
 }
 
-// Goal: what one protocol decided the other refuses, before anything is done, and says what to set;
-// it is there when that is done. Without decisions a node may change.
+// Goal: a node refuses to start if its data has decisions of the other protocol, and the error says
+// what to set. With that setting the decisions are still there. A node without decisions may change
+// its protocol.
 #[test]
 fn data_of_the_other_protocol_is_refused() {
     let directory = tempfile::tempdir().unwrap();
@@ -173,7 +177,7 @@ fn data_of_the_other_protocol_is_refused() {
     node.stop();
     let error = start(paxos).unwrap_err();
     assert_eq!(error.code(), Code::Config);
-    let told = "made by fast_paxos, and the node is to make them by paxos; set \
+    let told = "made with fast_paxos, but the node is configured for paxos; set \
                 `decisions.protocol` to fast_paxos";
     assert!(error.message().contains(told), "{error}");
     let node = start(fast).unwrap();

@@ -1,4 +1,4 @@
-//! A cluster in memory serves as a cluster of processes does.
+//! A cluster in memory behaves like a cluster of processes.
 
 use consensus_actors::{Code, MemoryCluster, NodeBuilder, Placement, Protocol, prelude::*};
 
@@ -21,14 +21,14 @@ impl Counter {
     }
 }
 
-// Goal: every node takes commands and answers queries, each command is applied once, and the log is
-// let go behind snapshots that a node would be restored from.
+// Goal: every node accepts commands and answers queries, and each command is applied once. Log
+// entries are deleted after a snapshot from which a node can be restored.
 #[tokio::test]
 async fn every_node_serves() {
     serves(MemoryCluster::start(3).unwrap()).await;
 }
 
-// Goal: the same holds wherever nodes have Multi-Paxos's roles.
+// Goal: the same holds for every placement of Multi-Paxos's roles.
 #[tokio::test]
 async fn every_node_serves_wherever_roles_are() {
     for placement in Placement::ALL {
@@ -54,14 +54,14 @@ async fn serves(cluster: MemoryCluster) {
     assert_eq!(clients[1].add(1).await.unwrap(), 201);
 }
 
-// Goal: a number of nodes that makes no cluster is refused with a reason.
+// Goal: an invalid number of nodes is refused with a reason.
 #[test]
 fn no_cluster_without_nodes() {
     assert_eq!(MemoryCluster::start(0).unwrap_err().code(), Code::Config);
     assert_eq!(MemoryCluster::start(10).unwrap_err().code(), Code::Config);
 }
 
-// Goal: a state may live on an arbiter of the program's own, beside other states.
+// Goal: a state can run on an arbiter of the program, together with other states.
 #[actix::test]
 async fn states_share_an_arbiter() {
     let cluster = MemoryCluster::start(3).unwrap();

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 const BY: Argument = Argument { name: "by", kind: "u64" };
 
-/// The former release.
+/// The earlier release.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Former {
     total: u64,
@@ -54,7 +54,7 @@ impl Replicated for Former {
     const NAME: &'static str = "total";
 }
 
-/// The later release: it doubles what is added, can multiply, and counts.
+/// The later release. It doubles the added amount, can multiply, and counts changes.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Later {
     total: u64,
@@ -111,7 +111,7 @@ impl Replicated for Later {
     const NAME: &'static str = "total";
 }
 
-/// A release that lost the command which the former ones have.
+/// A release without the command `add` of the others.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Renamed {
     total: u64,
@@ -157,7 +157,7 @@ fn run(test: impl Future<Output = ()>) {
         .block_on(test);
 }
 
-/// Asks again until an answer is as it should be.
+/// Repeats a call until it returns a value.
 async fn until<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     for _ in 0..500 {
         if let Some(answer) = ask().await {
@@ -168,8 +168,9 @@ async fn until<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     panic!("it did not come about within ten seconds");
 }
 
-// Goal: while a member has the former release, the later one does what the former does, and a
-// command that the member lacks is refused by the node that takes the call, with nothing applied.
+// Goal: while a member has the earlier release, the later release behaves like the earlier one. A
+// command that this member lacks is refused by the node that receives the call, and nothing is
+// applied.
 #[test]
 fn former_and_later_release_serve_together() {
     run(async {
@@ -192,8 +193,8 @@ fn start(directory: &Path) -> Node {
     Node::builder().data(directory).start().expect("the node starts")
 }
 
-// Goal: once all members have the later release, all that is new counts from one entry on, and the
-// former release refuses to go on instead of doing something else.
+// Goal: once all members have the later release, all its changes take effect at the same log entry.
+// After that, the earlier release refuses to continue, because it would behave differently.
 #[test]
 fn group_is_raised_once_all_members_know_the_version() {
     run(async {
@@ -233,10 +234,10 @@ fn group_is_raised_once_all_members_know_the_version() {
     });
 }
 
-// Goal: where no release can read an entry, an operator has the group pass over it, for good: what
-// follows is applied, after a restart too, and by a release that could read the entry.
+// Goal: if no release can read an entry, an operator can make the group skip it permanently. Later
+// entries are applied, also after a restart, and also by a release that could read the entry.
 #[test]
-fn group_passes_over_an_entry_that_nobody_reads() {
+fn group_skips_an_unreadable_entry() {
     run(async {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let node = start(directory.path());

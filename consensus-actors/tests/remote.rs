@@ -1,5 +1,5 @@
-//! Clients in programs that are no members: under every runtime and without one, what they are
-//! refused, and what they keep to.
+//! Clients in programs that are not members of the cluster: under every runtime and without one,
+//! with their errors and limits.
 
 use std::{
     future::IntoFuture,
@@ -53,7 +53,7 @@ impl Note {
     }
 }
 
-/// The counter as programs of other versions see it.
+/// The counter as defined in other versions of the program.
 mod elsewhere {
     use super::*;
 
@@ -142,7 +142,7 @@ fn nodes(addresses: &[String], data: &TempDir) -> Vec<NodeBuilder> {
     (1..=addresses.len() as u64).map(builder).collect()
 }
 
-/// A node alone in its cluster, which hosts a counter.
+/// Starts a single node that hosts a counter.
 async fn single() -> (Node, String, TempDir) {
     let (data, address) = (TempDir::new().expect("a temporary directory"), free_address());
     let builder = nodes(std::slice::from_ref(&address), &data).remove(0);
@@ -151,7 +151,7 @@ async fn single() -> (Node, String, TempDir) {
     (node, address, data)
 }
 
-/// What a program does with a client.
+/// Uses a client like a program does.
 async fn use_it() {
     let (node, address, _data) = single().await;
     let hits = CounterClient::connect([address], "hits").await.expect("the node is there");
@@ -163,7 +163,7 @@ async fn use_it() {
     node.stop();
 }
 
-/// Awaits without any runtime.
+/// Waits for a future without any runtime.
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     struct Unpark(Thread);
     impl Wake for Unpark {
@@ -199,7 +199,7 @@ async fn client_works_under_actix_web() {
     use_it().await;
 }
 
-// Goal: a remote client works in a plain `main`, whatever polls its futures.
+// Goal: a remote client works on the runtime of its caller if that is configured.
 #[tokio::test]
 async fn client_works_on_the_runtime_of_its_callers() {
     let (node, address, _data) = single().await;
@@ -221,10 +221,10 @@ fn client_works_without_a_runtime() {
     block_on(use_it());
 }
 
-// Goal: any node of three will do, whoever leads; many calls at once are each applied once, and
-// clients of one program share nothing.
+// Goal: a client can connect to any of three nodes, whichever leads. Many concurrent calls are each
+// applied once. The clients of one program are independent.
 #[actix::test]
-async fn any_node_of_three_will_do() {
+async fn client_connects_to_any_node() {
     let data = TempDir::new().expect("a temporary directory");
     let addresses: Vec<String> = (0..3).map(|_| free_address()).collect();
     let start = |builder: NodeBuilder| builder.start().expect("a node starts");
@@ -251,13 +251,13 @@ async fn any_node_of_three_will_do() {
     nodes.iter().for_each(Node::stop);
 }
 
-// Goal: a client that is started before any node finds the group once a node is there.
+// Goal: a client that starts before any node finds the group as soon as a node has started.
 #[actix::test]
-async fn client_may_come_first() {
+async fn client_waits_for_the_first_node() {
     let (data, address) = (TempDir::new().expect("a temporary directory"), free_address());
     let connecting = CounterClient::connect([&address], "hits").deadline("30s").into_future();
     let connecting = actix::spawn(connecting);
-    // Long enough to be refused a few times, and it does not matter if not.
+    // The client is probably refused a few times in this period. The test does not depend on it.
     actix::clock::sleep(Duration::from_millis(200)).await;
     let node = nodes(&[address], &data).remove(0).start().expect("a node starts");
     node.host::<Counter>("hits").await.expect("it hosts");
@@ -266,9 +266,9 @@ async fn client_may_come_first() {
     node.stop();
 }
 
-// Goal: where nobody is, each address is named with what is wrong there, at the deadline.
+// Goal: if no node can be reached, the error at the deadline names each address with its problem.
 #[actix::test]
-async fn nobody_listens() {
+async fn unreachable_nodes_are_named() {
     let (first, second) = (free_address(), free_address());
     let begun = Instant::now();
     let error = CounterClient::connect([&first, &second], "hits").deadline("300ms").await;
@@ -284,9 +284,10 @@ async fn nobody_listens() {
     assert_eq!(error.err().expect("no duration").code(), Code::InvalidArgument);
 }
 
-// Goal: a port that is no node's is called that, also one that accepts and says nothing.
+// Goal: a port that does not belong to a node is reported as such, also if it accepts connections
+// and sends nothing.
 #[actix::test]
-async fn other_ports_are_told() {
+async fn ports_of_other_programs_are_reported() {
     let strange = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let address = strange.local_addr().expect("it is bound").to_string();
     let (over, until_over) = mpsc::channel::<()>();
@@ -300,12 +301,13 @@ async fn other_ports_are_told() {
     let error = CounterClient::connect([&address], "hits").deadline("700ms").await;
     let error = error.err().expect("it is no node");
     assert_eq!(error.code(), Code::Unreachable);
-    assert!(error.message().contains("is no peer port of a node"), "{error}");
+    assert!(error.message().contains("is not the peer port of a node"), "{error}");
     drop(over);
     serving.join().expect("the thread ends");
 }
 
-// Goal: what no node will ever take is refused at once, with a sentence that says what is wrong.
+// Goal: a connection that no node will ever accept is refused at once, with a message that names
+// the problem.
 #[actix::test]
 async fn wrong_groups_are_refused_at_once() {
     let (node, address, _data) = single().await;
@@ -317,13 +319,13 @@ async fn wrong_groups_are_refused_at_once() {
         words.iter().for_each(|words| assert!(error.message().contains(words), "{error}"));
     };
     let error = CounterClient::connect(at(), "hits").cluster("other").deadline("60s").await.err();
-    refused(error, Code::OtherCluster, &["cluster \"remote\"", "the client wants \"other\""]);
+    refused(error, Code::OtherCluster, &["cluster \"remote\"", "the client expects \"other\""]);
     let error = elsewhere::SinkClient::connect(at(), "hits").deadline("60s").await.err();
     let offer = "a \"counter\" with the commands add(by: i64) and the queries get()";
-    refused(error, Code::OtherType, &[offer, "the client is one of a \"sink\""]);
+    refused(error, Code::OtherType, &[offer, "the client expects a \"sink\""]);
     let error = elsewhere::NewerClient::connect(at(), "hits").deadline("60s").await.err();
-    refused(error, Code::OtherType, &[offer, "the client knows 2 by another name"]);
-    // It is known only after a while that a node will host nothing more.
+    refused(error, Code::OtherType, &[offer, "another name or other arguments: 2"]);
+    // A node knows only after a while that it will host no more groups.
     let hosting = node.clone();
     let run = actix::spawn(async move { hosting.run().await });
     let error = CounterClient::connect(at(), "hist").deadline("60s").await.err();
@@ -337,9 +339,10 @@ async fn wrong_groups_are_refused_at_once() {
     node.stop();
 }
 
-// Goal: an argument that may be missing parts no client from a node, whether the client or the node
-// knows it.
-// Method: each is of the release with the argument once; what the node cannot read is not applied.
+// Goal: an optional argument does not prevent a connection, whether only the client or only the
+// node knows it.
+// Method: first the client and then the node has the release with the argument. A command that the
+// node cannot read is not applied.
 #[actix::test]
 async fn optional_arguments_need_not_be_known() {
     let (node, address, _data) = single().await;
@@ -352,14 +355,14 @@ async fn optional_arguments_need_not_be_known() {
     node.host::<elsewhere::Noted>("noted").await.expect("hosted");
     let older = CounterClient::connect([address.clone()], "noted").await;
     let error = older.err().expect("the node has no query `get`");
-    assert!(error.message().contains("the client knows 1 by another name"), "{error}");
+    assert!(error.message().contains("another name or other arguments: 1"), "{error}");
     let older = elsewhere::OlderClient::connect([address], "noted").await;
     let older = older.expect("the node does without the argument");
     assert_eq!(older.add(2).await.expect("added"), 2);
     node.stop();
 }
 
-// Goal: calls beyond the window are refused and not queued, and the others are served.
+// Goal: calls beyond the window are refused and not queued. The others are answered.
 #[actix::test]
 async fn calls_are_bounded() {
     let (node, address, _data) = single().await;
@@ -378,13 +381,13 @@ async fn calls_are_bounded() {
             }
         }
     }
-    // The window holds 2,048, of which the opening of the session takes one.
+    // The window has room for 2,048 calls. Opening the session takes one of them.
     assert!(busy > 0 && added >= 2_047, "{added} added, {busy} refused");
     assert_eq!(hits.get().await.expect("read"), added);
     node.stop();
 }
 
-// Goal: large commands and many large replies pass, each in a frame of its own if need be.
+// Goal: large commands and many large replies are transferred, if necessary each in its own frame.
 #[actix::test]
 async fn large_commands_pass() {
     let (node, address, _data) = single().await;
@@ -407,9 +410,10 @@ async fn large_commands_pass() {
     node.stop();
 }
 
-// Goal: a call that never left is denied; one that was on its way when its node ended is not.
+// Goal: a call that was never sent reports that it was not applied. A call that was in flight when
+// its node stopped does not report that.
 #[actix::test]
-async fn outcomes_are_true_when_the_node_ends() {
+async fn outcomes_are_correct_when_the_node_stops() {
     let (node, address, _data) = single().await;
     let hits = CounterClient::connect([address], "hits").await.expect("the node is there");
     assert_eq!(hits.add(1).await.expect("added"), 1);
@@ -419,7 +423,7 @@ async fn outcomes_are_true_when_the_node_ends() {
     assert_eq!(error.outcome(), Outcome::NotApplied);
 }
 
-// Goal: who asks a remote client for a replica is told that there is none.
+// Goal: a remote client has no replica, and says so if the caller requests it.
 #[actix::test]
 async fn remote_client_has_no_replica() {
     let (node, address, _data) = single().await;

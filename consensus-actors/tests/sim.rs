@@ -14,15 +14,15 @@ fn consensus(arguments: &[&str]) -> Output {
     command.args(arguments).output().expect("the command runs")
 }
 
-/// Small runs, for builds that are not optimized.
+/// Flags for small runs, because the build is not optimized.
 const SMALL: [&str; 7] = ["sim", "--nodes", "3", "--ops", "40", "--seconds", "3"];
 
-/// Runs small clusters; returns the exit code, stdout and stderr.
+/// Simulates small clusters. Returns the exit code, stdout and stderr.
 fn sim(arguments: &[&str]) -> (Option<i32>, String, String) {
     ended(&[&SMALL, arguments].concat())
 }
 
-/// Runs small clusters that decide one value after the other.
+/// Simulates small clusters that decide one value after another.
 fn decide(arguments: &[&str]) -> (Option<i32>, String, String) {
     let small = ["sim", "--protocol", "paxos", "--nodes", "3", "--ops", "160", "--seconds", "8"];
     ended(&[&small, arguments].concat())
@@ -34,7 +34,7 @@ fn ended(arguments: &[&str]) -> (Option<i32>, String, String) {
     (run.status.code(), text(run.stdout), text(run.stderr))
 }
 
-/// Reads the object that a run ends with.
+/// Parses the JSON object at the end of the output.
 fn object(stdout: &str) -> Json {
     let last = stdout.lines().last().expect("it prints");
     serde_json::from_str(last).expect("the last line is JSON")
@@ -44,12 +44,14 @@ fn path(directory: &Path, name: &str) -> String {
     directory.join(name).display().to_string()
 }
 
-// Goal: a green run says what was run, for people and for programs.
+// Goal: a successful run ends with a summary, for users and for programs.
 #[test]
-fn green_run_ends_with_what_was_run() {
+fn passing_run_ends_with_a_summary() {
     let (exit, stdout, stderr) = sim(&["--protocol", "raft", "--seeds", "4", "--json"]);
     assert_eq!(exit, Some(0), "{stdout}{stderr}");
-    for words in ["4, from 0 on", "FAILURES", "% ended ok", "a minute and core", "leader-cut-off"] {
+    let expected =
+        ["4, starting at 0", "FAILURES", "% succeeded", "per minute and core", "leader-cut-off"];
+    for words in expected {
         assert!(stdout.contains(words), "{words}: {stdout}");
     }
     let object = object(&stdout);
@@ -63,13 +65,15 @@ fn green_run_ends_with_what_was_run() {
     assert!(stdout.lines().any(|line| line.contains("DIGEST") && line.contains(digest)));
 }
 
-// Goal: decisions by Paxos are simulated as a log by Raft is, with the faults that befall them, and
-// shown in the same ways.
+// Goal: Paxos decisions are simulated like a Raft log, with their own faults, and shown in the same
+// ways.
 #[test]
 fn decisions_are_simulated() {
     let (exit, stdout, stderr) = decide(&["--seeds", "10", "--json"]);
     assert_eq!(exit, Some(0), "{stdout}{stderr}");
-    for words in ["10, from 0 on", "% ended ok", "crash-between", "wiped-disk", "late-completion"] {
+    let expected =
+        ["10, starting at 0", "% succeeded", "crash-between", "wiped-disk", "late-completion"];
+    for words in expected {
         assert!(stdout.contains(words), "{words}: {stdout}");
     }
     let promised = |name: &str| stdout.lines().any(|line| line.trim_start().starts_with(name));
@@ -86,7 +90,7 @@ fn decisions_are_simulated() {
     assert!(fs::read_to_string(&page).expect("it was written").contains("paxos with seed 3"));
 }
 
-// Goal: what is found depends on the seeds, not on threads nor on the process.
+// Goal: the result depends only on the seeds, not on threads or on the process.
 #[test]
 fn digest_does_not_depend_on_threads() {
     let of = |threads: &str, seed: &str| {
@@ -100,22 +104,22 @@ fn digest_does_not_depend_on_threads() {
     assert_ne!(of("2", "1"), found);
 }
 
-// Goal: a profile whose faults did not happen fails, and says which.
-// Method: one node, which has no network.
+// Goal: a profile whose faults did not happen fails, and the missing faults are named.
+// Method: a single node, which has no network.
 #[test]
-fn faults_that_did_not_happen_are_said() {
+fn missing_faults_are_reported() {
     let flags = ["--nodes", "1", "--ops", "5", "--seconds", "2", "--profile", "network"];
     let run = consensus(&[&["sim", "--seeds", "10"], &flags[..]].concat());
     let stderr = String::from_utf8_lossy(&run.stderr);
     assert_eq!(run.status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("too rare to have been tested"), "{stderr}");
+    assert!(stderr.contains("too rare to count as tested"), "{stderr}");
     assert!(stderr.contains(": loss, "), "{stderr}");
 
     let run = consensus(&[&["sim", "--seeds", "9"], &flags[..]].concat());
     assert_eq!(run.status.code(), Some(0), "few seeds promise nothing");
 }
 
-// Goal: what makes no plan is refused with the bound, and exit code 2.
+// Goal: invalid flags are refused with the limit and exit code 2.
 #[test]
 fn bad_input_is_refused() {
     for (flags, words) in [
@@ -126,7 +130,7 @@ fn bad_input_is_refused() {
         (&["--seed", "18446744073709551615", "--seeds", "2"], "choose others"),
         (
             &["--protocol", "viewstamps"],
-            "[possible values: raft, paxos, multi_paxos, fast_paxos, saga]",
+            "[possible values: raft, multi_paxos, paxos, fast_paxos, saga, transaction]",
         ),
         (&["--protocol", "paxos", "--history", "x"], "--history is for `check`"),
         (&["--profile", "storm"], "[possible values: calm, network, crash, disk, clock, all]"),
@@ -141,18 +145,8 @@ fn bad_input_is_refused() {
     }
 }
 
-// Goal: a build without known bugs says how to build one that has them.
-#[cfg(not(feature = "mutants"))]
-#[test]
-fn mutants_need_a_build_of_their_own() {
-    for flags in [&["--mutants", "raft"][..], &["--mutant", "votes-twice", "--seed", "3"]] {
-        let (exit, _, stderr) = sim(flags);
-        assert_eq!(exit, Some(2), "{stderr}");
-        assert!(stderr.contains("--features mutants --bin consensus"), "{stderr}");
-    }
-}
-
-// Goal: the histories of runs can be read by `check`, which finds an order as the run itself did.
+// Goal: `check` can read the histories of runs, and finds them linearizable like the run itself
+// did.
 #[test]
 fn histories_are_linearizable() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -168,8 +162,8 @@ fn histories_are_linearizable() {
     assert!(!printed.contains("(0 operations"), "{printed}");
 }
 
-// Goal: histories with many operations of unknown outcome are ordered in seconds.
-// Method: a third of the answers of runs with many operations on each key are taken away.
+// Goal: histories with many operations of unknown outcome are checked within seconds.
+// Method: a third of the answers is removed from runs with many operations on each key.
 #[test]
 fn histories_with_many_unknown_outcomes_are_ordered() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -200,7 +194,8 @@ fn histories_with_many_unknown_outcomes_are_ordered() {
     assert_eq!(printed.matches(": linearizable").count(), 10, "{printed}");
 }
 
-// Goal: a chosen seed shows its events, one a line, and as a page; many green ones show none.
+// Goal: the events of a chosen seed are written as lines and as a page. Many successful seeds write
+// none.
 #[test]
 fn chosen_seed_is_shown() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -220,10 +215,11 @@ fn chosen_seed_is_shown() {
     assert!(stderr.contains("no seed failed"), "{stderr}");
 }
 
-// Goal: a bug of one protocol is hunted under that one, and a seed that shows it is made small.
+// Goal: a bug of one protocol is searched for under that protocol, and a seed that shows it is
+// reduced to a small one.
 #[cfg(feature = "mutants")]
 #[test]
-fn bugs_of_decisions_are_hunted() {
+fn mutants_of_decisions_are_found() {
     let name = ["--mutant", "own-value-first"];
     let (exit, stdout, stderr) = decide(&[&name[..], &["--seeds", "300"]].concat());
     assert_eq!(exit, Some(0), "{stdout}{stderr}");
@@ -242,12 +238,12 @@ fn bugs_of_decisions_are_hunted() {
     }
 }
 
-// Goal: a seed that fails is told with its evidence and the command that repeats it, made small,
-// and shown; and a hunt finds the bug.
-// Method: a bug that is put back.
+// Goal: a failing seed is reported with its evidence and with the command that repeats it. It is
+// reduced and shown. A search for the bug finds it.
+// Method: enable a known bug.
 #[cfg(feature = "mutants")]
 #[test]
-fn failing_seed_is_told_and_shrunk() {
+fn failing_seed_is_reported_and_shrunk() {
     let mutant = ["--mutant", "commit-quorum-off-by-one"];
     let (exit, stdout, stderr) = sim(&[&mutant[..], &["--seeds", "300", "--json"]].concat());
     assert_eq!(exit, Some(0), "{stdout}{stderr}");

@@ -1,4 +1,5 @@
-//! Simulations of users' state machines: what passes, what is caught, and what is said of it.
+//! Simulations of users' state machines: correct ones pass, errors are found, and the reports are
+//! clear.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -28,9 +29,9 @@ impl Counter {
     }
 }
 
-// Goal: what is correct passes, with operations made up by closures, and every option means
-// something.
-// Method: each word for a fault, all of which must have happened.
+// Goal: a correct state machine passes with operations from closures, and every option has an
+// effect.
+// Method: use the name of each fault. All of these faults must have happened.
 #[rustfmt::skip]
 #[simulate(
     seeds = 200, nodes = 3, ops = 80, clients = 3, seconds = 6, protocols(raft),
@@ -44,13 +45,17 @@ fn every_option_is_known(sim: Sim<Counter>) {
     sim.command(|g| counter::Add { by: g.in_range(-9..=9) }).query(|_| counter::Get {});
 }
 
-// Goal: without a body, operations are made up from types.
+// Goal: without a body, operations are generated from the types.
 #[simulate(seeds = 20, profile(disk))]
 fn counter_survives_disks(sim: Sim<Counter>) {}
 
-// Goal: retries apply once.
-// Method: a network that repeats and loses, processes that end, and a command whose every execution
-// shows.
+// Goal: without options, a state has all faults that its protocol can have.
+#[simulate(protocols(multi_paxos))]
+fn counter_survives_under_multi_paxos(sim: Sim<Counter>) {}
+
+// Goal: a command that is retried is applied once.
+// Method: the network repeats and loses messages, processes crash, and each execution of the
+// command changes the state.
 #[test]
 fn commands_apply_exactly_once() {
     let mut sim = Counter::simulate();
@@ -61,17 +66,18 @@ fn commands_apply_exactly_once() {
     assert!(checked.answered < checked.operations, "some are in doubt: {checked:?}");
 }
 
-/// Returns what the check of a broken state says, and the page.
-fn complaint<S: Replicated>(name: &str, sim: &mut Sim<S>) -> (String, String) {
+/// Returns the error message of the check of an incorrect state, and the page.
+fn failure_report<S: Replicated>(name: &str, sim: &mut Sim<S>) -> (String, String) {
     let checked = catch_unwind(AssertUnwindSafe(|| sim.name(name).check()));
     let panic = checked.expect_err("the check fails");
     let text = panic.downcast_ref::<String>().expect("a text").clone();
-    let path = text.lines().find_map(|line| line.strip_prefix("look at it    "));
+    let path = text.lines().find_map(|line| line.strip_prefix("timeline  "));
     let page = std::fs::read_to_string(path.expect("the page is named")).expect("it is there");
     (text, page)
 }
 
-// Goal: one seed is run alone, and where its page is can be read without any option of the harness.
+// Goal: a single seed can be run, and the path of its page is printed without any option of the
+// test harness.
 #[test]
 fn a_seed_is_run_alone() {
     let program = std::env::current_exe().expect("it runs");
@@ -84,24 +90,24 @@ fn a_seed_is_run_alone() {
     let told = String::from_utf8_lossy(&passed.stderr);
     assert!(passed.status.success(), "{told}");
     let told = told.strip_prefix("counter_survives_disks: seed 0x2a passes; ").expect(&told);
-    let page = told.trim_end().strip_suffix(" shows it").expect(told);
+    let page = told.trim_end().strip_prefix("timeline: ").expect(told);
     assert!(page.ends_with("/simulate/counter_survives_disks.html"), "{page}");
     assert!(std::fs::read_to_string(page).expect("it is there").contains("0x2a"));
 
     let refused = run("x");
     let told = String::from_utf8_lossy(&refused.stdout);
-    assert!(told.contains("CONSENSUS_SEED=x is no seed"), "{told}");
+    assert!(told.contains("CONSENSUS_SEED=x is not a seed"), "{told}");
 }
 
-// Goal: what must be true of a state is checked after each command, and a run where it is not names
-// the place that says so.
+// Goal: an invariant of the state is checked after each command. The error names the line in which
+// the invariant is defined.
 #[test]
 fn invariant_is_checked() {
     let mut sim = Counter::simulate();
     sim.seeds(5).command(|g| counter::Add { by: g.in_range(0..=9) });
     let line = line!() + 1;
     sim.invariant(|counter| counter.value >= 0).invariant(|counter| counter.value < 30);
-    let (text, _) = complaint("invariant", &mut sim);
+    let (text, _) = failure_report("invariant", &mut sim);
     assert!(text.contains("invariant: after the command at "), "{text}");
     assert!(text.contains(&format!("simulate.rs:{line}:")), "{text}");
 }
@@ -122,11 +128,11 @@ impl Tags {
     }
 }
 
-// Goal: replicas that order a hash map each in its own way are found, and what is said fits a
-// screen and names the seed.
+// Goal: replicas that order a hash map differently are found. The report fits on a screen and names
+// the seed.
 #[test]
 fn order_of_a_hash_map_is_found() {
-    let (text, page) = complaint("order_of_a_hash_map", Tags::simulate().seeds(5));
+    let (text, page) = failure_report("order_of_a_hash_map", Tags::simulate().seeds(5));
     assert!(text.contains("divergence"), "{text}");
     assert!(text.contains("CONSENSUS_SEED=0x0 cargo test order_of_a_hash_map"), "{text}");
     assert!(text.contains("tag {\"tag\":"), "{text}");
@@ -137,7 +143,7 @@ fn order_of_a_hash_map_is_found() {
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Cached {
     values: BTreeMap<String, u64>,
-    /// A snapshot forgets it.
+    /// A snapshot does not contain this field.
     #[serde(skip)]
     sum: u64,
 }
@@ -156,14 +162,14 @@ impl Cached {
     }
 }
 
-// Goal: a field that a snapshot loses is found where a query shows it, though no replica of the run
-// comes back from one.
+// Goal: a field that a snapshot loses is found if a query returns it, although no replica of the
+// run was restored from a snapshot.
 #[test]
 fn answers_after_a_snapshot_are_compared() {
     let sim = &mut Cached::simulate();
-    let (text, _) = complaint("answers_after_a_snapshot", sim.seeds(20).faults(&["none"]));
+    let (text, _) = failure_report("answers_after_a_snapshot", sim.seeds(20).faults(&["none"]));
     assert!(text.contains("divergence: the state machine is not deterministic"), "{text}");
-    assert!(text.contains("a copy that went through a snapshot answers"), "{text}");
+    assert!(text.contains("a copy that was restored from a snapshot answers"), "{text}");
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
@@ -187,20 +193,21 @@ impl Bag {
     }
 }
 
-// Goal: of a type that does not say what it wants nothing is made up, and what to do is said.
+// Goal: no values are generated for a type that does not describe its form. The error says what to
+// do.
 #[test]
 fn untagged_types_need_a_closure() {
     let checked = catch_unwind(|| Bag::simulate().seeds(1).name("bag").check());
-    let panic = checked.expect_err("nothing can be made up");
+    let panic = checked.expect_err("nothing can be generated");
     let text = panic.downcast_ref::<String>().expect("a text");
-    assert!(text.contains("no command can be made up: a type does not say"), "{text}");
+    assert!(text.contains("no command can be generated: a type does not"), "{text}");
     assert!(text.contains("sim.command(|g| "), "{text}");
     Bag::simulate().seeds(2).command(|g| bag::Put { thing: Thing::Text(g.string()) }).check();
 }
 
-// Goal: a generator that panics, and words that mean nothing, are reported in words.
+// Goal: a generator that panics, and unknown names, are reported with a clear message.
 #[test]
-fn mistakes_in_closures_are_told() {
+fn mistakes_in_closures_are_reported() {
     let told = |simulate: fn()| {
         let panic = catch_unwind(simulate).expect_err("it is a mistake");
         panic.downcast_ref::<String>().expect("a text").clone()
@@ -217,4 +224,36 @@ fn mistakes_in_closures_are_told() {
         Counter::simulate().nodes(99).check();
     });
     assert!(text.contains("99 nodes are out of range"), "{text}");
+}
+
+/// Counts how many commands were applied at the latest position of the log.
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+struct Steps {
+    index: u64,
+    count: u64,
+}
+
+#[replicated]
+impl Steps {
+    #[command(tx)]
+    fn step(&mut self, fails: bool, cx: &mut Cx) -> Result<u64, String> {
+        self.count = if self.index == cx.index() { self.count + 1 } else { 1 };
+        self.index = cx.index();
+        if fails { Err("it fails".to_owned()) } else { Ok(self.count) }
+    }
+
+    #[query]
+    fn count(&self) -> u64 {
+        self.count
+    }
+}
+
+// Goal: commands for transactions are also sent in transactions, with others and with queries. If
+// one of them fails, none has an effect. The report shows the calls of a transaction.
+#[test]
+fn transactions_are_simulated() {
+    Steps::simulate().seeds(20).check();
+    let (text, _) =
+        failure_report("steps", Steps::simulate().seeds(5).invariant(|it| it.count < 3));
+    assert!(text.contains("transaction: step {\"fails\":false}; "), "{text}");
 }

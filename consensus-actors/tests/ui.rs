@@ -1,6 +1,6 @@
-//! What the macros refuse, and how they say it: message and place are part of the interface.
+//! The errors of the macros. Their message and their position are part of the interface.
 
-// Goal: a mistake gives one error, in words that say what to do, where the mistake is.
+// Goal: each mistake causes one error, which says what to do and points to the mistake.
 // Method: each file below `tests/ui` must fail to compile with the output beside it.
 #[test]
 fn mistakes_are_explained() {

@@ -1,9 +1,9 @@
 //! The positional encoding of records and messages: little-endian integers and length-prefixed
 //! bytes.
 //!
-//! It exists so that a payload is a slice of the frame or record it came in, never a copy, and so
-//! that every length is checked against what is there before anything is allocated. The journal's
-//! format version and the transport's handshake tell which layout it is.
+//! With it a payload is a slice of the frame or record that contains it, never a copy. Every length
+//! is checked against the available bytes before memory is allocated. The journal's format version
+//! and the transport's handshake identify the layout.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub trait Encode {
     /// Appends the encoding to `out`.
     fn encode(&self, out: &mut Vec<u8>);
 
-    /// Returns about how many bytes the encoding takes, so that a buffer need not grow.
+    /// Returns the approximate size of the encoding in bytes, so that a buffer need not grow.
     fn size_hint(&self) -> usize {
         64
     }
@@ -29,23 +29,24 @@ pub trait Encode {
 
 /// Something that can be read back from what [`Encode`] wrote.
 pub trait Decode: Sized {
-    /// Reads one value from the front of `input`, leaving what follows.
+    /// Reads one value from the front of `input`, and leaves the rest.
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are not such an encoding; never a panic, whatever the bytes.
+    /// [`DecodeError`] if the bytes are not a valid encoding. It never panics, whatever the bytes
+    /// are.
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError>;
 
     /// Reads a value that must fill `input` to its end.
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are not such an encoding, or when some are left.
+    /// [`DecodeError`] if the bytes are not a valid encoding, or if some are left.
     fn decode_all(mut input: Bytes) -> Result<Self, DecodeError> {
         let value = Self::decode(&mut input)?;
         if input.is_empty() { Ok(value) } else { Err(DecodeError::Trailing) }
     }
 }
 
-/// Why bytes are no valid encoding.
+/// The reason why bytes are not a valid encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
@@ -55,10 +56,10 @@ pub enum DecodeError {
     /// Bytes follow where the value must end.
     #[error("bytes follow the encoding")]
     Trailing,
-    /// A tag that stands for nothing.
-    #[error("{tag} is no known {what}")]
+    /// An unknown tag.
+    #[error("unknown {what} (tag {tag})")]
     UnknownTag {
-        /// What the tag selects.
+        /// The type that the tag selects.
         what: &'static str,
         /// The tag.
         tag: u8,
@@ -78,8 +79,8 @@ pub fn put_u32(out: &mut Vec<u8>, value: u32) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
-/// Appends `value` in nanoseconds, in eight bytes; what is longer than five centuries is as good as
-/// that.
+/// Appends `value` in nanoseconds, in eight bytes. Longer durations are stored as the maximum,
+/// about five centuries.
 pub fn put_duration(out: &mut Vec<u8>, value: Duration) {
     put_u64(out, u64::try_from(value.as_nanos()).unwrap_or(u64::MAX));
 }
@@ -118,6 +119,11 @@ pub fn take_u64(input: &mut Bytes) -> Result<u64, DecodeError> {
     input.try_get_u64_le().map_err(|_| DecodeError::Truncated)
 }
 
+/// Reads sixteen bytes.
+pub(crate) fn take_u128(input: &mut Bytes) -> Result<u128, DecodeError> {
+    input.try_get_u128_le().map_err(|_| DecodeError::Truncated)
+}
+
 /// Reads a duration in nanoseconds.
 ///
 /// # Errors
@@ -141,11 +147,54 @@ pub fn take_bool(input: &mut Bytes) -> Result<bool, DecodeError> {
 /// Reads length-prefixed bytes as a slice of `input`, without a copy.
 ///
 /// # Errors
-/// [`DecodeError::Truncated`] when the length says more than there is.
+/// [`DecodeError::Truncated`] if the length is greater than the rest of `input`.
 pub fn take_bytes(input: &mut Bytes) -> Result<Bytes, DecodeError> {
     let length = take_u32(input)? as usize;
     if input.len() < length {
         return Err(DecodeError::Truncated);
     }
     Ok(input.split_to(length))
+}
+
+/// Appends the number of items, then each item.
+pub(crate) fn put_all<T>(
+    out: &mut Vec<u8>,
+    items: impl ExactSizeIterator<Item = T>,
+    mut put: impl FnMut(&mut Vec<u8>, T),
+) {
+    put_u32(out, items.len() as u32);
+    items.for_each(|item| put(out, item));
+}
+
+/// Reads what [`put_all`] wrote, and calls `take` for each item.
+pub(crate) fn take_all(
+    input: &mut Bytes,
+    mut take: impl FnMut(&mut Bytes) -> Result<(), DecodeError>,
+) -> Result<(), DecodeError> {
+    (0..take_u32(input)?).try_for_each(|_| take(input))
+}
+
+/// Appends the number of items, then each item.
+pub(crate) fn put_list<T: Encode>(out: &mut Vec<u8>, items: &[T]) {
+    put_all(out, items.iter(), |out, item| item.encode(out));
+}
+
+/// Reads what [`put_list`] wrote, with at most `limit` items.
+pub(crate) fn take_list<T: Decode>(input: &mut Bytes, limit: usize) -> Result<Vec<T>, DecodeError> {
+    let count = take_u32(input)? as usize;
+    if count > limit {
+        return Err(DecodeError::Invalid("number of items"));
+    }
+    (0..count).map(|_| T::decode(input)).collect()
+}
+
+/// Appends a value that may be absent.
+pub(crate) fn put_option<T: Encode>(out: &mut Vec<u8>, value: Option<&T>) {
+    out.push(u8::from(value.is_some()));
+    value.into_iter().for_each(|value| value.encode(out));
+}
+
+/// Reads what [`put_option`] wrote.
+pub(crate) fn take_option<T: Decode>(input: &mut Bytes) -> Result<Option<T>, DecodeError> {
+    if take_bool(input)? { T::decode(input).map(Some) } else { Ok(None) }
 }

@@ -1,11 +1,12 @@
-//! Decisions by name: any number of instances of a protocol that chooses one value, as one process.
+//! Named decisions: any number of instances of a protocol that chooses one value, as one process.
 //!
-//! A decision is made up of the roles that each node has of it, an [`Ensemble`] on every node. It
-//! comes to be on a node when somebody there asks for it, or when another node speaks of it. None
-//! is ever forgotten: that it was made is what it is for. One that nobody asks for takes no time.
+//! Each decision has its own roles on each node, in a [`ColocatedRoles`]. A node creates them when
+//! a local caller asks for the decision, or when another node sends a message about it. Decisions
+//! are never deleted, since their results must stay available. A decision without requests uses no
+//! CPU time.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
@@ -14,35 +15,36 @@ use bytes::Bytes;
 
 use crate::{
     codec::{Decode, DecodeError, Encode, put_bytes, take_bytes},
-    ensemble::Together,
-    ensemble::{Addressed, Ensemble, Entry, Roles},
+    colocated_roles::Colocated,
+    colocated_roles::{Addressed, ColocatedRoles, Entry, Roles},
     error::{RecoverError, SubmitError},
+    instances::Instances,
     log::{Decided, Index},
     paxos::{self, CHOSEN},
-    process::{Effect, Effects, Input, Process, Seat, Status, Submission, Ticket, Token},
+    process::{Effect, Effects, Input, Process, Status, Submission, Ticket, Token},
     role::{Next, Role, Seated, Step},
     time::Time,
 };
 
-/// How many decisions there may be. Each stays for good.
+/// The maximum number of decisions. They are never deleted.
 pub const DECISIONS_MAX: usize = 1 << 16;
 
-/// How long a name may be, in bytes.
+/// The maximum length of a name in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 
-/// For how long a decision is looked after that nobody waits for any more: others may still be at
+/// How long a decision still gets ticks after the last request, since other nodes may still work on
 /// it.
-const AWAKE: Duration = Duration::from_secs(60);
+const ACTIVE_TIME: Duration = Duration::from_secs(60);
 
 /// The name of a decision.
 pub type Name = Arc<str>;
 
-/// Something about one decision.
+/// A value that belongs to one decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named<T> {
-    /// Which.
+    /// The name of the decision.
     pub name: Name,
-    /// What.
+    /// The value.
     pub what: T,
 }
 
@@ -66,24 +68,26 @@ impl<T: Decode> Decode for Named<T> {
     }
 }
 
-/// Tells whether a decision can be called that.
+/// Returns whether `name` is a valid name for a decision.
 pub fn is_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(char::is_control)
 }
 
-/// What is asked of a decision.
+/// A request to a decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
-    /// Have something chosen, this value unless there is another. Answered by `Apply` with what is.
+    /// Choose a value: this one, unless another was chosen already. Answered by `Apply` with the
+    /// chosen value.
     Decide(Named<Submission>),
-    /// Tell what is chosen, if anything is: linearizably. Answered by `Apply`; without a value
-    /// nothing had been chosen when it was asked.
+    /// Return the chosen value, if there is one, with a linearizable read. Answered by `Apply`,
+    /// without a value if none had been chosen when the request arrived.
     Read(Named<Ticket>),
-    /// The journal would give up old records that decisions rest on.
+    /// The journal needs space: decisions must write new records for old ones that they still need.
     MakeRoom,
 }
 
-/// A protocol that chooses one value, as decisions take it: it is asked as Basic Paxos is.
+/// A protocol that chooses one value and can be used for decisions. It takes the same inputs as
+/// Basic Paxos.
 pub trait Decides: Roles<Record: Encode + Decode, Control = paxos::Control> {}
 
 impl<R: Roles<Record: Encode + Decode, Control = paxos::Control>> Decides for R {}
@@ -91,94 +95,51 @@ impl<R: Roles<Record: Encode + Decode, Control = paxos::Control>> Decides for R 
 /// The decisions of a node.
 #[derive(Clone, Debug)]
 pub struct Decisions<R: Decides> {
-    common: R::Common,
-    made: BTreeMap<Name, Decision<R>>,
-    /// Those that are looked after, and until when if nobody waits for them.
-    awake: BTreeMap<Name, Time>,
-    /// The youngest record of all, and up to where they are durable.
-    last: Token,
-    durable: Token,
-    /// Records that are not durable: their numbers, and whose they are, with their numbers there.
-    pending: VecDeque<(Token, Name, Token)>,
-    /// The oldest record that each decision needs.
-    needed: BTreeSet<(Token, Name)>,
-    /// The oldest of all, as the host was told last.
-    kept: Token,
-    /// The last record of those that were written anew, until it is durable: nothing is given up
-    /// before.
-    rewritten: Option<Token>,
+    instances: Instances<Name, R>,
+    results: BTreeMap<Name, DecisionResult>,
+    /// The decisions that get ticks, each with the time until which it gets them if no caller
+    /// waits.
+    active: BTreeMap<Name, Time>,
 }
 
-#[derive(Clone, Debug)]
-struct Decision<R: Decides> {
-    roles: Ensemble<R>,
+/// The result of a decision, and the callers that wait for it.
+#[derive(Clone, Debug, Default)]
+struct DecisionResult {
     chosen: Option<Bytes>,
-    /// Who waits here, and who does for the learner alone.
+    /// Callers that wait for an answer, and those that only wait until the learner knows the chosen
+    /// value.
     waiting: BTreeSet<Ticket>,
     ready: Vec<Ticket>,
-    /// The records that it rests on, with their numbers among all; the first is its record `first`.
-    records: VecDeque<(Token, Entry<R::Record>)>,
-    first: Token,
 }
 
-impl<R: Decides> Decision<R> {
-    /// Makes what a caller is told.
+impl DecisionResult {
+    /// Creates the answer for a caller.
     fn answer(&self, ticket: Ticket, at: Index) -> Decided {
         let command = self.chosen.clone().filter(|_| at > Index::ZERO);
         Decided { index: at, command, ticket: Some(ticket) }
     }
 
-    /// Tells whether somebody waits for what comes of it.
-    fn is_wanted(&self) -> bool {
+    /// Returns whether a caller waits for the result.
+    fn has_waiting_callers(&self) -> bool {
         !self.waiting.is_empty() || !self.ready.is_empty()
-    }
-
-    /// Gives up the records before one; returns the oldest that is left.
-    fn give_up(&mut self, before: Token) -> Option<Token> {
-        while self.first < before && self.records.pop_front().is_some() {
-            self.first = self.first.next();
-        }
-        self.oldest()
-    }
-
-    /// Returns the number among all of the oldest record that it rests on.
-    fn oldest(&self) -> Option<Token> {
-        self.records.iter().map(|(number, _)| *number).min()
-    }
-
-    fn number(&self, token: Token) -> Option<Token> {
-        let at = usize::try_from(token.0.checked_sub(self.first.0)?).ok()?;
-        self.records.get(at).map(|(number, _)| *number)
     }
 }
 
 impl<R: Decides> Decisions<R> {
-    /// Returns what was chosen, as far as this node knows.
+    /// Returns the chosen value, as far as this node knows.
     pub fn chosen(&self, name: &str) -> Option<&Bytes> {
-        self.made.get(name)?.chosen.as_ref()
+        self.results.get(name)?.chosen.as_ref()
     }
 
-    /// Returns the names of all that this node knows of, and whether it knows what was chosen.
+    /// Returns the names of all known decisions, each with whether this node knows the chosen
+    /// value.
     pub fn names(&self) -> impl Iterator<Item = (&Name, bool)> {
-        self.made.iter().map(|(name, decision)| (name, decision.chosen.is_some()))
+        self.instances.keys().map(|name| (name, self.chosen(name).is_some()))
     }
 
-    /// Tells whether nothing comes of ticks until something else happens.
+    /// Returns whether ticks have no effect until another input arrives.
     pub fn is_at_rest(&self) -> bool {
-        self.awake.is_empty()
-    }
-
-    /// Finds a decision, or lets it come to be; `None` where there are too many.
-    fn open(&mut self, name: &Name, now: Time) -> Option<&mut Decision<R>> {
-        if !self.made.contains_key(name) {
-            if self.made.len() >= DECISIONS_MAX || !is_name(name) {
-                return None;
-            }
-            let roles = Ensemble::recover(self.common.clone(), now, []);
-            let roles = roles.expect("without records nothing contradicts");
-            self.made.insert(Arc::clone(name), Decision::begin(roles));
-        }
-        self.made.get_mut(name)
+        self.active.is_empty()
     }
 
     fn on_control(&mut self, now: Time, control: Control, out: &mut Effects<Self>) {
@@ -187,170 +148,107 @@ impl<R: Decides> Decisions<R> {
             Control::Read(Named { name, what }) => {
                 (name, what, Input::Control(paxos::Control::Read(vec![what])))
             }
-            Control::MakeRoom => return self.make_room(out),
+            Control::MakeRoom => {
+                for (token, name, what) in self.instances.rewrite() {
+                    out.push(Effect::Persist { token, record: Named { name, what } });
+                }
+                return;
+            }
         };
-        let Some(decision) = self.open(&name, now) else {
+        if !is_name(&name) || !self.instances.create(&name, now, DECISIONS_MAX) {
             let error = SubmitError::Busy { limit: DECISIONS_MAX };
             return out.push(Effect::Answer { ticket, error });
-        };
-        decision.waiting.insert(ticket);
-        self.feed(&name, now, input, out);
+        }
+        self.results.entry(Arc::clone(&name)).or_default().waiting.insert(ticket);
+        self.step_decision(&name, now, input, out);
     }
 
-    /// Feeds an input to a decision's roles, and takes note of what they ask for.
-    fn feed(&mut self, name: &Name, now: Time, input: Input<Ensemble<R>>, out: &mut Effects<Self>) {
-        // Learners ask each other of their own accord: that alone must not keep all awake.
-        let mut moves = matches!(input, Input::Submit(_) | Input::Control(_));
-        let Some(decision) = self.made.get_mut(name) else { return };
-        let mut asked = Effects::default();
-        decision.roles.step(now, input, &mut asked);
-        for effect in asked.drain() {
-            moves |= matches!(effect, Effect::Persist { .. });
-            self.carry(name, effect, out);
+    /// Passes an input to a decision's roles, and handles their effects.
+    fn step_decision(
+        &mut self,
+        name: &Name,
+        now: Time,
+        input: Input<ColocatedRoles<R>>,
+        out: &mut Effects<Self>,
+    ) {
+        // Learners send requests to each other by themselves. Those alone must not keep a decision
+        // active.
+        let mut keeps_active = matches!(input, Input::Submit(_) | Input::Control(_));
+        for effect in self.instances.step(name, now, input) {
+            keeps_active |= matches!(effect, Effect::Persist { .. });
+            self.handle_effect(name, effect, out);
         }
-        if moves {
-            self.awake.insert(Arc::clone(name), now + AWAKE);
+        if keeps_active {
+            self.active.insert(Arc::clone(name), now + ACTIVE_TIME);
         }
     }
 
-    /// Passes on what a decision's roles ask for.
-    fn carry(&mut self, name: &Name, effect: Effect<Ensemble<R>>, out: &mut Effects<Self>) {
-        let decision = self.made.get_mut(name).expect("it has just been stepped");
+    /// Passes an effect of a decision's roles to the host.
+    fn handle_effect(
+        &mut self,
+        name: &Name,
+        effect: Effect<ColocatedRoles<R>>,
+        out: &mut Effects<Self>,
+    ) {
+        let result = self.results.entry(Arc::clone(name)).or_default();
         let named = || Arc::clone(name);
         out.push(match effect {
             Effect::Persist { token, record } => {
-                self.last = self.last.next();
-                if decision.records.is_empty() {
-                    self.needed.insert((self.last, named()));
-                }
-                decision.records.push_back((self.last, record.clone()));
-                self.pending.push_back((self.last, named(), token));
-                Effect::Persist { token: self.last, record: Named { name: named(), what: record } }
+                Effect::Persist { token, record: Named { name: named(), what: record } }
             }
             Effect::Send { to, message, after } => {
-                let after = after.and_then(|token| decision.number(token));
-                let after = after.filter(|token| *token > self.durable);
                 Effect::Send { to, message: Named { name: named(), what: message }, after }
             }
+            Effect::Compact { before } => Effect::Compact { before },
             Effect::Apply(decided) => {
                 let value = decided.into_iter().find_map(|decided| decided.command);
-                decision.chosen = decision.chosen.take().or(value);
-                let ready = std::mem::take(&mut decision.ready).into_iter();
+                result.chosen = result.chosen.take().or(value);
+                let ready = std::mem::take(&mut result.ready).into_iter();
                 if ready.len() == 0 {
                     return;
                 }
-                Effect::Apply(ready.map(|ticket| decision.answer(ticket, CHOSEN)).collect())
-            }
-            Effect::Compact { before } => {
-                let oldest = decision.oldest();
-                oldest.map(|oldest| self.needed.remove(&(oldest, named())));
-                let oldest = decision.give_up(before);
-                self.needed.extend(oldest.map(|oldest| (oldest, named())));
-                match self.compact() {
-                    Some(effect) => effect,
-                    None => return,
-                }
+                Effect::Apply(ready.map(|ticket| result.answer(ticket, CHOSEN)).collect())
             }
             Effect::ReadReady { ticket, at } => {
-                decision.waiting.remove(&ticket);
-                // The proposer may know that something is chosen before the learner knows what.
-                if at > Index::ZERO && decision.chosen.is_none() {
-                    decision.ready.push(ticket);
+                result.waiting.remove(&ticket);
+                // The proposer may know that a value was chosen before the learner has the value.
+                if at > Index::ZERO && result.chosen.is_none() {
+                    result.ready.push(ticket);
                     return;
                 }
-                Effect::Apply(vec![decision.answer(ticket, at)])
+                Effect::Apply(vec![result.answer(ticket, at)])
             }
             Effect::Answer { ticket, error } => {
-                decision.waiting.remove(&ticket);
+                result.waiting.remove(&ticket);
                 Effect::Answer { ticket, error }
             }
-            // There is no leader, no operator and no snapshot.
+            // Decisions have no leader, no requests of operators and no snapshots.
             Effect::Done { .. } | Effect::Route { .. } | Effect::Snapshot(_) => return,
         });
     }
 
-    /// Writes anew all that decisions rest on, since nothing else would: they are made once.
-    fn make_room(&mut self, out: &mut Effects<Self>) {
-        if self.rewritten.is_some() {
-            return;
-        }
-        self.needed.clear();
-        for (name, decision) in &mut self.made {
-            for (number, record) in &mut decision.records {
-                self.last = self.last.next();
-                *number = self.last;
-                let record = Named { name: Arc::clone(name), what: record.clone() };
-                out.push(Effect::Persist { token: self.last, record });
-            }
-            let oldest = decision.oldest();
-            self.needed.extend(oldest.map(|oldest| (oldest, Arc::clone(name))));
-        }
-        self.rewritten = Some(self.last);
-    }
-
-    fn compact(&mut self) -> Option<Effect<Self>> {
-        if self.rewritten.is_some() {
-            return None;
-        }
-        let before = self.needed.first().map_or_else(|| self.last.next(), |(oldest, _)| *oldest);
-        if before <= self.kept {
-            return None;
-        }
-        self.kept = before;
-        Some(Effect::Compact { before })
-    }
-
     fn on_persisted(&mut self, upto: Token, now: Time, out: &mut Effects<Self>) {
-        self.durable = self.durable.max(upto);
-        let mut durable: BTreeMap<Name, Token> = BTreeMap::new();
-        while let Some((_, name, token)) = self.pending.pop_front_if(|(at, ..)| *at <= upto) {
-            durable.insert(name, token);
+        for (name, upto) in self.instances.on_persisted(upto) {
+            self.step_decision(&name, now, Input::Persisted { upto }, out);
         }
-        for (name, upto) in durable {
-            self.feed(&name, now, Input::Persisted { upto }, out);
-        }
-        if self.rewritten.take_if(|last| *last <= upto).is_some() {
-            self.compact().into_iter().for_each(|effect| out.push(effect));
+        if let Some(before) = self.instances.compact() {
+            out.push(Effect::Compact { before });
         }
     }
 
-    /// Looks after those that are awake; what is chosen, and what nobody has asked for lately, is
-    /// not.
+    /// Passes a tick to all active decisions. A decision becomes inactive when its value is chosen,
+    /// or after some time without requests.
     fn on_tick(&mut self, now: Time, out: &mut Effects<Self>) {
-        for name in self.awake.keys().cloned().collect::<Vec<_>>() {
-            self.feed(&name, now, Input::Tick, out);
+        for name in self.active.keys().cloned().collect::<Vec<_>>() {
+            self.step_decision(&name, now, Input::Tick, out);
         }
-        let made = &self.made;
-        self.awake.retain(|name, until| {
-            let decision = made.get(name);
-            decision.is_some_and(|it| it.is_wanted() || it.chosen.is_none() && now < *until)
+        let results = &self.results;
+        self.active.retain(|name, until| match results.get(name) {
+            Some(it) => it.has_waiting_callers() || it.chosen.is_none() && now < *until,
+            None => now < *until,
         });
     }
 }
-
-impl<R: Decides> Decision<R> {
-    fn begin(roles: Ensemble<R>) -> Self {
-        let first = Token::default().next();
-        let (waiting, ready, records) = (BTreeSet::new(), Vec::new(), VecDeque::new());
-        Self { roles, chosen: None, waiting, ready, records, first }
-    }
-}
-
-/// Returns the records of each role from the last one back to where one is missing: what lies
-/// before that was given up, and is left of an attempt to write it anew.
-fn unbroken<R>(entries: BTreeMap<(Seat, Token), (Token, Entry<R>)>) -> VecDeque<(Token, Entry<R>)> {
-    let mut kept: VecDeque<(Token, Entry<R>)> = VecDeque::new();
-    for ((seat, token), entry) in entries.into_iter().rev() {
-        let next = kept.front().filter(|(_, next)| next.seat == seat);
-        if next.is_none_or(|(_, next)| next.token == token.next()) {
-            kept.push_front(entry);
-        }
-    }
-    kept
-}
-
-/// The records of a decision by role and number, each with its number among all.
-type Found<R> = BTreeMap<(Seat, Token), (Token, Entry<R>)>;
 
 impl<R: Decides> Process for Decisions<R> {
     type Config = R::Common;
@@ -363,46 +261,26 @@ impl<R: Decides> Process for Decisions<R> {
         now: Time,
         records: impl IntoIterator<Item = (Token, Self::Record)>,
     ) -> Result<Self, RecoverError> {
-        // What was written anew is there twice, if the journal has not given up the former.
-        let mut found: BTreeMap<Name, Found<R::Record>> = BTreeMap::new();
-        let (mut kept, mut last) = (None, Token::default());
-        for (number, Named { name, what }) in records {
-            found.entry(name).or_default().insert((what.seat, what.token), (number, what));
-            kept = kept.or(Some(number));
-            last = number;
-        }
-        let (mut made, mut awake, mut needed) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        for (name, entries) in found {
-            // By role, each in its order: the last attempt to write them anew may have got halfway.
-            let entries = unbroken(entries);
-            // Its records are counted anew in each life: what they are called outside is here.
-            let first = Token::default().next();
-            let counted =
-                entries.iter().zip(first.0..).map(|((_, it), at)| (Token(at), it.clone()));
-            let roles = Ensemble::recover(common.clone(), now, counted)?;
-            // The learner says what it knows when it looks at the time.
-            awake.insert(Arc::clone(&name), now + AWAKE);
-            let decision = Decision { records: entries, ..Decision::begin(roles) };
-            needed.extend(decision.oldest().map(|oldest| (oldest, Arc::clone(&name))));
-            made.insert(name, decision);
-        }
-        let (pending, kept) = (VecDeque::new(), kept.unwrap_or_default());
-        let rewritten = None;
-        Ok(Self { common, made, awake, last, durable: last, pending, needed, kept, rewritten })
+        let records = records.into_iter();
+        let records = records.map(|(token, Named { name, what })| (token, name, Some(what)));
+        let instances = Instances::recover(common, now, records)?;
+        // A learner reports the chosen value on a tick.
+        let active = instances.keys().map(|name| (Arc::clone(name), now + ACTIVE_TIME)).collect();
+        Ok(Self { instances, results: BTreeMap::new(), active })
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Effects<Self>) {
         match input {
             Input::Tick => self.on_tick(now, out),
             Input::Receive { from, message: Named { name, what } } => {
-                if self.open(&name, now).is_some() {
-                    self.feed(&name, now, Input::Receive { from, message: what }, out);
+                if is_name(&name) && self.instances.create(&name, now, DECISIONS_MAX) {
+                    self.step_decision(&name, now, Input::Receive { from, message: what }, out);
                 }
             }
             Input::Persisted { upto } => self.on_persisted(upto, now, out),
             Input::Control(control) => self.on_control(now, control, out),
             Input::Submit(_) | Input::Snapshot(_) => {
-                unreachable!("decisions are asked for by name, and take no snapshots")
+                unreachable!("decisions get requests by name, and have no snapshots")
             }
         }
     }
@@ -410,14 +288,14 @@ impl<R: Decides> Process for Decisions<R> {
 
 impl<R: Decides> Seated for Decisions<R> {
     type State = Self;
-    type Role = Together;
+    type Role = Colocated;
 
-    fn into_parts(self) -> (Self, Together) {
-        (self, Together)
+    fn into_parts(self) -> (Self, Colocated) {
+        (self, Colocated)
     }
 
-    /// There is nobody to take the seat.
-    fn preempt(_: &mut Self, _: Time, _: &Input<Self>, _: &mut Effects<Self>) -> Option<Together> {
+    /// There is no other role to change to.
+    fn preempt(_: &mut Self, _: Time, _: &Input<Self>, _: &mut Effects<Self>) -> Option<Colocated> {
         None
     }
 
@@ -425,9 +303,13 @@ impl<R: Decides> Seated for Decisions<R> {
     fn status(_: &Self, role: &'static str) -> Status {
         Status { role, ..Status::default() }
     }
+
+    fn is_idle(decisions: &Self) -> bool {
+        decisions.is_at_rest()
+    }
 }
 
-impl<R: Decides> Step<Decisions<R>> for Together {
+impl<R: Decides> Step<Decisions<R>> for Colocated {
     fn name(&self) -> &'static str {
         "decisions"
     }
@@ -446,4 +328,4 @@ impl<R: Decides> Step<Decisions<R>> for Together {
     fn retire(&mut self, _: &mut Decisions<R>, _: &mut Effects<Decisions<R>>) {}
 }
 
-impl<R: Decides> Role<Decisions<R>> for Together {}
+impl<R: Decides> Role<Decisions<R>> for Colocated {}

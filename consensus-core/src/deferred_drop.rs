@@ -1,8 +1,8 @@
-//! What was let go of, and is dropped little by little.
+//! Discarded data that is freed in small portions.
 //!
-//! A snapshot lets go of a hundred thousand entries at a time. Dropped at once they would halt
-//! their group for tens of milliseconds, and leave so much free memory in so many pieces that
-//! whoever asks for some next waits again.
+//! After a snapshot, 100,000 entries are discarded at a time. Freeing them at once would stop their
+//! group for tens of milliseconds. It would also fragment the free memory so much that the next
+//! allocations are slow.
 
 use std::{
     collections::VecDeque,
@@ -10,46 +10,47 @@ use std::{
     mem,
 };
 
-/// Things that nobody needs any more: no part of the state that they belonged to.
+/// Discarded values that are not freed yet. They are not part of the state any more.
 #[derive(Debug)]
-pub(crate) struct Remains<T>(VecDeque<T>);
+pub(crate) struct DeferredDrop<T>(VecDeque<T>);
 
-/// How many go while one comes: whatever is let go of is gone before as much has come again.
+/// How many values are freed when one is added to the state. So all are freed before as many new
+/// ones exist.
 const PER_NEW: usize = 2;
 
-/// How many go when the clock ticks: while nothing comes, too, they are to be gone within seconds.
+/// How many values are freed on a tick, so that all are freed within seconds even without new ones.
 const PER_TICK: usize = 1_024;
 
-impl<T> Remains<T> {
-    /// Adds things.
-    pub(crate) fn add(&mut self, mut things: VecDeque<T>) {
+impl<T> DeferredDrop<T> {
+    /// Adds discarded values.
+    pub(crate) fn add(&mut self, mut values: VecDeque<T>) {
         if self.0.is_empty() {
-            self.0 = things;
+            self.0 = values;
         } else {
-            self.0.append(&mut things);
+            self.0.append(&mut values);
         }
     }
 
-    /// Drops some, as something new comes to what they belonged to.
-    pub(crate) fn shrink(&mut self) {
+    /// Frees some values, since a new one was added to the state.
+    pub(crate) fn on_insert(&mut self) {
         if !self.0.is_empty() {
             self.drop_some(PER_NEW);
         }
     }
 
-    /// Drops some, as the clock ticks.
+    /// Frees some values on a tick.
     pub(crate) fn on_tick(&mut self) {
         if !self.0.is_empty() {
             self.drop_some(PER_TICK);
         }
     }
 
-    /// Tells whether there are no more of them than may go at once.
-    pub(crate) fn are_few(&self) -> bool {
+    /// Returns whether few enough are left to free them all at once.
+    pub(crate) fn can_clear_at_once(&self) -> bool {
         self.0.len() <= PER_TICK
     }
 
-    /// Drops all: nothing will come, and no clock tick.
+    /// Frees all values, since no new ones and no ticks will come.
     pub(crate) fn clear(&mut self) {
         mem::take(&mut self.0);
     }
@@ -57,33 +58,33 @@ impl<T> Remains<T> {
     fn drop_some(&mut self, count: usize) {
         self.0.drain(..count.min(self.0.len()));
         if self.0.is_empty() {
-            // Their room goes, too.
+            // Frees the capacity, too.
             mem::take(&mut self.0);
         }
     }
 }
 
-impl<T> Default for Remains<T> {
+impl<T> Default for DeferredDrop<T> {
     fn default() -> Self {
         Self(VecDeque::new())
     }
 }
 
-impl<T> Clone for Remains<T> {
+impl<T> Clone for DeferredDrop<T> {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl<T> PartialEq for Remains<T> {
+impl<T> PartialEq for DeferredDrop<T> {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl<T> Eq for Remains<T> {}
+impl<T> Eq for DeferredDrop<T> {}
 
-impl<T> Hash for Remains<T> {
+impl<T> Hash for DeferredDrop<T> {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -93,30 +94,30 @@ mod tests {
 
     use super::*;
 
-    // Goal: what is let go of goes little by little, and is all gone before as much has come again,
-    // or soon if nothing comes.
+    // Goal: discarded values are freed in portions. All are freed before as many new ones were
+    // added, or soon if none are.
     #[test]
-    fn remains_go_little_by_little() {
+    fn values_are_freed_in_portions() {
         let thing = Rc::new(());
         let many = |count| std::iter::repeat_n(Rc::clone(&thing), count).collect::<VecDeque<_>>();
-        let mut remains = Remains::default();
-        remains.add(many(100));
-        remains.shrink();
+        let mut discarded = DeferredDrop::default();
+        discarded.add(many(100));
+        discarded.on_insert();
         assert_eq!(Rc::strong_count(&thing), 1 + 100 - PER_NEW);
-        (1..50).for_each(|_| remains.shrink());
+        (1..50).for_each(|_| discarded.on_insert());
         assert_eq!(Rc::strong_count(&thing), 1);
 
-        remains.add(many(1_000));
-        remains.add(many(1_000));
-        remains.on_tick();
+        discarded.add(many(1_000));
+        discarded.add(many(1_000));
+        discarded.on_tick();
         assert_eq!(Rc::strong_count(&thing), 1 + 2_000 - PER_TICK);
-        assert!(remains.are_few());
-        remains.on_tick();
+        assert!(discarded.can_clear_at_once());
+        discarded.on_tick();
         assert_eq!(Rc::strong_count(&thing), 1);
 
-        remains.add(many(PER_TICK + 1));
-        assert!(!remains.are_few());
-        remains.clear();
+        discarded.add(many(PER_TICK + 1));
+        assert!(!discarded.can_clear_at_once());
+        discarded.clear();
         assert_eq!(Rc::strong_count(&thing), 1);
     }
 }

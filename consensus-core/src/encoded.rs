@@ -1,4 +1,4 @@
-//! What can be told of a value by how it is encoded.
+//! Functions that use the encoding of a value to learn something about it.
 
 use std::{
     fmt::Display,
@@ -9,10 +9,10 @@ use serde::ser::{self, Impossible, Serialize, SerializeStruct, Serializer};
 
 use crate::encoding::{Nils, write_state};
 
-/// Tells whether a value is encoded as the default of its type is.
+/// Returns whether a value has the same encoding as the default of its type.
 ///
-/// An argument that may be missing is left out while it has its default, in a hand-written command
-/// as in those of `#[replicated]`:
+/// An optional argument is left out of a command's encoding while it has its default. Commands of
+/// `#[replicated]` do so, and a command that is written by hand can do it like this:
 /// ```
 /// #[derive(serde::Serialize, serde::Deserialize)]
 /// enum Command {
@@ -24,7 +24,7 @@ use crate::encoding::{Nils, write_state};
 /// }
 /// ```
 pub fn is_default<T: Default + Serialize>(value: &T) -> bool {
-    // `Some(None)` is written like `None`, and must not pass for it.
+    // `Some(None)` has the same encoding as `None`, but is not the default.
     let mut default = Vec::new();
     if write_state(&mut default, &T::default(), Nils::Refused).is_err() {
         return false;
@@ -33,7 +33,7 @@ pub fn is_default<T: Default + Serialize>(value: &T) -> bool {
     write_state(&mut left, value, Nils::Refused).is_ok() && left.0.is_empty()
 }
 
-/// Takes the bytes that are expected, and refuses others.
+/// Accepts the expected bytes, and refuses others.
 struct Expected<'a>(&'a [u8]);
 
 impl Write for Expected<'_> {
@@ -47,20 +47,20 @@ impl Write for Expected<'_> {
     }
 }
 
-/// Returns the names of the fields that a struct is written with, those that are left out now and
-/// then included; nothing for what is written as no struct.
+/// Returns the names of a struct's fields in its encoding, including those that are sometimes left
+/// out. Empty if the value is not encoded as a struct.
 ///
-/// The fields themselves are not looked at.
+/// The values of the fields are ignored.
 pub fn encoded_fields(value: &impl Serialize) -> Vec<&'static str> {
     value.serialize(Names(Vec::new())).unwrap_or_default()
 }
 
-/// Writes down the names of the fields of a struct.
+/// Collects the names of a struct's fields.
 struct Names(Vec<&'static str>);
 
-/// Says that a value is no struct.
+/// The value is not a struct.
 #[derive(Debug, thiserror::Error)]
-#[error("it is no struct")]
+#[error("the value is not a struct")]
 struct NoStruct;
 
 impl ser::Error for NoStruct {
@@ -176,7 +176,7 @@ impl Serializer for Names {
     }
 
     fn is_human_readable(&self) -> bool {
-        // The log's encoding is not.
+        // The log's encoding is binary.
         false
     }
 }

@@ -1,4 +1,4 @@
-//! What can go wrong, one enum an operation, each with what it says about the effect.
+//! Errors: one enum for each operation. Each shows whether the operation may have taken effect.
 
 use std::time::Duration;
 
@@ -6,79 +6,81 @@ use serde::{Deserialize, Serialize};
 
 use crate::{change::ChangeError, members::NodeId};
 
-/// Whether the operation that failed has happened.
+/// Whether a failed operation has taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It has not happened and will not: repeating it is safe.
+    /// It has not taken effect and will not: repeating it is safe.
     NotApplied,
-    /// It has happened, and this is what came of it.
+    /// It has taken effect, and the result is known.
     Applied,
-    /// It may have happened, or may yet: only a repeat under the same identity is safe.
+    /// It may have taken effect, or may still do so. Only a repetition under the same identity is
+    /// safe.
     Unknown,
 }
 
-/// Why a protocol did not take, or did not finish, a command or a read.
+/// The reason why a protocol did not accept, or did not complete, a command or a read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubmitError {
     /// This replica does not lead; nothing was appended.
     #[error("this replica does not lead the group")]
     NotLeader {
-        /// Who does, as far as this replica knows.
+        /// The leader, as far as this replica knows.
         leader: Option<NodeId>,
     },
     /// This replica is a witness: it stores no commands, and has no state to read.
     #[error("this replica is a witness and has no state")]
     NoState {
-        /// Who leads, as far as this replica knows.
+        /// The leader, as far as this replica knows.
         leader: Option<NodeId>,
     },
-    /// The window of commands in flight is full; nothing was appended.
-    #[error("{limit} commands are in flight, the most this leader takes")]
+    /// The maximum number of commands is in flight; nothing was appended.
+    #[error("{limit} commands are in flight, which is the leader's limit; try again later")]
     Busy {
-        /// The window.
+        /// The maximum number.
         limit: usize,
     },
-    /// The group keeps as many idempotency keys as it may, and the command brings another; nothing
-    /// was appended.
-    #[error("{limit} idempotency keys of the last day are kept, the most that the group takes")]
+    /// The group stores the maximum number of idempotency keys, and the command has a new one;
+    /// nothing was appended.
+    #[error("the group stores {limit} idempotency keys of the last day, which is its limit")]
     TooManyKeys {
-        /// How many it takes.
+        /// The maximum number.
         limit: usize,
     },
     /// The disk is full; nothing was appended.
     #[error("the leader's disk is full")]
     StorageFull,
-    /// Leadership is on its way to another member, which will take the command; nothing was
+    /// Leadership is being transferred to another member, which will take the command; nothing was
     /// appended.
-    #[error("leadership is on its way to {to}")]
+    #[error("leadership is being transferred to {to}")]
     Transferring {
-        /// Who is to lead.
+        /// The next leader.
         to: NodeId,
     },
-    /// Leadership does not go where it was asked to go; this replica leads.
+    /// Leadership cannot be transferred as requested; this replica still leads.
     #[error(transparent)]
     Transfer(#[from] TransferError),
-    /// The state cannot be proven to be as fresh as a read wants it, and there is no leader to ask.
+    /// The replica cannot prove that its state is as fresh as a read requires, and there is no
+    /// leader to ask.
     #[error("the state may be older than the read allows")]
     TooStale {
-        /// How old it is at most; `None` if nothing is known since the replica started.
+        /// The maximum age of the state; `None` if nothing is known since the replica started.
         age: Option<Duration>,
     },
-    /// The group's members keep no leases, which the read is to rest on.
-    #[error("the members of the group keep no leases")]
+    /// The read requires leases, which the group's members do not use.
+    #[error("the members of the group do not use leases")]
     NoLeases,
-    /// The membership does not change as it was asked to; nothing was appended.
+    /// The requested membership change was refused; nothing was appended.
     #[error(transparent)]
     Change(#[from] ChangeError),
-    /// The leadership ended while the command was on its way: it may still be committed.
+    /// The replica lost leadership while the command was in flight: it may still be committed.
     #[error("leadership ended while the command was in flight")]
     LeadershipLost,
 }
 
 impl SubmitError {
-    /// Tells whether the command may have happened all the same.
+    /// Returns whether the command may have taken effect.
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::NotLeader { .. }
@@ -96,44 +98,44 @@ impl SubmitError {
     }
 }
 
-/// Why a leader does not hand its leadership over.
+/// The reason why a leader does not hand over leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
     /// Only a voting member can lead.
-    #[error("{to} is no voting member of the group")]
+    #[error("{to} is not a voter of the group")]
     NotAVoter {
-        /// Who was to lead.
+        /// The requested node.
         to: NodeId,
     },
-    /// The leader has heard of nobody lately who could lead.
-    #[error("no follower that could lead was heard of lately")]
+    /// No other voter that could lead has answered the leader recently.
+    #[error("no follower that can lead has answered recently")]
     NoFollower,
-    /// Leadership is on its way to somebody else.
-    #[error("leadership is on its way to {to} already")]
+    /// Leadership is already being transferred to another member.
+    #[error("leadership is already being transferred to {to}")]
     UnderWay {
-        /// Who is to lead.
+        /// The next leader.
         to: NodeId,
     },
-    /// The one that was to lead has not caught up, or has not won, within an election timeout; or
-    /// it would not lead.
-    #[error("{to} did not take the lead in time, or would not")]
+    /// The target did not catch up, or did not win its election, within an election timeout; or it
+    /// refused to lead.
+    #[error("{to} did not become leader in time, or refused to")]
     Aborted {
-        /// Who was to lead.
+        /// The target.
         to: NodeId,
     },
 }
 
-/// Why a process cannot be rebuilt from its records.
+/// The reason why a process cannot be rebuilt from its records.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoverError {
     /// Two records cannot both be true.
     #[error("record {token} contradicts the ones before it: {reason}")]
     Contradiction {
-        /// The record that does not fit.
+        /// The record with the contradiction.
         token: u64,
-        /// What does not fit.
+        /// A description of the contradiction.
         reason: &'static str,
     },
 }

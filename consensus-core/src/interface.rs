@@ -1,4 +1,4 @@
-//! What a state machine can be asked, by name.
+//! The names and arguments of a state machine's operations.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -18,7 +18,7 @@ pub struct Operation {
     pub name: &'static str,
     /// Its arguments in order.
     pub arguments: &'static [Argument],
-    /// What its author says of it.
+    /// Its documentation.
     pub doc: &'static str,
 }
 
@@ -31,14 +31,16 @@ pub struct Argument {
     pub kind: &'static str,
 }
 
-/// How many forms of an operation are told apart by which optional arguments it has.
+/// The maximum number of forms of an operation. Forms differ in the optional arguments that they
+/// have.
 const FORMS_MAX: usize = 1 << 8;
 
 impl Interface {
-    /// Returns a number for each command and query, which tells whether two programs mean the same
-    /// by it: its kind, its name, and its arguments with their types as written.
+    /// Returns a fingerprint of each command and query, of its kind, its name, and its arguments
+    /// with their types as written. If two programs have the same fingerprint, they mean the same
+    /// operation.
     ///
-    /// A caller needs all operations that it calls to be there; more do not matter.
+    /// A caller needs the operations that it calls. Additional ones do not matter.
     pub fn fingerprints(&self) -> impl Iterator<Item = u64> {
         self.operations().map(|(kind, operation)| {
             let all: Vec<&Argument> = operation.arguments.iter().collect();
@@ -47,7 +49,7 @@ impl Interface {
     }
 
     /// Returns the fingerprint of each operation without its optional arguments, and whether it has
-    /// such: callers leave them out.
+    /// any. Callers may leave them out.
     ///
     /// `optional` is [`StateMachine::optional_arguments`](crate::StateMachine::optional_arguments).
     pub fn needed(
@@ -63,8 +65,8 @@ impl Interface {
         })
     }
 
-    /// Returns the fingerprints under which callers may know the operations: with and without each
-    /// of the optional arguments.
+    /// Returns the fingerprints that callers may have for the operations: with and without each of
+    /// the optional arguments.
     pub fn accepted(&self, optional: impl Fn(&str) -> &'static [&'static str]) -> BTreeSet<u64> {
         let needed = self.needed(&optional).map(|(needed, _)| needed);
         let forms = self.operations().flat_map(|(kind, operation)| {
@@ -73,7 +75,7 @@ impl Interface {
         needed.chain(forms.map(|form| form.fingerprint)).collect()
     }
 
-    /// Returns the forms in which programs may know each command, the whole one first.
+    /// Returns the forms in which programs may know each command, the complete one first.
     pub fn command_forms(
         &self,
         optional: impl Fn(&str) -> &'static [&'static str],
@@ -89,7 +91,7 @@ impl Interface {
     }
 }
 
-/// A command or query as a program knows it.
+/// A command or query in the form in which a program knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Form {
     /// Its fingerprint.
@@ -123,7 +125,7 @@ fn fingerprint(kind: &str, name: &str, arguments: &[&Argument]) -> u64 {
     twox_hash::XxHash3_64::oneshot(text.as_bytes())
 }
 
-/// An operation in words: `add(by: i64)`.
+/// The signature of an operation as text: `add(by: i64)`.
 struct Signature<'a> {
     name: &'a str,
     arguments: &'a [&'a Argument],

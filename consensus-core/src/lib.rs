@@ -10,21 +10,23 @@
     deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, clippy::disallowed_types)
 )]
 
+pub mod atomic_commit;
 pub mod client;
 pub mod codec;
+pub mod colocated_roles;
 pub mod decisions;
 pub mod encoding;
-pub mod ensemble;
-pub mod fast_paxos;
 pub mod identity;
+mod instances;
 pub mod journal;
 pub mod multi_paxos;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-pub mod numbering;
-pub mod paxos;
+#[doc(hidden)]
+pub mod pbft;
 pub mod quorum;
 pub mod raft;
+pub mod record_mux;
 pub mod releases;
 pub mod replica;
 pub mod role;
@@ -32,36 +34,49 @@ pub mod saga;
 pub mod sim;
 pub mod snapshot;
 pub mod table;
+pub mod transaction;
 
 mod change;
 mod deferred_drop;
 mod encoded;
 mod error;
 mod interface;
+mod keyed;
+mod leadership;
 mod log;
+mod log_protocol;
 mod members;
 mod membership;
-#[cfg(not(feature = "mutants"))]
-mod mutants;
+mod mutation;
 mod process;
 mod read;
-mod rounds;
+mod single_decree;
 mod state_machine;
 mod time;
+
+#[deprecated(note = "renamed to `colocated_roles`")]
+pub use colocated_roles as ensemble;
+#[deprecated(note = "renamed to `record_mux`")]
+pub use record_mux as numbering;
 
 pub use change::{CONTACT_BYTES_MAX, Change, ChangeError, MEMBERS_MAX};
 pub use encoded::{encoded_fields, is_default};
 pub use error::{Outcome, RecoverError, SubmitError, TransferError};
 pub use log::{Decided, Index};
+pub use log_protocol::{LogConfig, LogProtocol};
 pub use members::{InvalidNodeId, Members, NodeId};
 pub use membership::Membership;
-/// What draws numbers from [`Cx::rng`].
+/// The trait with the methods of the generator that [`Cx::rng`] returns.
 pub use rand_chacha::rand_core::Rng;
 
 pub use interface::{Argument, Form, Interface, Operation};
+pub use keyed::{ForKey, Keyed};
+#[allow(deprecated, reason = "the former name")]
+pub use process::Seat;
 pub use process::{
-    Address, Effect, Effects, GroupId, Input, Process, Seat, Status, Submission, Ticket, Token,
+    Address, Effect, Effects, GroupId, Input, Process, RoleId, Status, Submission, Ticket, Token,
 };
 pub use read::{CommitToken, InvalidCommitToken, Read, ReadLevel};
+pub use single_decree::{fast_paxos, paxos};
 pub use state_machine::{Cx, Key, StateError, StateMachine, operation_name, read_state};
 pub use time::{Time, WallTime};

@@ -1,4 +1,4 @@
-//! Positions in a replicated log, and what the log hands to the replica.
+//! Positions in a replicated log, and the entries that the log passes to the replica.
 
 use std::fmt;
 
@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use crate::process::Ticket;
 
-/// A position in a replicated log, from 1; zero stands before the first entry.
+/// A position in a replicated log, from 1. Zero is the position before the first entry.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub u64);
 
 impl Index {
-    /// Before the first entry.
+    /// The position before the first entry.
     pub const ZERO: Self = Self(0);
 
     /// Returns the position that follows.
@@ -39,14 +39,14 @@ impl fmt::Debug for Index {
     }
 }
 
-/// An entry that was decided.
+/// A committed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decided {
     /// Its position.
     pub index: Index,
-    /// The command; `None` for an entry of the protocol's own, which the replica skips.
+    /// The command; `None` for an entry of the protocol itself, which the replica skips.
     pub command: Option<Bytes>,
-    /// The submission that it answers, where it was submitted to this replica in the present
-    /// tenure.
+    /// The ticket of the command, if it was submitted to this replica since it last became the
+    /// leader.
     pub ticket: Option<Ticket>,
 }

@@ -1,4 +1,4 @@
-//! Who takes part in a group.
+//! Node ids, and sets of voters.
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct NodeId(u64);
 
 impl NodeId {
-    /// Makes the id `number`; `None` for zero, which no node has.
+    /// Creates the id `number`; `None` for zero, which is not a valid id.
     pub const fn new(number: u64) -> Option<Self> {
         if number == 0 { None } else { Some(Self(number)) }
     }
@@ -60,14 +60,14 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// One set of voters, of whom a majority decides.
+/// A set of voters. A majority of them decides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Members {
     voters: BTreeSet<NodeId>,
 }
 
 impl Members {
-    /// Makes the set of `voters`; `None` if there are none.
+    /// Creates the set of `voters`; `None` if there are none.
     pub fn new(voters: impl IntoIterator<Item = NodeId>) -> Option<Self> {
         let voters: BTreeSet<_> = voters.into_iter().collect();
         (!voters.is_empty()).then_some(Self { voters })
@@ -78,13 +78,13 @@ impl Members {
         self.voters.iter().copied()
     }
 
-    /// Tells whether `node` votes.
+    /// Returns whether `node` is a voter.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node)
     }
 
-    /// Tells whether there are no voters: the half that a configuration lacks while it is not
-    /// joint.
+    /// Returns whether there are no voters. In a configuration that is not joint, one of the two
+    /// halves is empty.
     pub fn is_empty(&self) -> bool {
         self.voters.is_empty()
     }

@@ -1,8 +1,8 @@
-//! The configuration of a group: who votes, who only follows, and who is gone for good
+//! The configuration of a group: its voters, its learners, and the ids of removed members
 //! (dissertation 4.3).
 //!
-//! While voters change, the configuration is joint: two sets of voters decide together, each by a
-//! majority of its own.
+//! While voters change, the configuration is joint: two sets of voters decide together, each by its
+//! own majority.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,12 +21,12 @@ use crate::{
     quorum::{Quorum, Tally, Verdict},
 };
 
-/// Who takes part in a group. It is shared, so that a copy costs nothing.
+/// The members of a group. Clones share memory, so they are cheap.
 ///
-/// The empty one is that of a node which is to join and has not heard from the group yet.
+/// It is empty on a node that will join and has received nothing from the group yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership(
-    /// None of the empty one: statuses begin with it.
+    /// `None` if the membership is empty, so that a default status needs no allocation.
     Option<Arc<Parts>>,
 );
 
@@ -40,19 +40,20 @@ impl Hash for Membership {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Parts {
-    /// Who votes; in a joint configuration, who will.
+    /// The voters; in a joint configuration, the new ones.
     pub(crate) voters: Members,
-    /// Who voted before, while the configuration is joint.
+    /// The previous voters, while the configuration is joint.
     pub(crate) outgoing: Members,
-    /// Who does not vote, or will not once the configuration is no longer joint.
+    /// Members that do not vote, or will not vote once the configuration is no longer joint.
     pub(crate) learners: BTreeSet<NodeId>,
-    /// Learners that will vote when they have caught up, and whom each takes the place of.
+    /// Learners that will become voters when they have caught up, each with the member that it will
+    /// replace, if any.
     pub(crate) joining: BTreeMap<NodeId, Option<NodeId>>,
     /// Members that store no commands.
     pub(crate) witnesses: BTreeSet<NodeId>,
     /// Ids of members that were removed.
     pub(crate) retired: BTreeSet<NodeId>,
-    /// Where members are reached.
+    /// The addresses of members.
     pub(crate) contacts: BTreeMap<NodeId, String>,
 }
 
@@ -71,8 +72,8 @@ impl Membership {
         self.0.as_deref().unwrap_or_else(|| &EMPTY)
     }
 
-    /// Returns the same membership with member `node` reached at `contact`, which the core never
-    /// reads.
+    /// Returns the same membership with the address `contact` for the member `node`. The core never
+    /// uses addresses.
     #[must_use]
     pub fn with_contact(mut self, node: NodeId, contact: impl Into<String>) -> Self {
         let (is_member, contact) = (self.is_member(node), contact.into());
@@ -82,7 +83,7 @@ impl Membership {
         self
     }
 
-    /// Returns the same membership with member `node` storing no commands.
+    /// Returns the same membership with the member `node` as a witness, which stores no commands.
     #[must_use]
     pub fn with_witness(mut self, node: NodeId) -> Self {
         let is_member = self.is_member(node);
@@ -92,28 +93,28 @@ impl Membership {
         self
     }
 
-    /// Returns who votes; in a joint configuration, who will once it is left.
+    /// Returns the voters; in a joint configuration, the new ones.
     pub fn voters(&self) -> &Members {
         &self.parts().voters
     }
 
-    /// Returns who voted before a change that is under way; nobody otherwise.
+    /// Returns the previous voters during a change, else an empty set.
     pub fn outgoing(&self) -> &Members {
         &self.parts().outgoing
     }
 
-    /// Returns who does not vote, or will not once the change under way is over.
+    /// Returns the members that do not vote, or will not vote after the change under way.
     pub fn learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.parts().learners.iter().copied()
     }
 
-    /// Returns the learners that will vote when they have caught up, each with the member whose
-    /// place it takes, if it takes one's.
+    /// Returns the learners that will become voters when they have caught up, each with the member
+    /// that it will replace, if any.
     pub fn joining(&self) -> impl Iterator<Item = (NodeId, Option<NodeId>)> + '_ {
         self.parts().joining.iter().map(|(node, replaced)| (*node, *replaced))
     }
 
-    /// Returns the ids that were removed, and are never to be used again.
+    /// Returns the ids of removed members. They must never be used again.
     pub fn retired(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.parts().retired.iter().copied()
     }
@@ -125,54 +126,54 @@ impl Membership {
         voters.chain(learners.iter().copied()).collect::<BTreeSet<_>>().into_iter()
     }
 
-    /// Returns where `node` is reached, if that was said.
+    /// Returns the address of `node`, if known.
     pub fn contact(&self, node: NodeId) -> Option<&str> {
         self.parts().contacts.get(&node).map(String::as_str)
     }
 
-    /// Tells whether two sets of voters decide together (dissertation 4.3).
+    /// Returns whether two sets of voters decide together (dissertation 4.3).
     pub fn is_joint(&self) -> bool {
         !self.parts().outgoing.is_empty()
     }
 
-    /// Tells whether nobody is a member: a node that is to join knows no more.
+    /// Returns whether there are no members, as on a node that has not joined yet.
     pub fn is_empty(&self) -> bool {
         self.parts().voters.is_empty() && self.parts().learners.is_empty()
     }
 
-    /// Tells whether the vote of `node` counts, in either half.
+    /// Returns whether `node` is a voter in either half.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.parts().voters.is_voter(node) || self.parts().outgoing.is_voter(node)
     }
 
-    /// Tells whether `node` follows and does not vote.
+    /// Returns whether `node` is a member without a vote.
     pub fn is_learner(&self, node: NodeId) -> bool {
         self.parts().learners.contains(&node) && !self.is_voter(node)
     }
 
-    /// Tells whether `node` takes part.
+    /// Returns whether `node` is a member.
     pub fn is_member(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.parts().learners.contains(&node)
     }
 
-    /// Tells whether `node` stores no commands.
+    /// Returns whether `node` is a witness, which stores no commands.
     pub fn is_witness(&self, node: NodeId) -> bool {
         self.parts().witnesses.contains(&node)
     }
 
-    /// Tells whether `node` was removed: its id is never to be used again.
+    /// Returns whether `node` was removed. Its id must never be used again.
     pub fn is_retired(&self, node: NodeId) -> bool {
         self.parts().retired.contains(&node)
     }
 
-    /// Tells whether `node` alone decides everything.
+    /// Returns whether `node` is the only voter.
     pub fn is_alone(&self, node: NodeId) -> bool {
         let mut others = self.parts().voters.voters().chain(self.parts().outgoing.voters());
         self.parts().voters.is_voter(node) && others.all(|voter| voter == node)
     }
 
-    /// Says who takes part, for people: `1 2 3`, or `1 2 4 <- 1 2 3` while it is joint, then the
-    /// learners, as `+5`.
+    /// Returns the members as text for people: `1 2 3`, or `1 2 4 <- 1 2 3` if it is joint, then
+    /// the learners, as `+5`.
     pub fn describe(&self) -> String {
         let name = |node: NodeId| {
             let witness = if self.is_witness(node) { "w" } else { "" };
@@ -190,12 +191,13 @@ impl Membership {
         text
     }
 
-    /// Judges votes: won where each half is, lost where either is.
+    /// Returns the result of a vote: won if it is won in both halves, lost if it is lost in either.
     pub fn verdict(&self, tally: &Tally) -> Verdict {
         Quorum::of(self).verdict(tally)
     }
 
-    /// Returns the largest value that a majority of each half has `reached`.
+    /// Returns the largest value that a majority of each half has reached, where `reached` returns
+    /// the value of a node.
     pub fn reached_by_majority<T: Ord + Copy + Default>(
         &self,
         reached: impl FnMut(NodeId) -> T,
@@ -204,7 +206,7 @@ impl Membership {
     }
 }
 
-/// What a member is, in the encoding.
+/// The flags of a member in the encoding.
 const VOTER: u8 = 1;
 const OUTGOING: u8 = 2;
 const LEARNER: u8 = 4;
@@ -247,9 +249,9 @@ impl Decode for Membership {
             let flags = take_u8(input)?;
             let has = |flag: u8| flags & flag != 0;
             let is_known = flags <= VOTER | OUTGOING | LEARNER | JOINING | WITNESS;
-            // Who neither votes nor learns takes no part, and only learners join.
+            // Each entry must be a voter or a learner, and only learners can be joining.
             let is_member = has(VOTER) || has(OUTGOING) || has(LEARNER);
-            // One membership has one encoding.
+            // Members are in ascending order, so a membership has only one encoding.
             let follows = last < Some(node);
             last = Some(node);
             if !is_known
@@ -312,7 +314,7 @@ mod tests {
     // common (dissertation 4.3).
     // Method: every set of voters, against every set that wins in one half alone.
     #[test]
-    fn joint_majorities_meet_those_of_each_half() {
+    fn joint_quorums_intersect_those_of_each_half() {
         let halves: [(&[u64], &[u64]); 4] = [
             (&[1, 2, 3], &[1, 2, 3, 4, 5]),
             (&[3, 4, 5], &[1, 2, 3]),
@@ -335,7 +337,7 @@ mod tests {
         }
     }
 
-    // Goal: R7, a half of one voter decides nothing for the other half.
+    // Goal: R7, a half with a single voter decides nothing for the other half.
     #[test]
     fn half_of_one_voter_does_not_decide_alone() {
         let membership = joint(&[1, 2, 3], &[1]);
@@ -345,7 +347,7 @@ mod tests {
         assert!(!membership.is_alone(node(1)));
     }
 
-    // Goal: nobody wins, and nothing is reached, where nobody votes.
+    // Goal: without voters no vote is won, and no value is reached.
     #[test]
     fn empty_membership_decides_nothing() {
         let mut tally = Tally::default();
@@ -358,7 +360,7 @@ mod tests {
     // could have written.
     // Method: one with a member of each kind; then each byte of it changed, and each cut.
     #[test]
-    fn encoding_keeps_everything() {
+    fn membership_encoding_round_trips() {
         let parts = Parts {
             voters: members(&[1, 2, 9]),
             outgoing: members(&[1, 2, 3]),

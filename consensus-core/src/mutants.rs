@@ -1,135 +1,101 @@
-//! Known bugs that a build with the feature `mutants` can put back, one at a time, to prove that
-//! the tests are strong enough.
+//! The list of all known bugs that can be put back.
 //!
-//! A guard that protects safety names the bug that it prevents, and asks whether it was put back.
-//! Without the feature the answer is a constant `false` and nothing is stored.
-//!
-//! The lists grow with each release, so programs must not match on them. Bugs that were added after
-//! the first release are hidden from the documentation, and stand behind the others.
+//! Each release may add bugs, so programs must not match on them exhaustively. Bugs that were added
+//! after the first release are hidden from the documentation, and come last.
 
-#[cfg(feature = "mutants")]
 use std::{fmt, str::FromStr};
 
-#[cfg(feature = "mutants")]
-use crate::{client, fast_paxos, identity, multi_paxos, paxos, raft, replica, saga, snapshot};
+use crate::{
+    atomic_commit, client, fast_paxos, identity, multi_paxos, paxos, pbft, raft, replica, saga,
+    snapshot, transaction,
+};
 
-/// The bug of kind `M` that was put back, if any.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Bugs<M> {
-    #[cfg(feature = "mutants")]
-    put_back: Option<M>,
-    #[cfg(not(feature = "mutants"))]
-    put_back: std::marker::PhantomData<M>,
-}
-
-impl<M> Default for Bugs<M> {
-    fn default() -> Self {
-        Self { put_back: Default::default() }
-    }
-}
-
-impl<M: Copy + PartialEq> Bugs<M> {
-    #[cfg(feature = "mutants")]
-    pub(crate) fn only(mutant: M) -> Self {
-        Self { put_back: Some(mutant) }
-    }
-
-    /// Tells whether `mutant` was put back; never without the feature.
-    #[cfg(feature = "mutants")]
-    pub(crate) fn has(self, mutant: M) -> bool {
-        self.put_back == Some(mutant)
-    }
-
-    /// Tells whether `mutant` was put back; never without the feature.
-    #[cfg(not(feature = "mutants"))]
-    #[inline(always)]
-    pub(crate) const fn has(self, _: M) -> bool {
-        false
-    }
-}
-
-/// Makes an enum of bugs: each variant with its name, what pins it, and the rule that it breaks.
-macro_rules! mutants {
-    (
-        pinned by $pinned_by:ident, $what:literal;
-        $($(#[$doc:meta])* $variant:ident = $name:literal, $pin:literal, $rule:literal;)+
-    ) => {
-        /// A known bug; each variant breaks one rule.
+/// Creates [`Bug`] from the parts that have known bugs. Each part names the function that returns
+/// the script or test for a rule.
+macro_rules! known_bugs {
+    ($($(#[$attribute:meta])* $part:ident($mutant:ty), $pinned_by:ident;)+) => {
+        /// A known bug of any part.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[cfg_attr(
-            not(feature = "mutants"),
-            expect(unreachable_pub, reason = "it is public where it can be put back")
-        )]
-        pub enum Mutant {
-            $($(#[$doc])* $variant,)+
+        pub enum Bug {
+            $($(#[$attribute])* $part($mutant),)+
         }
 
-        #[cfg(feature = "mutants")]
-        impl Mutant {
-            /// All of them, in the order of the code that they are about.
-            pub const ALL: &'static [Self] = &[$(Self::$variant),+];
+        impl Bug {
+            /// Returns all bugs.
+            pub fn all() -> impl Iterator<Item = Self> {
+                let none = std::iter::empty();
+                $(let none = none.chain(<$mutant>::ALL.iter().copied().map(Self::$part));)+
+                none
+            }
 
-            /// Returns the name, as it is written on a command line.
+            /// Returns the name, which is unique.
             pub fn name(self) -> &'static str {
                 match self {
-                    $(Self::$variant => $name,)+
+                    $(Self::$part(mutant) => mutant.name(),)+
+                }
+            }
+
+            /// Returns whether a few thousand random runs do not show the bug reliably.
+            pub fn is_seldom(self) -> bool {
+                match self {
+                    $(Self::$part(mutant) => mutant.is_seldom(),)+
                 }
             }
 
             /// Returns the rule that is broken.
             pub fn rule(self) -> &'static str {
                 match self {
-                    $(Self::$variant => $rule,)+
+                    $(Self::$part(mutant) => mutant.rule(),)+
                 }
             }
 
-            #[doc = concat!("Returns ", $what, " that pins the rule.")]
-            pub fn $pinned_by(self) -> &'static str {
+            /// Returns the golden script or the test that checks the rule.
+            pub fn pinned_by(self) -> &'static str {
                 match self {
-                    $(Self::$variant => $pin,)+
+                    $(Self::$part(mutant) => mutant.$pinned_by(),)+
                 }
             }
         }
     };
 }
-pub(crate) use mutants;
 
-/// A known bug of any part.
-#[cfg(feature = "mutants")]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Bug {
+known_bugs! {
     /// Of Raft.
-    Raft(raft::Mutant),
-    /// Of what applies commands.
-    Replica(replica::Mutant),
-    /// Of what asks for them.
-    Client(client::Mutant),
-    /// Of what keeps snapshots.
-    Snapshot(snapshot::Mutant),
+    Raft(raft::Mutant), script;
+    /// Of the replica, which applies commands.
+    Replica(replica::Mutant), test;
+    /// Of the client, which sends commands.
+    Client(client::Mutant), test;
+    /// Of the storage of snapshots.
+    Snapshot(snapshot::Mutant), test;
     /// Of Paxos.
-    Paxos(paxos::Mutant),
+    Paxos(paxos::Mutant), script;
     /// Of Multi-Paxos.
-    MultiPaxos(multi_paxos::Mutant),
+    MultiPaxos(multi_paxos::Mutant), script;
     /// Of Fast Paxos.
-    FastPaxos(fast_paxos::Mutant),
+    FastPaxos(fast_paxos::Mutant), script;
     /// Of sagas.
-    Saga(saga::Mutant),
+    Saga(saga::Mutant), test;
     /// Of the checks of a node's identity.
     #[doc(hidden)]
-    Identity(identity::Mutant),
+    Identity(identity::Mutant), test;
+    /// Of transactions across groups.
+    #[doc(hidden)]
+    Transaction(transaction::Mutant), test;
+    /// Of Paxos Commit.
+    #[doc(hidden)]
+    PaxosCommit(atomic_commit::paxos_commit::Mutant), test;
+    /// Of three-phase commit.
+    #[doc(hidden)]
+    ThreePhaseCommit(atomic_commit::three_phase::Mutant), test;
+    /// Of PBFT.
+    #[doc(hidden)]
+    Pbft(pbft::Mutant), test;
 }
 
-#[cfg(feature = "mutants")]
 impl Bug {
-    /// Returns all bugs.
-    pub fn all() -> impl Iterator<Item = Self> {
-        let decisions = Self::of_paxos().chain(Self::of_fast_paxos());
-        let logs = Self::of_raft().chain(Self::of_multi_paxos());
-        logs.chain(decisions).chain(Self::of_sagas())
-    }
-
-    /// Returns the bugs that a group under Raft can show: Raft's, the replica's, the client's,
-    /// those of snapshots and of identities.
+    /// Returns the bugs that a group under Raft can show: those of Raft, the replica, the client,
+    /// snapshots and identities.
     pub fn of_raft() -> impl Iterator<Item = Self> {
         let raft = raft::Mutant::ALL.iter().copied().map(Self::Raft);
         let replica = replica::Mutant::ALL.iter().copied().map(Self::Replica);
@@ -139,7 +105,7 @@ impl Bug {
         raft.chain(replica).chain(client).chain(snapshot).chain(identity)
     }
 
-    /// Returns the bugs of what hosts do about releases, clocks and disks, whatever the protocol.
+    /// Returns the bugs in how hosts handle releases, clocks and disks, with any protocol.
     pub fn of_hosts() -> impl Iterator<Item = Self> {
         use replica::Mutant;
         let replica = [
@@ -160,7 +126,7 @@ impl Bug {
         paxos::Mutant::ALL.iter().copied().map(Self::Paxos)
     }
 
-    /// Returns the bugs that a group under Multi-Paxos alone can show.
+    /// Returns the bugs that only a group under Multi-Paxos can show.
     pub fn of_multi_paxos() -> impl Iterator<Item = Self> {
         multi_paxos::Mutant::ALL.iter().copied().map(Self::MultiPaxos)
     }
@@ -170,88 +136,24 @@ impl Bug {
         fast_paxos::Mutant::ALL.iter().copied().map(Self::FastPaxos)
     }
 
+    /// Returns the bugs that transactions can show.
+    pub fn of_transactions() -> impl Iterator<Item = Self> {
+        transaction::Mutant::ALL.iter().copied().map(Self::Transaction)
+    }
+
     /// Returns the bugs that sagas can show.
     pub fn of_sagas() -> impl Iterator<Item = Self> {
         saga::Mutant::ALL.iter().copied().map(Self::Saga)
     }
-
-    /// Returns the name, which no other bug has.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Raft(mutant) => mutant.name(),
-            Self::Replica(mutant) => mutant.name(),
-            Self::Client(mutant) => mutant.name(),
-            Self::Snapshot(mutant) => mutant.name(),
-            Self::Identity(mutant) => mutant.name(),
-            Self::Paxos(mutant) => mutant.name(),
-            Self::MultiPaxos(mutant) => mutant.name(),
-            Self::FastPaxos(mutant) => mutant.name(),
-            Self::Saga(mutant) => mutant.name(),
-        }
-    }
-
-    /// Tells whether random runs of a few thousand seeds show it too seldom to be counted on.
-    pub fn is_seldom(self) -> bool {
-        match self {
-            Self::Raft(mutant) => mutant.is_seldom(),
-            Self::Paxos(mutant) => mutant.is_seldom(),
-            Self::FastPaxos(mutant) => mutant.is_seldom(),
-            Self::MultiPaxos(mutant) => mutant.is_seldom(),
-            // No run has two processes of a node, or shortens a journal.
-            Self::Identity(mutant) => mutant != identity::Mutant::OldDiskAccepted,
-            // The states of simulations can all be read back.
-            Self::Snapshot(mutant) => mutant == snapshot::Mutant::SnapshotNotReadBack,
-            Self::Replica(mutant) => matches!(
-                mutant,
-                replica::Mutant::AcknowledgedRequestExecuted
-                    | replica::Mutant::AdvanceAgesKeys
-                    // The replies of simulations are short.
-                    | replica::Mutant::KeyGoesWithReply
-            ),
-            Self::Client(_) | Self::Saga(_) => false,
-        }
-    }
-
-    /// Returns the rule that is broken.
-    pub fn rule(self) -> &'static str {
-        match self {
-            Self::Raft(mutant) => mutant.rule(),
-            Self::Replica(mutant) => mutant.rule(),
-            Self::Client(mutant) => mutant.rule(),
-            Self::Snapshot(mutant) => mutant.rule(),
-            Self::Identity(mutant) => mutant.rule(),
-            Self::Paxos(mutant) => mutant.rule(),
-            Self::MultiPaxos(mutant) => mutant.rule(),
-            Self::FastPaxos(mutant) => mutant.rule(),
-            Self::Saga(mutant) => mutant.rule(),
-        }
-    }
-
-    /// Returns the golden script or the test that pins the rule.
-    pub fn pinned_by(self) -> &'static str {
-        match self {
-            Self::Raft(mutant) => mutant.script(),
-            Self::Replica(mutant) => mutant.test(),
-            Self::Client(mutant) => mutant.test(),
-            Self::Snapshot(mutant) => mutant.test(),
-            Self::Identity(mutant) => mutant.test(),
-            Self::Paxos(mutant) => mutant.script(),
-            Self::MultiPaxos(mutant) => mutant.script(),
-            Self::FastPaxos(mutant) => mutant.script(),
-            Self::Saga(mutant) => mutant.test(),
-        }
-    }
 }
 
-#[cfg(feature = "mutants")]
 impl fmt::Display for Bug {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-/// No bug has the name that was asked for.
-#[cfg(feature = "mutants")]
+/// No known bug has the requested name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no known bug is called {name:?}")]
 pub struct UnknownBug {
@@ -259,7 +161,6 @@ pub struct UnknownBug {
     pub name: String,
 }
 
-#[cfg(feature = "mutants")]
 impl FromStr for Bug {
     type Err = UnknownBug;
 

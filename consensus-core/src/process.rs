@@ -1,20 +1,20 @@
 //! The contract between a protocol and its host (a node's actors, or the simulator).
 //!
 //! A [`Process`] consumes one [`Input`] and appends [`Effect`]s, in the order in which they must
-//! happen. What has to be durable before a message may leave is named by a [`Token`], never
-//! implied.
+//! happen. If a message may only leave after a record is durable, the effect names the record's
+//! [`Token`].
 //!
 //! # Time and roles
 //!
-//! Nothing in the core reads a clock, draws randomness but from a seed, or iterates over a hash
-//! table (`consensus-core/clippy.toml`). Time is the host's monotonic clock, which goes on while
-//! the machine is suspended; wall time enters only inside commands.
+//! The core never reads a clock, never uses randomness without a seed, and never iterates over a
+//! hash table (`consensus-core/clippy.toml`). Time is the host's monotonic clock, which continues
+//! while the machine is suspended. Wall time occurs only inside commands.
 //!
-//! **Roles** that exclude each other are structs that hold only their own data; what they share is
-//! a `State` that moves. `role::advance` knows the rules above all roles (a later term makes a
-//! follower) and the loop of `Redeliver`. The core's enum and the role actors both call it, so they
-//! cannot differ. Transitions demand proof: only `candidate.rs` can make the `Elected` that
-//! `Leader::new` takes.
+//! **Roles** that exclude each other are structs that hold only their own data. The data that they
+//! share is a `State`, which moves from one role to the next. `role::advance` applies the rules for
+//! all roles (a later term makes a follower) and the loop of `Redeliver`. The core's enum and the
+//! role actors both call it, so they cannot differ. Transitions need a proof: only `candidate.rs`
+//! can create the `Elected` that `Leader::new` takes.
 
 use std::fmt;
 
@@ -29,34 +29,33 @@ use crate::{
     time::Time,
 };
 
-/// A deterministic automaton: no clock, no I/O, no threads, no randomness of its own.
+/// A deterministic state machine of a protocol: no clock, no I/O, no threads, no randomness of its
+/// own.
 pub trait Process: Sized + fmt::Debug + Clone + Send + 'static {
-    /// What the automaton is built from.
+    /// The configuration.
     type Config;
-    /// What it says to its peers.
+    /// A message to a peer.
     type Message: Clone + fmt::Debug + Send + 'static;
     /// One durable fact.
     type Record: Clone + fmt::Debug + Send + 'static;
-    /// The protocol's own inputs besides the shared ones.
+    /// The protocol's own inputs, in addition to the shared ones.
     type Control: Clone + fmt::Debug + Send + 'static;
 
-    /// Rebuilds the automaton from what was durable, oldest record first, each with the token it
-    /// was persisted under.
+    /// Rebuilds the process from its durable records, the oldest first, each with its token.
     ///
     /// # Errors
-    /// [`RecoverError`] when the records contradict each other or the configuration.
+    /// [`RecoverError`] if the records contradict each other or the configuration.
     fn recover(
         config: Self::Config,
         now: Time,
         records: impl IntoIterator<Item = (Token, Self::Record)>,
     ) -> Result<Self, RecoverError>;
 
-    /// Consumes one input and appends its consequences to `out`, in the order in which they must
-    /// happen.
+    /// Consumes one input and appends its effects to `out`, in the order in which they must happen.
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Effects<Self>);
 }
 
-/// A replicated group, the same number on every member: a hash of the group's name.
+/// The id of a replicated group, the same on every member: a hash of the group's name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId(pub u64);
 
@@ -73,29 +72,35 @@ impl fmt::Debug for GroupId {
     }
 }
 
-/// Which seat of a group a message is for; protocols with one seat use [`Seat::ONLY`].
+/// The id of one of a node's roles in a group. Protocols in which a node has one role at a time use
+/// [`RoleId::ONLY`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Seat(pub u8);
+pub struct RoleId(pub u8);
 
-impl Seat {
-    /// The seat of a protocol whose roles exclude each other, as Raft's do.
+impl RoleId {
+    /// The only role that a node has at a time, as in Raft.
     pub const ONLY: Self = Self(0);
 }
 
-/// Where a message of a group goes: a seat of that group on a node.
+#[deprecated(note = "renamed to `RoleId`")]
+pub use self::RoleId as Seat;
+
+/// The receiver of a message of a group: a role on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     /// The node.
     pub node: NodeId,
-    /// The seat of the group there.
-    pub seat: Seat,
+    /// The role on that node.
+    pub seat: RoleId,
 }
 
-/// Correlates a submitted command or read with its answer. Unique within one host's lifetime.
+/// The id of a submitted command or read. The answer repeats it. It is unique during one run of the
+/// host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// The number of a record within its process, from 1, without gaps; it survives restarts.
+/// The number of a record within its process, from 1, without gaps. Numbering continues after a
+/// restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -110,57 +115,58 @@ impl Token {
 /// A client's command on its way into the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Submission {
-    /// Correlates the answer.
+    /// The id that the answer repeats.
     pub ticket: Ticket,
     /// The encoded command, opaque to the protocol.
     pub command: bytes::Bytes,
 }
 
-/// What a host tells a process.
+/// An input from the host to a process.
 #[derive(Clone, Debug)]
 pub enum Input<P: Process> {
-    /// An occasion to look at the time. Missed ticks coalesce.
+    /// The clock has advanced. The host may merge several ticks into one.
     Tick,
     /// A peer's message; `from` was authenticated by the transport.
     Receive {
-        /// Who sent it.
+        /// The sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: P::Message,
     },
     /// Clients' commands.
     Submit(Vec<Submission>),
-    /// Every record up to and including this one is durable.
+    /// All records up to this one are durable.
     Persisted {
-        /// The youngest durable record.
+        /// The latest durable record.
         upto: Token,
     },
-    /// What has come of snapshots.
+    /// The result of a snapshot operation.
     Snapshot(Report),
     /// The protocol's own input.
     Control(P::Control),
 }
 
-/// What a process asks of its host.
+/// An action that a process requests from its host.
 #[derive(Clone, Debug)]
 pub enum Effect<P: Process> {
-    /// To be made durable, in order of the tokens; answered by [`Input::Persisted`].
+    /// Make a record durable, in the order of the tokens. Answered by [`Input::Persisted`].
     Persist {
         /// The record's number.
         token: Token,
-        /// What must survive.
+        /// The record.
         record: P::Record,
     },
-    /// To a peer. The network may lose it.
+    /// Send a message to a role. The network may lose it.
     Send {
-        /// The peer's seat.
+        /// The receiver.
         to: Address,
-        /// What to say.
+        /// The message.
         message: P::Message,
-        /// Holds the message back until that record is durable; `None` lets it go at once.
+        /// The record that must be durable before the message is sent; `None` if it can be sent at
+        /// once.
         after: Option<Token>,
     },
-    /// Decided: hand them to the replica, in order.
+    /// Committed entries: pass them to the replica, in order.
     Apply(Vec<Decided>),
     /// A linearizable read may be answered once everything up to `at` is applied.
     ReadReady {
@@ -169,29 +175,29 @@ pub enum Effect<P: Process> {
         /// The index that the read must see.
         at: Index,
     },
-    /// A command or read that will not be served here.
+    /// A command or read is refused, or was not completed.
     Answer {
         /// The command or read.
         ticket: Ticket,
-        /// Why, and whether it may have happened all the same.
+        /// The reason, which shows whether the command may have taken effect.
         error: SubmitError,
     },
-    /// What an operator asked the protocol for is done.
+    /// An operator's request is completed.
     Done {
         /// The request.
         ticket: Ticket,
     },
-    /// Clients' requests go to this member from now on, or nowhere while there is no leader.
+    /// Send clients' requests to this member from now on; `None` while there is no leader.
     Route {
-        /// The leader as far as this replica knows.
+        /// The leader, as far as this replica knows.
         leader: Option<NodeId>,
     },
-    /// Records older than `before` are not needed to recover any more.
+    /// Records older than `before` are no longer needed for a restart.
     Compact {
         /// The oldest record that is still needed.
         before: Token,
     },
-    /// Something is to be done with snapshots; answered by [`Input::Snapshot`].
+    /// Carry out a snapshot operation. Answered by [`Input::Snapshot`].
     Snapshot(Order),
 }
 
@@ -213,12 +219,12 @@ impl<P: Process> Effects<P> {
         self.list.push(effect);
     }
 
-    /// Removes and yields all effects, in order; the allocation is kept for the next batch.
+    /// Removes and returns all effects, in order. The allocation is kept for the next batch.
     pub fn drain(&mut self) -> std::vec::Drain<'_, Effect<P>> {
         self.list.drain(..)
     }
 
-    /// Tells whether nothing is to be done.
+    /// Returns whether there are no effects.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -229,40 +235,40 @@ impl<P: Process> Effects<P> {
     }
 }
 
-/// What a replica tells operators of its protocol.
+/// The status of a replica's protocol, for operators.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// The role that holds the seat, in the paper's noun, lower case.
+    /// The name of the present role, as in the paper, in lower case.
     pub role: &'static str,
-    /// The leader as far as this replica knows.
+    /// The leader, as far as this replica knows.
     pub leader: Option<NodeId>,
-    /// The leadership clock: Raft's term.
+    /// The leadership clock: in Raft the term.
     pub term: u64,
     /// The last index known to be committed.
     pub committed: Index,
     /// The last index of the log, committed or not.
     pub last: Index,
-    /// The last index that the snapshot covers which the log rests on; zero without one.
+    /// The last index in the snapshot before the log; zero if there is none.
     pub snapshot: Index,
-    /// The first index of the log in memory; what lies before is in the snapshot alone.
+    /// The first index of the log in memory. Earlier entries are only in the snapshot.
     pub first: Index,
-    /// The member that leadership is on its way to.
+    /// The member to which leadership is being transferred.
     pub transfer: Option<NodeId>,
-    /// How much this replica is preferred as a leader.
+    /// The replica's priority as a leader.
     pub priority: u8,
-    /// Whether this replica keeps leases.
+    /// Whether this replica uses leases.
     pub lease: bool,
-    /// Until when, by this node's monotonic clock, this leader may answer reads from its lease,
-    /// unless it is renewed; `None` where it has none to speak of.
+    /// Until when this leader may answer reads under its lease, unless it is renewed, by this
+    /// node's monotonic clock; `None` if it has no lease.
     pub lease_until: Option<Time>,
-    /// Whether the disk has been at work on the same record for an election timeout.
+    /// Whether the disk has not finished the same record for an election timeout.
     pub disk_stalls: bool,
-    /// Who takes part, as far as this replica knows.
+    /// The membership, as far as this replica knows.
     pub membership: Membership,
 }
 
 impl Status {
-    /// Adds what is told by a role of the same node that stands beside the one that told this.
+    /// Combines this status with that of a concurrent role of the same node.
     #[must_use]
     pub fn and(self, other: &Self) -> Self {
         Self {

@@ -10,18 +10,18 @@ use crate::{
     membership::Membership,
 };
 
-/// What a tally amounts to so far.
+/// The result of a vote so far.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// A majority granted.
     Won,
-    /// So many refused that no majority can grant any more.
+    /// So many members refused that no majority can grant any more.
     Lost,
-    /// Neither yet.
+    /// Neither is certain yet.
     Pending,
 }
 
-/// Votes of distinct nodes: a duplicate counts once. Whose votes count, the membership says.
+/// The votes of distinct nodes. A duplicate counts once. The membership decides whose votes count.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     granted: BTreeSet<NodeId>,
@@ -29,7 +29,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Counts the vote of `from`; its first vote stands.
+    /// Counts the vote of `from`. Only its first vote counts.
     pub fn count(&mut self, from: NodeId, granted: bool) {
         if self.has(from) {
             return;
@@ -41,12 +41,12 @@ impl Tally {
         }
     }
 
-    /// Tells whether the vote of `node` is counted.
+    /// Returns whether `node` has voted.
     pub(crate) fn has(&self, node: NodeId) -> bool {
         self.granted.contains(&node) || self.refused.contains(&node)
     }
 
-    /// Feeds the votes to `out`, under other names.
+    /// Hashes the votes into `out`, with the nodes renamed by `name`.
     pub(crate) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
         let Self { granted, refused } = self;
         for votes in [granted, refused] {
@@ -55,12 +55,12 @@ impl Tally {
     }
 }
 
-/// What decides under a membership: a majority of its voters, or of both its halves (dissertation
-/// 4.3).
+/// The quorums of a membership: a majority of its voters, or of both halves if it is joint
+/// (dissertation 4.3).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Quorum<'a> {
     halves: [&'a Members; 2],
-    /// By how many fewer than a majority it is taken for one, as known bugs do.
+    /// How many voters fewer than a majority are enough. Only known bugs set it.
     short_by: usize,
 }
 
@@ -69,18 +69,18 @@ impl<'a> Quorum<'a> {
         Self { halves: [membership.voters(), membership.outgoing()], short_by: 0 }
     }
 
-    /// Asks the new half of a joint configuration only, as a known bug does.
+    /// Ignores the old half of a joint configuration, as a known bug does.
     pub(crate) fn new_half(self) -> Self {
         let [voters, _] = self.halves;
         Self { halves: [voters, voters], ..self }
     }
 
-    /// Is content with `short_by` fewer than a majority, as a known bug is.
+    /// Accepts `short_by` voters fewer than a majority, as a known bug does.
     pub(crate) fn short_by(self, short_by: usize) -> Self {
         Self { short_by, ..self }
     }
 
-    /// A half without voters decides nothing and hinders nothing.
+    /// Returns the halves that have voters. An empty half has no influence.
     fn halves(&self) -> impl Iterator<Item = &'a Members> {
         self.halves.into_iter().filter(|half| !half.is_empty())
     }
@@ -89,7 +89,8 @@ impl<'a> Quorum<'a> {
         half.majority().saturating_sub(self.short_by).max(1)
     }
 
-    /// Judges votes: won where each half is, lost where either is, or where nobody votes.
+    /// Returns the result of a vote: won if it is won in both halves, lost if it is lost in either,
+    /// or if there are no voters.
     pub(crate) fn verdict(&self, tally: &Tally) -> Verdict {
         let verdicts = self.halves().map(|half| {
             let needed = self.needed(half);
@@ -111,10 +112,10 @@ impl<'a> Quorum<'a> {
         worst.unwrap_or(Verdict::Lost)
     }
 
-    /// Returns the largest value that enough voters of each half have `reached`; the least one if
-    /// nobody votes.
+    /// Returns the largest value that enough voters of each half have reached, or the default if
+    /// there are no voters. `reached` returns the value of a node.
     ///
-    /// Sorted ascending, that is the element at position n - majority(n) of each half.
+    /// In each half that is the element at position n - majority(n) in ascending order.
     pub(crate) fn reached<T: Ord + Copy + Default>(
         &self,
         mut reached: impl FnMut(NodeId) -> T,
@@ -165,9 +166,10 @@ mod tests {
         }
     }
 
-    // Goal: QS-P01, a vote delivered twice counts once; and a stranger's does not count (QS-P02).
+    // Goal: QS-P01, a vote that arrives twice counts once; QS-P02, the vote of a node that is not a
+    // member does not count.
     #[test]
-    fn duplicates_and_strangers_do_not_count() {
+    fn duplicate_and_non_member_votes_do_not_count() {
         let members = members(5);
         let mut tally = Tally::default();
         for _ in 0..3 {
@@ -178,7 +180,7 @@ mod tests {
         assert_eq!(members.verdict(&tally), Verdict::Pending);
     }
 
-    // Goal: QS-P03, two of four are no majority, and one of two is none.
+    // Goal: QS-P03, two of four voters are not a majority, nor is one of two.
     #[test]
     fn half_is_no_majority() {
         let up_to = |count: u64| move |node: NodeId| if node.number() <= count { 7_u64 } else { 0 };
@@ -190,7 +192,7 @@ mod tests {
     // Goal: R8, what a majority has reached is the most that one has, in whatever order it is told.
     // Method: all ways in which five voters may have reached one of four values, against counting.
     #[test]
-    fn majority_of_five_has_reached_it() {
+    fn value_reached_by_majority_is_the_highest() {
         let members = members(5);
         for way in 0..4_u64.pow(5) {
             let value = |node: NodeId| way / 4_u64.pow(node.number() as u32 - 1) % 4;
@@ -201,9 +203,9 @@ mod tests {
         }
     }
 
-    // Goal: refusals by so many that no majority is left lose the tally at once.
+    // Goal: a vote is lost as soon as the members that have not refused are fewer than a majority.
     #[test]
-    fn enough_refusals_lose() {
+    fn vote_is_lost_when_no_majority_is_left() {
         let members = members(3);
         let mut tally = Tally::default();
         tally.count(node(2), false);

@@ -1,4 +1,4 @@
-//! How fresh the answer to a query must be, and the token by which a caller reads its own writes.
+//! The consistency levels of queries, and the token with which a caller reads its own writes.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -9,23 +9,23 @@ use crate::{
     process::{GroupId, Ticket},
 };
 
-/// What a query is promised. A replica that cannot keep it refuses the query.
+/// The consistency level of a query. A replica that cannot guarantee it refuses the query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ReadLevel {
-    /// It sees every command that was answered anywhere before it was asked.
+    /// The query sees every command that was answered anywhere before the query was sent.
     #[default]
     Linearizable,
-    /// As linearizable, as long as clocks differ in rate by no more than the group declares: the
-    /// leader may answer without a word to others (dissertation 6.4.1). Where it cannot, it has a
-    /// majority confirm the read. For groups whose members keep leases.
+    /// As linearizable, if clocks differ in rate by no more than the group is configured for. The
+    /// leader may answer without contacting other members (dissertation 6.4.1). If it has no lease,
+    /// it lets a majority confirm the read. For groups whose members use leases.
     Lease,
-    /// It sees every command that was answered anywhere up to `max_lag` before it was asked, by the
-    /// clock of the replica that answers.
+    /// The query sees every command that was answered anywhere up to `max_lag` before it was sent,
+    /// by the clock of the replica that answers.
     Stale {
-        /// How old the state may be.
+        /// The maximum age of the state.
         max_lag: Duration,
     },
-    /// It sees everything up to this index: what a [`CommitToken`] stands for.
+    /// The query sees everything up to this index, which is part of a [`CommitToken`].
     After {
         /// The index.
         index: Index,
@@ -43,20 +43,20 @@ impl fmt::Display for ReadLevel {
     }
 }
 
-/// A read as a protocol takes it.
+/// A read, in the form in which a protocol gets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Read {
-    /// Correlates the answer.
+    /// The id that the answer repeats.
     pub ticket: Ticket,
-    /// What it is promised.
+    /// The consistency level.
     pub level: ReadLevel,
 }
 
-/// A place in the log of a group at or after the entry of a command: whoever reads after it sees
-/// what the command did, on any replica.
+/// A position in the log of a group, at or after the entry of a command. A read with this token
+/// sees the effect of the command, on any replica.
 ///
-/// It is opaque, and good for as long as the group lives. As text, in headers and in what serde
-/// writes for people, it is what [`Display`](fmt::Display) writes and [`FromStr`] reads.
+/// It is opaque, and valid as long as the group exists. Its text form, in headers and in
+/// human-readable serde formats, is that of [`Display`](fmt::Display) and [`FromStr`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct CommitToken {
     group: GroupId,
@@ -64,17 +64,17 @@ pub struct CommitToken {
 }
 
 impl CommitToken {
-    /// Makes the token of what `group` has at `index`.
+    /// Creates the token for `index` in the log of `group`.
     pub fn new(group: GroupId, index: Index) -> Self {
         Self { group, index }
     }
 
-    /// Returns the group whose token it is.
+    /// Returns the group to which the token belongs.
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// Returns the index that a read after it must see.
+    /// Returns the index that a read with this token must see.
     pub fn index(&self) -> Index {
         self.index
     }
@@ -86,9 +86,9 @@ impl fmt::Display for CommitToken {
     }
 }
 
-/// A text is no commit token.
+/// The text is not a commit token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this is no commit token; pass one on as it came with the answer to a command")]
+#[error("this is not a commit token; use a token from the answer to a command unchanged")]
 pub struct InvalidCommitToken;
 
 impl FromStr for CommitToken {
@@ -123,9 +123,9 @@ impl<'de> Deserialize<'de> for CommitToken {
 mod tests {
     use super::*;
 
-    // Goal: a token comes back from its text, and what is none is refused, whatever it is.
+    // Goal: a token can be read from its text, and any other text is refused.
     #[test]
-    fn token_is_read_as_it_is_written() {
+    fn commit_token_round_trips_as_text() {
         let token = CommitToken::new(GroupId::named("hits"), Index(42));
         assert_eq!(token.to_string().parse(), Ok(token));
         for text in ["", "-", "42", "0-1", "+123456789abcdef-1", "0123456789abcdef-", "x-1"] {

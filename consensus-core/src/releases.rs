@@ -1,35 +1,37 @@
-//! Which releases the members of a group run, and what the group can use.
+//! The releases that the members of a group run, and the features that the group can use.
 //!
-//! Each node says what its program knows of a group: its versions, its commands and their
+//! Each node reports what its program knows of a group: its versions, its commands and their
 //! arguments. The leader [raises](GroupCommand::Raise) the group's versions when all members know
-//! later ones. A command that some voter does not know is refused by the node that takes the call.
+//! later ones. If a member that stores commands does not know a command, the node that takes the
+//! call refuses it.
 //!
 //! # How it works
 //!
-//! The members of a group may run two releases of a program, and of this framework. Nodes name in
-//! their greetings and answers what they know beyond version 3 of the wire protocol
-//! (`transport/features.rs`), and are sent nothing that they have not named.
+//! The members of a group may run two releases of a program, and of this framework. Nodes list the
+//! features that they know beyond version 3 of the wire protocol in their greetings and answers
+//! (`transport/features.rs`). They get no message that needs another feature.
 //!
-//! A replica that meets an entry which its program cannot read stops there (`replica/stopped.rs`):
-//! the state stays as it is, and later entries are kept, within the backlog's bound. Its actor
-//! hands the lead over, sends reads to the leader, and says in the log, in `status` and in
-//! `/readyz` what is missing. It goes on after a restart with a program that can read the entry. A
-//! snapshot whose state the program cannot read stops it in the same way. The leader reads each
-//! command before it proposes it, so one bad request stops no replica.
+//! A replica stops at an entry that its program cannot read (`replica/stopped.rs`). Its state does
+//! not change any more, and later entries are kept within the limit of the backlog. Its actor hands
+//! over leadership and sends reads to the leader. It reports the missing feature in the log, in
+//! `status` and in `/readyz`. The replica continues after a restart with a program that can read
+//! the entry. A snapshot with an unreadable state stops it in the same way. The leader decodes each
+//! command before it proposes it, so an invalid request stops no replica.
 //!
-//! Each replica tells the others its program's version, commands and fields (`releases.rs`,
-//! `replica/releases.rs` of the actors). A node of the first release says nothing; it is greeted as
-//! by a client, with each command, to find out which ones it knows (`transport/probe.rs`). The node
-//! that takes a call refuses a command that a voter does not know. When all members that store
-//! commands have announced a later version, the leader raises the group to it by a log entry. From
-//! that entry on `cx.version()` is the new one on every replica, commands with a later `since` are
-//! taken, and new fields change.
+//! Each replica sends the others its program's version, commands and fields (`releases.rs`,
+//! `replica/releases.rs` of the actors). A node of the first release sends nothing. To find out
+//! which commands it knows, other nodes send it a client's greeting for each command
+//! (`transport/probe.rs`). The node that takes a call refuses a command that some member does not
+//! know. When all members that store commands have announced a later version, the leader raises the
+//! group to it by a log entry. From that entry on `cx.version()` returns the new version on every
+//! replica, commands with a later `since` are accepted, and new fields change.
 //!
-//! Commands of the framework itself (`replica/group_command.rs`) stand in the log as users' do, in
-//! a session or under a key. Their first byte is one that MessagePack never uses. One of them
-//! passes over an entry that no release can read. Only a leader that has stopped at that entry
-//! takes it. Replicas look for it beyond the entry before they apply that one; a replica that has
-//! applied it all the same discards its state and takes a snapshot of another.
+//! Commands of the framework itself (`replica/group_command.rs`) are in the log like those of
+//! users, in a session or under a key. Their first byte is one that MessagePack never uses. One of
+//! them skips an entry that no release can read. Only a leader that has stopped at that entry
+//! accepts it. Replicas look for this command after the unreadable entry before they apply that
+//! entry. A replica that has already applied it discards its state, and installs a snapshot of
+//! another replica.
 
 mod duties;
 
@@ -41,28 +43,29 @@ use serde::de::IgnoredAny;
 pub use self::duties::{Duty, NotAdmitted};
 use crate::{
     codec::{Decode, DecodeError, Encode, put_bytes, put_u32, take_bool, take_bytes, take_u32},
-    encoded::encoded_fields,
+    keyed::without_key,
     members::NodeId,
     replica::{GroupCommand, Program, Versions},
     state_machine::{StateMachine, operation_name},
 };
 
-/// The most commands, arguments of one, or fields that a release names.
+/// The maximum number of commands, of arguments of a command, and of fields in a release.
 const NAMES_MAX: usize = 1 << 16;
 
-/// What a node's program knows of a group.
+/// The versions, commands and fields that a node's program knows for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
     versions: Versions,
-    /// The arguments of each command; `None` where only the name is known.
+    /// The arguments of each command.
     commands: BTreeMap<String, BTreeSet<String>>,
     fields: Vec<String>,
-    /// Whether the node's replica applies nothing more.
+    /// Whether the node's replica has stopped at an entry or a snapshot that its program cannot
+    /// read.
     is_stopped: bool,
 }
 
 impl Release {
-    /// Returns what this program knows of `S`.
+    /// Returns the release of this program for `S`.
     pub fn of<S: StateMachine>(program: Program) -> Self {
         let known = S::INTERFACE.commands.iter().filter(|command| program.knows(command.name));
         let commands = known.map(|command| {
@@ -77,9 +80,10 @@ impl Release {
         }
     }
 
-    /// Returns what a node knows that says nothing of it: one of the first release.
+    /// Returns the assumed release of a node that does not report one, since it runs the first
+    /// release.
     ///
-    /// `knows` tells which of the commands of `S` its program has, with all their arguments.
+    /// `knows` returns whether its program has a command of `S`, with all arguments.
     pub fn unsaid<S: StateMachine>(knows: impl Fn(&str) -> bool) -> Self {
         let mut release = Self::of::<S>(Program::of::<S>());
         release.versions = Versions::FIRST;
@@ -88,7 +92,7 @@ impl Release {
         release
     }
 
-    /// Notes that the node's program does not know these arguments of a command.
+    /// Removes the arguments `lacks` of a command, which the node's program does not know.
     #[must_use]
     pub fn without_arguments(mut self, command: &str, lacks: &[&str]) -> Self {
         if let Some(arguments) = self.commands.get_mut(command) {
@@ -97,7 +101,7 @@ impl Release {
         self
     }
 
-    /// Notes whether the node's replica applies nothing more.
+    /// Sets whether the node's replica has stopped.
     #[must_use]
     pub fn stopped(mut self, is_stopped: bool) -> Self {
         self.is_stopped = is_stopped;
@@ -109,28 +113,28 @@ impl Release {
         self.versions
     }
 
-    /// Tells whether the node's replica applies nothing more.
+    /// Returns whether the node's replica has stopped.
     pub fn is_stopped(&self) -> bool {
         self.is_stopped
     }
 }
 
-/// What one node knows of the releases that the members of a group run.
+/// The releases of a group's members, as far as one node knows them.
 #[derive(Clone, Debug)]
 pub struct Releases {
     own: Release,
     others: BTreeMap<NodeId, Release>,
-    /// The version of the program that the group is raised to at most.
+    /// The highest program version to which the group may be raised.
     limit: u32,
-    /// The commands that some other node does not know as this one does.
+    /// The commands of this node that some other node does not know, or knows with fewer arguments.
     disputed: BTreeSet<String>,
 }
 
-/// Why a command is refused: a member does not know it.
+/// A command is refused because a member does not know it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{node} runs a release that does not know {what}; it is taken once all members run a release that \
-     does"
+    "{node} runs a release that does not know {what}; it is accepted once all members that store \
+     commands run a release that does"
 )]
 pub struct UnknownToMember {
     /// The member.
@@ -140,27 +144,28 @@ pub struct UnknownToMember {
 }
 
 impl Releases {
-    /// Begins with what this node's own program knows; the group is raised to `limit` at most.
+    /// Starts with the release of this node's own program. The group is raised to program version
+    /// `limit` at most.
     pub fn new(own: Release, limit: u32) -> Self {
         Self { own, others: BTreeMap::new(), limit, disputed: BTreeSet::new() }
     }
 
-    /// Returns what this node tells the others.
+    /// Returns the release that this node reports to the others.
     pub fn own(&self) -> &Release {
         &self.own
     }
 
-    /// Notes whether this node's replica applies nothing more; tells whether that is news.
+    /// Sets whether this node's replica has stopped. Returns whether that has changed.
     pub fn set_stopped(&mut self, is_stopped: bool) -> bool {
         std::mem::replace(&mut self.own.is_stopped, is_stopped) != is_stopped
     }
 
-    /// Returns what is known of another node.
+    /// Returns the release of another node, if known.
     pub fn of(&self, node: NodeId) -> Option<&Release> {
         self.others.get(&node)
     }
 
-    /// Hears what another node runs.
+    /// Notes the release of another node.
     pub fn hear(&mut self, node: NodeId, release: Release) {
         self.others.insert(node, release);
         self.disputed =
@@ -169,27 +174,27 @@ impl Releases {
 
     fn is_disputed(&self, command: &str) -> bool {
         let own = self.own.commands.get(command);
-        // A replica that has stopped applies the command only once a program that knows it is
-        // started.
+        // A stopped replica applies the command only after a restart with a program that knows it.
         self.others.values().filter(|other| !other.is_stopped).any(|other| {
             let theirs = other.commands.get(command);
             !own.zip(theirs).is_some_and(|(own, theirs)| own.is_subset(theirs))
         })
     }
 
-    /// Tells whether some other node knows fewer commands than this one.
+    /// Returns whether some other node lacks a command or an argument that this node knows.
     pub fn has_disputes(&self) -> bool {
         !self.disputed.is_empty()
     }
 
-    /// Looks whether all `voters` whose replicas go on know a command, as far as is known of them.
+    /// Checks that all these members know a command. It ignores members whose replicas have
+    /// stopped, or whose release is unknown.
     ///
     /// # Errors
-    /// [`UnknownToMember`] with the first that does not.
+    /// [`UnknownToMember`] with the first member that does not know it.
     pub fn check(
         &self,
         command: &[u8],
-        voters: impl Iterator<Item = NodeId>,
+        members: impl Iterator<Item = NodeId>,
     ) -> Result<(), UnknownToMember> {
         if self.disputed.is_empty() {
             return Ok(());
@@ -199,7 +204,7 @@ impl Releases {
             return Ok(());
         };
         let given = arguments(command);
-        let others = voters.filter_map(|voter| Some((voter, self.others.get(&voter)?)));
+        let others = members.filter_map(|member| Some((member, self.others.get(&member)?)));
         for (node, release) in others.filter(|(_, release)| !release.is_stopped) {
             let Some(known) = release.commands.get(name) else {
                 return Err(UnknownToMember { node, what: format!("the command {name:?}") });
@@ -212,9 +217,9 @@ impl Releases {
         Ok(())
     }
 
-    /// Returns the command that raises the group, which goes by `present`, to what all `members`
-    /// that store commands know; `None` while there is nothing to raise, or while not all are
-    /// known.
+    /// Returns the command that raises the group from the versions `present` to those that all
+    /// `members` know. `None` if there are no later ones, or if the release of a member is unknown.
+    /// `members` are those that store commands.
     pub fn raise(
         &self,
         here: NodeId,
@@ -225,7 +230,7 @@ impl Releases {
             let release = if member == here { &self.own } else { self.others.get(&member)? };
             Some(known.and(release.versions))
         })?;
-        // No member of a release before it can read the entry.
+        // Some member runs a release that cannot read the entry.
         if all.framework == 0 {
             return None;
         }
@@ -239,8 +244,8 @@ impl Releases {
         Some(GroupCommand::Raise { to, fields: fields.max().cloned().unwrap_or_default() })
     }
 
-    /// Tells whether the leader may raise the group, which goes by `present`, to these versions:
-    /// all `members` know them, or the group goes by them already.
+    /// Returns whether the leader may raise the group from the versions `present` to the versions
+    /// `to`: all `members` know them, or the group uses them already.
     pub fn permits(
         &self,
         to: Versions,
@@ -256,12 +261,23 @@ impl Releases {
             )
     }
 
-    /// Tells whether a node can read snapshots of the group, which goes by `present`.
+    /// Returns a member whose framework has an earlier version than `needed`, if one is known.
+    pub fn find_older(
+        &self,
+        needed: u32,
+        mut members: impl Iterator<Item = NodeId>,
+    ) -> Option<NodeId> {
+        members.find(|member| {
+            self.others.get(member).is_some_and(|release| release.versions.framework < needed)
+        })
+    }
+
+    /// Returns whether a node can read snapshots of the group at the versions `present`.
     pub fn reads_snapshots(&self, node: NodeId, present: Versions) -> bool {
         self.others.get(&node).is_some_and(|release| release.versions.and(present) == present)
     }
 
-    /// Tells whether the replicas of all `voters` apply nothing more, as far as is known.
+    /// Returns whether the replicas of all `voters` are known to have stopped.
     pub fn are_all_stopped(&self, here: NodeId, mut voters: impl Iterator<Item = NodeId>) -> bool {
         voters.all(|voter| {
             let release = if voter == here { Some(&self.own) } else { self.others.get(&voter) };
@@ -269,8 +285,8 @@ impl Releases {
         })
     }
 
-    /// Returns a voter that can lead in place of this node, whose replica applies nothing more: one
-    /// that `is_there`, and whose replica goes on.
+    /// Returns a voter that can lead instead of this node, whose replica has stopped. `is_there`
+    /// must return true for it, and its own replica must not have stopped.
     pub fn successor(
         &self,
         here: NodeId,
@@ -284,22 +300,23 @@ impl Releases {
     }
 }
 
-/// Returns the names of the fields that the state of a program has, if they are known.
+/// Returns the names of the fields in the state of a program; empty if they are unknown.
 ///
-/// A later version gives defaults to the fields that are not among them, so one that is written
-/// under another name than it is declared with must not pass for new.
+/// A later version sets fields that are not in this list to their defaults. So the list must not
+/// contain declared names if fields are encoded under other ones: an old field would be treated as
+/// new.
 fn fields<S: StateMachine>(program: Program) -> Vec<String> {
-    let written = encoded_fields(&S::default());
+    let written = S::default_fields();
     let is_same =
         written.len() == S::FIELDS.len() && written.iter().all(|it| S::FIELDS.contains(it));
     let known = if is_same { program.fields::<S>() } else { &[] };
     known.iter().map(|field| (*field).to_owned()).collect()
 }
 
-/// Returns the names of the arguments that stand in an encoded command.
+/// Returns the names of the arguments in an encoded command.
 fn arguments(command: &[u8]) -> Vec<String> {
     type Named = BTreeMap<String, BTreeMap<String, IgnoredAny>>;
-    let named = rmp_serde::from_slice::<Named>(command).unwrap_or_default();
+    let named = rmp_serde::from_slice::<Named>(without_key(command)).unwrap_or_default();
     named.into_values().flat_map(BTreeMap::into_keys).collect()
 }
 
@@ -334,7 +351,7 @@ impl Encode for Release {
 }
 
 impl Decode for Release {
-    /// Reads a release; what a later build adds behind it is left unread.
+    /// Reads a release. Data that a later version has added at the end is left unread.
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         let versions = Versions { framework: take_u32(input)?, program: take_u32(input)? };
         let is_stopped = take_bool(input)?;

@@ -1,9 +1,8 @@
-//! Exclusive roles: structs that hold one seat in turn.
+//! Exclusive roles: structs of which a process has one at a time.
 //!
-//! A role holds only its own data and shares a `State` with its siblings. It is stepped by
-//! [`advance`], the one function that knows the rules above all roles (a higher term makes a
-//! follower) and the loop of [`Next::Redeliver`]. The core's enum and the actors both call it, so
-//! that they cannot differ.
+//! A role holds only its own data, and shares a `State` with the other roles. [`advance`] passes an
+//! input to a role. It applies the rules for all roles (a higher term makes a follower) and the
+//! loop of [`Next::Redeliver`]. The core's enum and the actors both call it, so they cannot differ.
 
 use crate::{
     log::Index,
@@ -12,29 +11,29 @@ use crate::{
     time::Time,
 };
 
-/// What a role makes of an input.
+/// The next role of a process after an input.
 #[derive(Debug)]
 pub enum Next<P: Seated> {
-    /// The role keeps the seat.
+    /// The process keeps its role.
     Stay,
-    /// The input was consumed, and `0` holds the seat from now on.
+    /// The input was consumed, and the process changes to this role.
     Become(P::Role),
-    /// `0` holds the seat from now on, and the input is its to consume.
+    /// The process changes to this role, which must consume the input.
     Redeliver(P::Role, Input<P>),
 }
 
 /// A process whose roles exclude each other.
 pub trait Seated: Process {
-    /// What the roles share, moved from each to the next.
+    /// The data that the roles share. It moves from one role to the next.
     type State: Send + 'static;
     /// The closed enum of roles.
     type Role: Step<Self> + std::fmt::Debug + Send + 'static;
 
-    /// Splits the process into what roles share and the role itself.
+    /// Splits the process into the shared data and the role.
     fn into_parts(self) -> (Self::State, Self::Role);
 
-    /// Applies the rules above all roles; returns the role that must consume the input in place of
-    /// the present one.
+    /// Applies the rules for all roles. Returns the role that must consume the input instead of the
+    /// present one, if any.
     fn preempt(
         state: &mut Self::State,
         now: Time,
@@ -42,13 +41,19 @@ pub trait Seated: Process {
         out: &mut Effects<Self>,
     ) -> Option<Self::Role>;
 
-    /// Tells operators what `state` says under the role called `role`.
+    /// Returns the status for operators. `role` is the name of the present role.
     fn status(state: &Self::State, role: &'static str) -> Status;
+
+    /// Returns whether the process needs no ticks until it gets another input.
+    fn is_idle(state: &Self::State) -> bool {
+        let _ = state;
+        false
+    }
 }
 
 /// A role, or the enum of all of them.
 pub trait Step<P: Seated> {
-    /// The role's name in the paper, lower case.
+    /// Returns the role's name as in the paper, in lower case.
     fn name(&self) -> &'static str;
 
     /// Consumes one input.
@@ -60,12 +65,12 @@ pub trait Step<P: Seated> {
         out: &mut Effects<P>,
     ) -> Next<P>;
 
-    /// Returns how far each follower is known to have the log, where this role knows.
+    /// Returns up to which index each follower is known to have the log, if this role knows.
     fn followers(&self, _state: &P::State) -> Vec<(NodeId, Index)> {
         Vec::new()
     }
 
-    /// Ends the tenure: what belongs to it is answered or dropped.
+    /// Ends the role, and answers or drops its open requests.
     fn retire(&mut self, state: &mut P::State, out: &mut Effects<P>);
 }
 
@@ -75,7 +80,8 @@ pub trait Role<P: Seated>:
 {
 }
 
-/// Makes an enum of roles a role itself, and lets each role become the enum and come back.
+/// Implements the role traits for an enum of roles, and the conversions between each role and the
+/// enum.
 macro_rules! exclusive_roles {
     ($process:ty, $all:ident { $($role:ident),+ $(,)? }) => {
         impl $crate::role::Step<$process> for $all {
@@ -141,8 +147,8 @@ macro_rules! exclusive_roles {
 }
 pub(crate) use exclusive_roles;
 
-/// Feeds `input` to `role`; returns the role that holds the seat afterwards if it is another
-/// tenure.
+/// Passes `input` to `role`. Returns the next role if the input has ended the present one. It may
+/// be of the same kind.
 pub fn advance<P: Seated, R: Step<P>>(
     role: &mut R,
     state: &mut P::State,

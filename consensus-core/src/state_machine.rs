@@ -1,108 +1,118 @@
-//! What an application replicates: a deterministic state machine.
+//! The interface of an application's state: a deterministic state machine, which is replicated.
 
 use std::{fmt, io::Read};
 
 use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
 use serde::{Serialize, de::DeserializeOwned};
 
-/// Why an encoded state is not one of the type that it was read as.
+/// The reason why an encoded state cannot be decoded as the requested type.
 pub use rmp_serde::decode::Error as StateError;
 
-use crate::{interface::Interface, log::Index, process::GroupId, read::ReadLevel, time::WallTime};
+use crate::{
+    encoded::encoded_fields, interface::Interface, keyed::without_key, log::Index,
+    process::GroupId, read::ReadLevel, time::WallTime, transaction::Parts,
+};
 
 /// A deterministic state machine: the same commands in the same order give the same state and the
 /// same replies.
 ///
-/// `#[replicated]` writes this implementation; it can as well be written by hand, with an enum of
-/// commands and an enum of queries. Enums use serde's default (externally tagged) form, so that the
-/// name of a variant names the command, in the log and over HTTP alike.
+/// `#[replicated]` generates this implementation. It can also be written by hand, with an enum of
+/// commands and an enum of queries. The enums use serde's default (externally tagged) form, so the
+/// name of a variant is the name of the command, in the log and over HTTP.
 pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 'static {
-    /// A command: what changes the state, one variant each.
+    /// The commands, which change the state: an enum with a variant for each.
     type Command: Serialize + DeserializeOwned + Send + 'static;
-    /// What a command answers.
+    /// The reply to a command.
     type Reply: Serialize;
-    /// A query: what reads the state, one variant each.
+    /// The queries, which read the state: an enum with a variant for each.
     type Query: Serialize + DeserializeOwned + Send + 'static;
-    /// What a query answers.
+    /// The answer to a query.
     type Answer: Serialize;
 
-    /// The commands and queries by name, for people and tools.
+    /// The names and arguments of the commands and queries, for people and tools.
     const INTERFACE: Interface;
 
-    /// The version of this state machine, which a release raises that changes what commands do.
+    /// The version of this state machine. A release that changes the effect of commands must raise
+    /// it.
     ///
-    /// A group goes by one version on all replicas: [`Cx::version`]. It is raised when all members
-    /// have a program of the later one.
+    /// All replicas of a group use the same version: [`Cx::version`]. It is raised when the
+    /// programs of all members know the later one.
     const VERSION: u32 = 1;
 
-    /// The version since which the state is encoded as it is now.
+    /// The version since which the encoding of the state has been the same.
     ///
-    /// It stays while [`VERSION`](Self::VERSION) is raised, until the encoding changes so that a
-    /// new field with a default does not do: [`restore`](Self::restore) then reads the former one.
+    /// Do not raise it together with [`VERSION`](Self::VERSION), unless the encoding changes by
+    /// more than new fields with defaults. [`restore`](Self::restore) must then read the previous
+    /// encoding, too.
     const FORM: u32 = 1;
 
-    /// The names of the state's fields as they are encoded; none if they are not known.
+    /// The names of the state's fields as they are encoded; empty if they are unknown.
     ///
-    /// They are the fields that a later version takes for known in [`withhold`](Self::withhold).
+    /// A later version treats these fields as known in [`withhold`](Self::withhold).
     const FIELDS: &'static [&'static str] = &[];
 
-    /// Applies a decided command.
+    /// Applies a committed command.
     ///
-    /// A panic is caught and becomes the command's outcome on every replica; what the command had
-    /// changed by then stays changed, so check before you change.
+    /// A panic is caught and becomes the command's result on every replica. Changes that were made
+    /// before the panic remain, so check the arguments before you change the state.
     fn apply(&mut self, cx: &mut Cx, command: Self::Command) -> Self::Reply;
 
     /// Answers a query.
     fn answer(&self, query: Self::Query) -> Self::Answer;
 
-    /// Returns what the query of this name is promised unless its caller asks for something else;
-    /// linearizability by default.
+    /// Returns the consistency level of the query with this name, unless its caller requests
+    /// another one. The default is linearizable.
     fn read_level(query: &str) -> ReadLevel {
         let _ = query;
         ReadLevel::Linearizable
     }
 
-    /// Returns how many keys the state itself keeps at this time, each of which a command brought
-    /// ([`brings_key`](Self::brings_key)). The bound on idempotency keys holds for them, too.
+    /// Returns how many keys the state itself stores at this time. Each was added by a command
+    /// ([`brings_key`](Self::brings_key)). They count towards the limit of idempotency keys.
     #[doc(hidden)]
     fn keys_kept(&self, now: WallTime) -> usize {
         let _ = now;
         0
     }
 
-    /// Tells whether a command brings a new key that the state is to keep.
+    /// Returns whether a command adds a new key to the state.
     #[doc(hidden)]
     fn brings_key(&self, command: &Self::Command) -> bool {
         let _ = command;
         false
     }
 
-    /// Returns the version from which on the command of this name is taken; the first by default.
+    /// Returns the first version that accepts the command with this name; 1 by default.
     fn since(command: &str) -> u32 {
         let _ = command;
         1
     }
 
-    /// Returns the version from which on the state has the field of this name; the first by
-    /// default.
+    /// Returns the names of the fields that the default state is encoded with.
+    #[doc(hidden)]
+    fn default_fields() -> Vec<&'static str> {
+        encoded_fields(&Self::default())
+    }
+
+    /// Returns the first version in which the state has the field with this name; 1 by default.
     ///
-    /// It matters where no member can say which fields the state had in the group's version.
+    /// It is used if no member can report which fields the state had in the group's version.
     fn field_since(field: &str) -> u32 {
         let _ = field;
         1
     }
 
-    /// Returns those arguments of the command or query of this name that may be missing, and are
-    /// left out of the encoding while they have their defaults, so that programs work on that do
-    /// not know them.
+    /// Returns the optional arguments of the command or query with this name. They are left out of
+    /// the encoding while they have their defaults, so that programs that do not know them continue
+    /// to work.
     fn optional_arguments(operation: &str) -> &'static [&'static str] {
         let _ = operation;
         &[]
     }
 
-    /// Reads a state back that a program with this [`FORM`](Self::FORM) encoded.
+    /// Decodes a state that was encoded by a program with this [`FORM`](Self::FORM).
     ///
-    /// A state that has another encoding since version 2 reads the former one like this:
+    /// If the encoding has changed in version 2, read the previous one like this:
     /// ```
     /// # use std::io::Read;
     /// # use consensus_core::{StateError, read_state};
@@ -124,26 +134,27 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     /// ```
     ///
     /// # Errors
-    /// What does not fit.
+    /// [`StateError`] if the bytes are not such a state.
     fn restore(form: u32, state: &mut impl Read) -> Result<Self, StateError> {
         let _ = form;
         read_state(state)
     }
 
-    /// Gives the fields that are not among the `known` their defaults: replicas of the version that
-    /// the group goes by do not have them.
+    /// Sets the fields that are not among the `known` ones to their defaults, since replicas at the
+    /// group's present version do not have them.
     ///
-    /// It is called after each command until the group goes by [`VERSION`](Self::VERSION). A field
-    /// that carries what a former version kept under another name must stay as it is.
+    /// It is called after each command until the group uses [`VERSION`](Self::VERSION). A field
+    /// that contains data which an earlier version stored under another name must stay unchanged.
     fn withhold(&mut self, known: &[String]) {
         let _ = known;
     }
 
-    /// Returns the part of the state that a command touches; `None` if it may touch all of it.
+    /// Returns the part of the state that a command may change or read; `None` if that may be all
+    /// of it.
     ///
-    /// Who names keys promises that commands and queries under different ones are independent:
-    /// their order makes no difference to the state, and none reads what another writes. The state
-    /// machine runs the same without; histories of it are checked key by key, which is much faster.
+    /// If you return keys, commands and queries with different keys must be independent: their
+    /// order must not affect the state, and none may read what another writes. Keys are optional.
+    /// With them histories of the state machine are checked key by key, which is much faster.
     fn command_key(command: &Self::Command) -> Option<Key> {
         let _ = command;
         None
@@ -154,21 +165,47 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         let _ = query;
         None
     }
+
+    /// Returns whether the command with this name can be part of a transaction; no command by
+    /// default.
+    ///
+    /// A transaction tries its commands on a [copy](Self::copy_parts) of the state first, and locks
+    /// the [parts](Self::command_key) that they use until it has ended. For these commands, the
+    /// part of each command and query must not depend on the version of the program.
+    fn is_transactional(command: &str) -> bool {
+        let _ = command;
+        false
+    }
+
+    /// Returns whether a reply refuses a transaction. The transaction is then aborted, and the
+    /// command changes nothing.
+    fn refuses(reply: &Self::Reply) -> bool {
+        let _ = reply;
+        false
+    }
+
+    /// Returns a copy of the state that has at least these parts.
+    fn copy_parts(&self, parts: &Parts) -> Self {
+        let _ = parts;
+        self.clone()
+    }
 }
 
-/// Reads an encoded state as a `T`: the state's type, or what it was in a former version.
+/// Decodes a state as a `T`: the state's type, or its type in an earlier version.
 ///
 /// # Errors
-/// What does not fit.
+/// [`StateError`] if the bytes are not such a state.
 pub fn read_state<T: DeserializeOwned>(state: &mut impl Read) -> Result<T, StateError> {
     rmp_serde::from_read(state)
 }
 
-/// Returns the name of an operation in named MessagePack: that of its variant, which stands first.
+/// Returns the name of an operation in named MessagePack. It is the name of the enum's variant, at
+/// the beginning.
 ///
-/// `None` for what is no variant of an enum in serde's default form.
+/// `None` if the bytes are not a variant of an enum in serde's default form.
 pub fn operation_name(encoded: &[u8]) -> Option<&str> {
-    // A variant without data is a text, one with data a map of one entry.
+    let encoded = without_key(encoded);
+    // A variant without data is encoded as a string, one with data as a map with one entry.
     let text = encoded.strip_prefix(&[0x81]).unwrap_or(encoded);
     let (length, text) = match text.split_first()? {
         (mark @ 0xa0..=0xbf, text) => (usize::from(mark & 0x1f), text),
@@ -186,9 +223,14 @@ pub fn operation_name(encoded: &[u8]) -> Option<&str> {
 pub struct Key(String);
 
 impl Key {
-    /// Names the part. Two that have one name count as one part, which is always right.
+    /// Creates the key of a part. Parts with the same name count as one part, which is always safe.
     pub fn new(name: impl fmt::Display) -> Self {
         Self(name.to_string())
+    }
+
+    /// Returns the name.
+    pub fn as_str(&self) -> &str {
+        &self.0
     }
 }
 
@@ -198,7 +240,8 @@ impl fmt::Display for Key {
     }
 }
 
-/// What a command may know besides the state and its arguments; the same on every replica.
+/// The context of a command: the information that it may use besides the state and its arguments.
+/// It is the same on every replica.
 #[derive(Debug)]
 pub struct Cx {
     group: GroupId,
@@ -209,38 +252,39 @@ pub struct Cx {
 }
 
 impl Cx {
-    /// Makes the context of the command at `index` of `group`, born at `now`.
+    /// Creates the context of the command at `index` of `group`, which was created at `now`.
     pub fn new(group: GroupId, index: Index, now: WallTime) -> Self {
         Self { group, index, now, version: 1, rng: None }
     }
 
-    /// Returns the context of a command in a group that goes by this version.
+    /// Returns the context with the group's version set to `version`.
     #[must_use]
     pub fn with_version(mut self, version: u32) -> Self {
         self.version = version;
         self
     }
 
-    /// Returns the version that the group goes by at this command: 1, or that of
-    /// [`StateMachine::VERSION`] to which it was raised last.
+    /// Returns the group's version at this command: 1, or the [`StateMachine::VERSION`] to which it
+    /// was last raised.
     ///
-    /// What a command does may change between two releases. All replicas change it at one entry of
-    /// the log if it depends on this.
+    /// Use it if the effect of a command changes between two releases. Then all replicas change to
+    /// the new effect at the same entry of the log.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// Returns the wall-clock time at which the command was born, recorded in the log, never
-    /// decreasing.
+    /// Returns the wall-clock time of the command. It is recorded in the log, so it is equal on all
+    /// replicas, and it never decreases.
     ///
-    /// It is the clock of the node that the client called, no later than the leader's: as good as
-    /// those machines' clocks, and equal on all replicas. A state can hold [`time`](Self::time).
+    /// It is the latest time that the clocks of a majority of the voters had reached when the
+    /// leader accepted the command, or up to a second earlier. So with three or more voters, a
+    /// single wrong clock does not change it. A state can store [`time`](Self::time).
     #[expect(clippy::disallowed_types, reason = "it is made of what the log says, not read")]
     pub fn now(&self) -> std::time::SystemTime {
         self.now.into()
     }
 
-    /// Returns the same time as [`now`](Self::now), as a value that a state can hold.
+    /// Returns the same time as [`now`](Self::now), as a value that a state can store.
     pub fn time(&self) -> WallTime {
         self.now
     }
@@ -250,10 +294,10 @@ impl Cx {
         self.index.0
     }
 
-    /// Returns a random generator seeded by the group and the command's position: the same numbers
-    /// on every replica.
+    /// Returns a random generator whose seed is the group and the command's position. It gives the
+    /// same numbers on every replica.
     ///
-    /// They are unpredictable to nobody who can read the log; do not make secrets of them.
+    /// Anyone who can read the log can predict them, so do not use them for secrets.
     pub fn rng(&mut self) -> &mut ChaCha12Rng {
         let (group, index) = (self.group.0, self.index.0);
         self.rng.get_or_insert_with(|| {

@@ -1,4 +1,5 @@
-//! Tables by numbers of our own making: found at once, and listed in their order alone.
+//! Hash tables whose keys this process assigns itself. Keys are listed in ascending order, so
+//! results do not depend on the order of the hash table.
 
 #![expect(clippy::disallowed_types, reason = "nothing outside sees the order of the entries")]
 
@@ -8,11 +9,12 @@ use std::{
     hash::{BuildHasherDefault, Hash, Hasher},
 };
 
-/// A table by numbers that this process draws one after the other, such as calls and tickets.
+/// A hash table with consecutive numbers as keys, such as those of calls and tickets.
 ///
-/// They need no hash that withstands an adversary: who cannot choose them cannot make them collide.
+/// No other process can choose the keys, so the hash function need not resist deliberate
+/// collisions.
 #[derive(Clone)]
-pub struct Table<K, V>(HashMap<K, V, BuildHasherDefault<Spread>>);
+pub struct Table<K, V>(HashMap<K, V, BuildHasherDefault<KeyHasher>>);
 
 impl<K, V> Default for Table<K, V> {
     fn default() -> Self {
@@ -27,12 +29,12 @@ impl<K: fmt::Debug + Copy + Ord + Hash, V: fmt::Debug> fmt::Debug for Table<K, V
 }
 
 impl<K: Copy + Ord + Hash, V> Table<K, V> {
-    /// Adds a value; returns the one that was there.
+    /// Adds a value, and returns the previous one of that key.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.0.insert(key, value)
     }
 
-    /// Takes a value out.
+    /// Removes a value.
     pub fn remove(&mut self, key: K) -> Option<V> {
         self.0.remove(&key)
     }
@@ -42,12 +44,12 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
         self.0.get(&key)
     }
 
-    /// Returns a value, to be changed.
+    /// Returns a mutable reference to a value.
     pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
         self.0.get_mut(&key)
     }
 
-    /// Tells whether there is such a value.
+    /// Returns whether there is a value for the key.
     pub fn contains(&self, key: K) -> bool {
         self.0.contains_key(&key)
     }
@@ -57,12 +59,12 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
         self.0.len()
     }
 
-    /// Tells whether there are none.
+    /// Returns whether there are no values.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns all values, in no order that means anything.
+    /// Returns all values, in an arbitrary order.
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
         self.0.values()
     }
@@ -72,7 +74,7 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
         self.keys_where(|_| true)
     }
 
-    /// Returns the keys of some values, ascending.
+    /// Returns the keys of the values for which `is_one` returns true, ascending.
     pub fn keys_where(&self, is_one: impl Fn(&V) -> bool) -> Vec<K> {
         let ones = self.0.iter().filter(|(_, value)| is_one(value));
         let mut keys: Vec<K> = ones.map(|(key, _)| *key).collect();
@@ -80,7 +82,7 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
         keys
     }
 
-    /// Takes all values out, in the order of their keys.
+    /// Removes all values, and returns them in the order of their keys.
     pub fn drain(&mut self) -> Vec<(K, V)> {
         let mut all: Vec<_> = self.0.drain().collect();
         all.sort_unstable_by_key(|(key, _)| *key);
@@ -88,11 +90,12 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
     }
 }
 
-/// Spreads consecutive numbers over a table: by the golden ratio (Knuth, volume 3, 6.4).
+/// Hashes consecutive numbers by the golden ratio, which spreads them evenly (Knuth, volume 3,
+/// 6.4).
 #[derive(Clone, Copy, Default)]
-struct Spread(u64);
+struct KeyHasher(u64);
 
-impl Hasher for Spread {
+impl Hasher for KeyHasher {
     fn write(&mut self, bytes: &[u8]) {
         bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
     }
@@ -111,9 +114,9 @@ impl Hasher for Spread {
 mod tests {
     use super::*;
 
-    // Goal: what was put in is found, and all is listed in the order of the keys.
+    // Goal: stored values are found, and keys are listed in ascending order.
     #[test]
-    fn keys_ascend() {
+    fn keys_are_in_ascending_order() {
         let mut table = Table::default();
         for key in [5_u64, 1, 900, 2] {
             assert_eq!(table.insert(key, key * 10), None);

@@ -1,7 +1,8 @@
 //! The host's monotonic clock, as a value.
 //!
-//! The core never reads a clock: every [`step`](crate::Process::step) is told what time it is. In a
-//! node that is the machine's monotonic clock, read once a batch; in the simulator it is virtual.
+//! The core never reads a clock: every [`step`](crate::Process::step) gets the time as an argument.
+//! In a node it is the machine's monotonic clock, read once for each batch. In the simulator it is
+//! virtual.
 
 use std::{
     fmt,
@@ -11,25 +12,25 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// A moment on the host's monotonic clock, in nanoseconds since the host started.
+/// A time on the host's monotonic clock, in nanoseconds since the host started.
 ///
-/// Two hosts' times must never be compared.
+/// Times of two hosts must never be compared.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
 impl Time {
-    /// The moment the host started.
+    /// The start of the host.
     pub const ZERO: Self = Self(0);
 
-    /// The last moment that there is.
+    /// The latest possible time.
     pub const MAX: Self = Self(u64::MAX);
 
-    /// Makes the moment that lies `since_start` after the host started.
+    /// Returns the time `since_start` after the start of the host.
     pub fn after_start(since_start: Duration) -> Self {
         Self(u64::try_from(since_start.as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// Returns how long after `earlier` this moment lies, zero when it does not.
+    /// Returns the time that has passed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
@@ -77,13 +78,13 @@ impl fmt::Display for Time {
 pub struct WallTime(pub u64);
 
 impl WallTime {
-    /// Returns how long after `earlier` this moment lies, zero when it does not.
+    /// Returns the time that has passed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// The first or last moment that there is stands for any beyond.
+/// Saturates at the latest possible time.
 impl Add<Duration> for WallTime {
     type Output = Self;
 
@@ -107,7 +108,7 @@ impl From<WallTime> for std::time::SystemTime {
     }
 }
 
-/// A time before 1970 becomes the first moment.
+/// A time before 1970 becomes zero.
 #[expect(clippy::disallowed_types, reason = "it is converted, not read")]
 impl From<std::time::SystemTime> for WallTime {
     fn from(time: std::time::SystemTime) -> Self {

@@ -1,4 +1,4 @@
-//! Where the generated code finds what it uses: a hidden module of the crate that users depend on.
+//! The path of `consensus-actors` in the user's crate. Generated code uses a hidden module of it.
 
 use proc_macro_crate::FoundCrate;
 use proc_macro2::{Span, TokenStream};
@@ -7,9 +7,9 @@ use syn::{Attribute, Ident, Path};
 
 const FACADE: &str = "consensus-actors";
 
-/// Returns the path of the facade's hidden module.
+/// Returns the path of the hidden module of `consensus-actors`.
 ///
-/// The facade is `chosen`, or has the name that the user's manifest gives it.
+/// The crate's path is `chosen`, or else the name that the user's manifest gives the crate.
 pub(crate) fn private(chosen: Option<&Path>) -> TokenStream {
     if let Some(path) = chosen {
         return quote!(#path::__private);
@@ -18,10 +18,10 @@ pub(crate) fn private(chosen: Option<&Path>) -> TokenStream {
     quote!(::#name::__private)
 }
 
-/// Returns the name by which the user's crate knows the facade.
+/// Returns the name that `consensus-actors` has in the user's crate.
 pub(crate) fn name() -> Ident {
-    // Not found (no cargo, or a manifest of an unusual form): the usual name is the best guess.
-    // Itself: the facade's own tests and examples call it by that name too.
+    // `Err`: there is no cargo, or the manifest has an unusual form. The usual name is the best
+    // guess. `Itself`: the tests and examples of `consensus-actors` use the usual name too.
     let name = match proc_macro_crate::crate_name(FACADE) {
         Ok(FoundCrate::Name(name)) => name,
         Ok(FoundCrate::Itself) | Err(_) => FACADE.replace('-', "_"),
@@ -29,8 +29,8 @@ pub(crate) fn name() -> Ident {
     syn::parse_str(&name).unwrap_or_else(|_| Ident::new("consensus_actors", Span::call_site()))
 }
 
-/// Returns the attribute's name without the facade's: that of `#[consensus_actors::command]` is
-/// `command`.
+/// Returns the attribute's name without the crate's path: `command` for
+/// `#[consensus_actors::command]`.
 pub(crate) fn own_name(attribute: &Attribute) -> Option<String> {
     let path = attribute.path();
     if let Some(ident) = path.get_ident() {

@@ -1,9 +1,10 @@
-//! How long something may take, as text in an attribute: what `IntoDuration` reads when it runs.
+//! Durations as text in attributes. The format is that of `IntoDuration`, which parses them at run
+//! time.
 
-/// What to say of a text that is none.
+/// The error message for a text that is not a duration.
 pub(crate) const FORM: &str = "this is no duration; write it as \"250ms\", \"2s\" or \"1m\"";
 
-/// Returns how many milliseconds `text` stands for, if it is a duration.
+/// Returns the duration in milliseconds, if `text` is one.
 pub(crate) fn milliseconds(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at(digits);

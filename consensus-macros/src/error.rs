@@ -1,4 +1,4 @@
-//! Errors that add up: a macro reports everything it found, not the first thing.
+//! A collection of errors. A macro reports all errors that it finds, not only the first.
 
 use std::fmt::Display;
 
@@ -11,12 +11,12 @@ use syn::Error;
 pub(crate) struct Errors(Option<Error>);
 
 impl Errors {
-    /// Adds an error pinned to `tokens`.
+    /// Adds an error that points at `tokens`.
     pub(crate) fn at(&mut self, tokens: impl ToTokens, message: impl Display) {
         self.push(Error::new_spanned(tokens, message));
     }
 
-    /// Adds an error pinned to `tokens` with a way out on a line of its own.
+    /// Adds an error that points at `tokens`, with a help text on a separate line.
     pub(crate) fn at_with_help(&mut self, tokens: impl ToTokens, message: &str, help: &str) {
         self.at(tokens, format_args!("{message}\nhelp: {help}"));
     }
@@ -29,7 +29,7 @@ impl Errors {
         }
     }
 
-    /// Adds the error of `result`, or returns its value.
+    /// Returns the value of `result`, or adds its error and returns `None`.
     pub(crate) fn take<T>(&mut self, result: syn::Result<T>) -> Option<T> {
         result.map_err(|error| self.push(error)).ok()
     }
@@ -39,13 +39,13 @@ impl Errors {
         self.0.as_ref().map_or(0, |errors| errors.into_iter().count())
     }
 
-    /// Returns the errors as code that does not compile; nothing if there are none.
+    /// Returns the errors as code that does not compile, or no code if there are none.
     pub(crate) fn into_tokens(self) -> TokenStream {
         self.0.map(Error::into_compile_error).unwrap_or_default()
     }
 }
 
-/// Returns `item` with the error that its `attribute` stands outside a block marked `block`.
+/// Returns `item` with the error that `attribute` is only allowed in a block marked `block`.
 pub(crate) fn misplaced(attribute: &str, block: &str, item: TokenStream) -> TokenStream {
     let message = format!("`#[{attribute}]` is only valid inside a `#[{block}] impl` block");
     let error = Error::new(Span::call_site(), message).into_compile_error();

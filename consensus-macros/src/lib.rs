@@ -1,38 +1,15 @@
 //! The macros of `consensus-actors`, which re-exports them; depend on that crate, not on this one.
 //!
-//! Two macros on one type make it a replicated actor. `#[derive(Replicated)]` on the struct says
-//! what it is called and that its fields behave alike on every replica; `#[replicated]` on an impl
-//! block says which of its methods are commands and queries. Each reports the absence of the other.
-//!
-//! ```ignore
-//! use consensus_actors::prelude::*;
-//!
-//! #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-//! #[replica(protocol = raft)]
-//! struct Counter {
-//!     value: i64,
-//! }
-//!
-//! #[replicated]
-//! impl Counter {
-//!     /// Adds `by` and returns the new total.
-//!     #[command]
-//!     fn add(&mut self, by: i64) -> i64 {
-//!         self.value += by;
-//!         self.value
-//!     }
-//!
-//!     #[query]
-//!     fn get(&self) -> i64 {
-//!         self.value
-//!     }
-//! }
-//! ```
+//! Two macros on one type make it a replicated actor. `#[derive(Replicated)]` on the struct gives
+//! the state its name and options, and checks that its fields behave the same on every replica.
+//! `#[replicated]` on an impl block defines which methods are commands and queries. If one of the
+//! two is missing, the other causes a compile error. [`macro@replicated`] has an example with the
+//! generated code.
 //!
 //! `#[saga]` on an impl block makes its methods the steps of a saga.
 //!
-//! A mistake is reported where it is, with what to do instead; several mistakes are reported at
-//! once. Generated code names everything by its full path, so that no name of yours changes it.
+//! Errors point at the code that causes them and say how to fix it. All errors are reported at
+//! once. Generated code uses full paths, so the names in your code cannot change its meaning.
 #![forbid(unsafe_code)]
 #![cfg_attr(
     not(test),
@@ -63,52 +40,56 @@ mod tests;
 ///
 /// The type must also be `Clone`, `Default`, `Serialize`, `Deserialize`, `Send` and own its data.
 /// Every field must be `Deterministic`: a type whose operations, order of iteration and encoding
-/// are the same on every replica. `HashMap`, `Instant`, `usize` and the like are refused, with the
-/// type to use instead.
+/// are the same on every replica. `HashMap`, `Instant`, `usize` and similar types are refused, and
+/// the error names the type to use instead.
 ///
 /// # Options of the type
 /// In `#[replica(..)]`:
 /// * `protocol = raft` or `multi_paxos`: the protocol, unless the configuration says otherwise.
 /// * `name = "counter"`: the state's stable name; by default the type's name in snake case.
-/// * `version = 2`: the version of what commands do, 1 by default. A group goes by it once all its
-///   members run a release of it; `cx.version()` tells commands which one that is.
-/// * `upcast = KvV1::into_v2`: a function that makes a state of what it was in version 1. With
-///   later versions it says to which of them its result belongs, and so does each further one,
-///   which takes the result of the one before: `upcast(2 = KvV1::into_v2, 4 = KvV2::into_v4)`.
+/// * `keyed = String`: there is a family of such states, one for each key of this type, such as an
+///   account for each owner. The type must be `ToString`. `Node::family` hosts the family.
+/// * `version = 2`: the version of the commands' behaviour, 1 by default. A group switches to it
+///   once all its members run a release with this version. In a command, `cx.version()` returns the
+///   version that the group uses.
+/// * `upcast = KvV1::into_v2`: a function that converts a state of version 1. For versions after 2,
+///   give each function the version that its result belongs to. Each function takes the result of
+///   the previous one: `upcast(2 = KvV1::into_v2, 4 = KvV2::into_v4)`.
 /// * `lock = "state.lock"`: adds a test, `counter_is_locked` for a `Counter`, which compares the
-///   commands and the state with that file, in the folder of the package's manifest, and says of
-///   each change whether it is safe and what makes it safe. Run with `UPDATE_STATE_LOCK=1` it
-///   writes the file; keep that with the source.
+///   commands and the state with this file in the folder of the package's manifest. For each change
+///   it reports whether the change is safe, and how to make it safe. With `UPDATE_STATE_LOCK=1` the
+///   test writes the file. Commit the file with the source.
 /// * `snapshot(every = 10_000, bytes = "64MiB", keep = 2)`: after how many entries or bytes of
 ///   commands a snapshot is taken, and how many are kept.
-/// * `settings(deadline = "2s", pre_vote = false)`: settings of its groups, unless the
-///   configuration says otherwise; they are named in `docs/configuration.md`.
+/// * `settings(deadline = "2s", pre_vote = false)`: settings of the state's groups, unless the
+///   configuration says otherwise. `docs/configuration.md` lists them.
 /// * `floats`: allows `f32` and `f64` in fields.
 /// * `simulate`: adds a test, `counter_is_linearizable` for a `Counter`, which simulates the state
-///   with operations made up from their types, as [`macro@simulate`] does.
-/// * `crate = "path"`: where `consensus_actors` is, if the manifest does not say so.
+///   like [`macro@simulate`], with operations generated from their types.
+/// * `crate = "path"`: the path of `consensus_actors`, if it cannot be found through the manifest.
 ///
 /// # Options of a field
-/// `#[replica(trust = "only looked up, never iterated")]` takes a field as it is. The reason is
-/// mandatory: whoever reads the field next needs it.
+/// `#[replica(trust = "only looked up, never iterated")]` accepts a field without checking its
+/// type. The reason is mandatory, for later readers of the code.
 ///
 /// # New fields
-/// A field that may be missing for serde, by `#[serde(default)]` or as an `Option`, can be added in
-/// a later version. It keeps its default until the group goes by that version: it is set back after
-/// each command. One that may have data of a former version under another name is left alone: by
-/// `alias`, `skip`, or `rename` with two names; and by `flatten`, `tag`, `from` or `into`, all
-/// fields of the struct. `#[replica(since = 2)]` on a field says which version adds it, where the
-/// former release cannot tell which fields it has. `docs/releases.md` says what else may change
+/// A later version can add a field that serde allows to be missing: one with `#[serde(default)]`,
+/// or an `Option`. The field keeps its default until the group uses that version: it is reset after
+/// each command. A field is never reset if it may contain data that an earlier version stored under
+/// another name. This applies to fields with `alias`, `skip`, or `rename` with two names, and to
+/// all fields of a struct with `flatten`, `tag`, `from` or `into`. `#[replica(since = 2)]` on a
+/// field gives the version that adds it. It is needed if nodes of the previous release cannot
+/// report which fields they have. `docs/releases.md` describes all changes that are possible
 /// between releases.
 ///
 /// # Values that cannot be stored
-/// `Some(())` and `Some(None)` would be read back as `None`, and are refused. The compiler warns of
-/// `Option<()>` and `Option<Option<T>>` in fields, unless they are trusted or
-/// `#[allow(deprecated)]` stands on the field or the type.
+/// `Some(())` and `Some(None)` would be read back as `None`, and are refused. The compiler warns
+/// about `Option<()>` and `Option<Option<T>>` in fields, unless the field has `trust`, or the field
+/// or the type has `#[allow(deprecated)]`.
 ///
 /// # Generic types
-/// The parameters that fields use must be `Deterministic` too, which is checked where the type is
-/// used. Give the parameters the serde bounds and tell serde so, as in
+/// The type parameters that fields use must be `Deterministic` too. This is checked where the type
+/// is used. Put the serde bounds on the parameters and switch off serde's own bounds, as in
 /// `#[serde(bound = "")] struct Kv<K: Key, V: Val> { .. }` with `DeserializeOwned` among the
 /// supertraits of `Key` and `Val`.
 #[proc_macro_derive(Replicated, attributes(replica))]
@@ -116,11 +97,12 @@ pub fn derive_replicated(item: TokenStream) -> TokenStream {
     derive::replicated(item.into()).into()
 }
 
-/// Vouches that a type behaves alike on every replica, because all of its fields do.
+/// Declares that a type behaves the same on every replica, after checking that all of its fields
+/// do.
 ///
-/// Derive it for the types that stand in a replicated state. A field that cannot be checked is
-/// taken as it is with `#[replica(trust = "why replicas cannot differ")]`; `#[replica(floats)]` on
-/// the type allows `f32` and `f64`.
+/// Derive it for the types within a replicated state. A field whose type does not pass the check is
+/// accepted with `#[replica(trust = "why replicas cannot differ")]`; `#[replica(floats)]` on the
+/// type allows `f32` and `f64`.
 ///
 /// ```ignore
 /// #[derive(Clone, Serialize, Deserialize, Deterministic)]
@@ -139,50 +121,55 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 /// A method marked `#[command]` changes the state: it takes `&mut self` and owned arguments, and
 /// runs on every replica, in the order of the log. `cx: &mut Cx` as its last parameter gives it a
 /// clock and random numbers that are the same everywhere. A method marked `#[query]` reads the
-/// state: it takes `&self`, and its answer is linearizable. Methods without a mark are left alone,
-/// and all of them can be called in a unit test as ever.
+/// state: it takes `&self`, and its answer is linearizable. Other methods are not changed. All
+/// methods can still be called directly, for example in unit tests.
 ///
 /// Arguments must be `Clone`, `Serialize`, `Deserialize` and `Send`, replies `Serialize`,
-/// `Deserialize` and `Send`. One block of a type is marked, at the level of a module; it may have
-/// commands only or queries only.
+/// `Deserialize` and `Send`. A type has one such block, which must be at module level, not within a
+/// function. It may have only commands or only queries.
 ///
 /// # Options
 /// Of the block, in `#[replicated(..)]`:
 /// * `messages = "ops"`: the name of the messages' module; by default the type's in snake case.
-/// * `pub`, `pub(crate)` and so on: who else may name that module and the messages; by default
-///   nobody outside the module that the block is in.
-/// * `crate = "path"`: where `consensus_actors` is, if the manifest does not say so.
+/// * `pub`, `pub(crate)` and so on: the visibility of that module and the messages. By default they
+///   are private to the module that contains the block.
+/// * `crate = "path"`: the path of `consensus_actors`, if it cannot be found through the manifest.
 ///
 /// Of a method, in `#[command(..)]` and `#[query(..)]`:
 /// * `name = "add"`: the name in the log and over HTTP; by default the method's. Give the old name
 ///   to a method that you rename.
-/// * `since = 2`, of a command: it is new in this version of the state, and refused until the group
-///   goes by it.
-/// * `trust = "why"`, of a command: switches off the search for what differs between replicas.
+/// * `since = 2`, of a command: the command is new in this version of the state. It is refused
+///   until the group uses that version.
+/// * `trust = "why"`, of a command: switches off the search for code that behaves differently on
+///   different replicas.
+/// * `tx`, of a command: it can be part of a transaction. If it returns a `Result`, an error refuses
+///   the transaction, which then changes nothing. Write the type as `Result<..>`, not as an alias.
+///   Queries can be part of a transaction without this option.
 /// * `read = linearizable`, `lease` or `stale(max_lag = "250ms")`, of a query: how fresh the answer
 ///   is; linearizable by default.
 ///
 /// Of an argument:
-/// * `#[arg(default)]`: it may be missing, as in what was logged before the argument existed; then
-///   it is its type's default. It is left out while it is that, so that programs work on which do
-///   not know it.
+/// * `#[arg(default)]`: the argument may be missing, as in log entries from before it existed. It
+///   then has its type's default. An argument with its default value is not encoded, so that
+///   programs without this argument can still read the command.
 ///
 /// Messages are private by default because a `pub` message may not have a private state or a
 /// private reply. The typed client and its methods are always `pub`, so the client can be used
-/// wherever the block's module can be seen.
+/// wherever the block's module is visible.
 ///
 /// # What a command must not do
-/// Its body is searched for what differs between replicas: clocks, random numbers, files, threads,
-/// the environment, hash maps, printing. The search reads names, so it is a help and no proof.
+/// Its body is searched for code that behaves differently on different replicas: clocks, random
+/// numbers, files, threads, the environment, hash maps, printing. The search only compares names,
+/// so it does not find everything.
 ///
 /// # Generic types
-/// Bounds stand on the block: every parameter of it must be `Serialize`, `DeserializeOwned`,
-/// `Clone`, `Send` and `'static` by them, as in `impl<K: Key, V: Val> Kv<K, V>`. A message of a
-/// generic state is made with `kv::Put::new(key, value)`. Constants work, lifetimes do not.
+/// Put the bounds on the block. They must make every type parameter `Serialize`,
+/// `DeserializeOwned`, `Clone`, `Send` and `'static`, as in `impl<K: Key, V: Val> Kv<K, V>`. A
+/// message of a generic state is made with `kv::Put::new(key, value)`. Const parameters are
+/// allowed, lifetimes are not.
 ///
 /// # Expanded code
-/// <details>
-/// <summary>See what becomes of a counter</summary>
+/// <details> <summary>See what becomes of a counter</summary>
 ///
 /// ```ignore
 /// #[replicated]
@@ -269,11 +256,13 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 ///         }
 ///
 ///         fn answer(&self, message: CounterQuery) -> CounterAnswer { /* .. */ }
+///
+///         // If there is a `#[command(tx)]`, also is_transactional and refuses.
 ///     }
 ///     impl Commands for Counter {
 ///         type Client = CounterClient;
 ///     }
-///     // The name and the protocol are those of the derive.
+///     // The name, the protocol, the settings and IS_KEYED are those of the derive.
 ///     impl Replicated for Counter { /* .. */ }
 ///
 ///     /// A client of a replicated [`Counter`]: a method for each command and query.
@@ -300,6 +289,8 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 ///         }
 ///
 ///         /// Adds `by` and returns the new total.
+///         // With `#[command(tx)]` it would return a `Call<i64, Transacts>`, and a
+///         // `Call<Result<i64, E>, MayRefuse>` if the method returned a `Result<i64, E>`.
 ///         pub fn add(&self, by: i64) -> Call<i64> {
 ///             self.0.command(Add { by })
 ///         }
@@ -320,22 +311,22 @@ pub fn replicated(options: TokenStream, item: TokenStream) -> TokenStream {
     replicated::expand(options.into(), item.into()).into()
 }
 
-/// Marks a method as a command, inside a [`macro@replicated`] block and nowhere else.
+/// Marks a method as a command, inside a [`macro@replicated`] block. It is an error elsewhere.
 #[proc_macro_attribute]
 pub fn command(_: TokenStream, item: TokenStream) -> TokenStream {
     error::misplaced("command", "replicated", item.into()).into()
 }
 
-/// Marks a method as a query, inside a [`macro@replicated`] block and nowhere else.
+/// Marks a method as a query, inside a [`macro@replicated`] block. It is an error elsewhere.
 #[proc_macro_attribute]
 pub fn query(_: TokenStream, item: TokenStream) -> TokenStream {
     error::misplaced("query", "replicated", item.into()).into()
 }
 
-/// Makes an `async fn main` the program of a node.
+/// Makes an `async fn main` the main function of a node's program.
 ///
 /// It reads the command line, the environment and the configuration, starts the runtime, calls the
-/// function with the node that they describe, and turns what it returns into the exit code.
+/// function with the configured node, and converts its result into the exit code.
 ///
 /// ```ignore
 /// #[consensus_actors::main]
@@ -345,20 +336,22 @@ pub fn query(_: TokenStream, item: TokenStream) -> TokenStream {
 /// }
 /// ```
 ///
-/// `#[consensus_actors::main(crate = "path")]` says where `consensus_actors` is, if the manifest
-/// does not. The program's name and version are those of the binary and its package.
+/// `#[consensus_actors::main(crate = "path")]` gives the path of `consensus_actors`, if it cannot
+/// be found through the manifest. The program's name is that of the binary, and its version is that
+/// of the package.
 #[proc_macro_attribute]
 pub fn main(options: TokenStream, item: TokenStream) -> TokenStream {
     entry::expand(options.into(), item.into()).into()
 }
 
-/// Makes a function a test that simulates a replicated state: a cluster under virtual time, many
-/// seeds, and every fault.
+/// Makes a function a test that simulates a cluster with a replicated state, under virtual time,
+/// with many seeds and all faults.
 ///
-/// The function gets the simulation and says what callers ask for, in closures with a generator;
-/// with an empty body, commands and queries are made up from the types of their arguments. When it
-/// has ended, the simulation is checked: what callers were told must be linearizable, with every
-/// command applied exactly once, and the state must be deterministic.
+/// The function takes the simulation and defines the clients' commands and queries, with closures
+/// that take a random generator. With an empty body, commands and queries are generated from the
+/// types of their arguments. After the function returns, the simulation runs and is checked: the
+/// replies to clients must be linearizable, every command must be applied exactly once, and the
+/// state must be deterministic.
 ///
 /// ```ignore
 /// #[simulate(seeds = 300, faults(crash, partition, drop, duplicate))]
@@ -372,29 +365,31 @@ pub fn main(options: TokenStream, item: TokenStream) -> TokenStream {
 /// fn kv_is_linearizable(sim: Sim<Kv>) {}
 /// ```
 ///
-/// A seed that fails is shrunk and told of in one screen, with the command that runs it alone, as
-/// in `CONSENSUS_SEED=0x2a cargo test counter_is_linearizable`, and with a page that shows it,
-/// `target/simulate/counter_is_linearizable.html`.
+/// The run of a failing seed is shortened and described in one screen, with the command that runs
+/// only this seed, as in `CONSENSUS_SEED=0x2a cargo test counter_is_linearizable`, and with a page
+/// that shows the run, `target/simulate/counter_is_linearizable.html`.
 ///
 /// # Options
-/// * `seeds = 100`, `nodes = 5`, `ops = 100`, `clients = 4`, `seconds = 5`: how many runs there
-///   are, of how many nodes, operations, clients at a time, and seconds of virtual time. These are
-///   the defaults, which take a second or two; more seeds are for `--release`.
-/// * `faults(crash, drop, ..)`: what may happen; by default everything. `Sim` has the table.
+/// * `seeds = 100`, `nodes = 5`, `ops = 100`, `clients = 4`, `seconds = 5`: the number of runs, and
+///   for each run the number of nodes, operations, concurrent clients, and seconds of virtual time.
+///   These are the defaults, which take a second or two. Use `--release` for more seeds.
+/// * `faults(crash, drop, ..)`: the faults that may happen; by default all. The documentation of
+///   `Sim` lists them.
 /// * `profile(network)`: a named set of faults: `calm`, `network`, `crash`, `disk`, `clock`, `all`.
-/// * `protocols(raft, multi_paxos)`: under which protocols; by default that of the state.
-/// * `crate = "path"`: where `consensus_actors` is, if the manifest does not say so.
+/// * `protocols(raft, multi_paxos)`: the protocols to simulate; by default that of the state.
+/// * `crate = "path"`: the path of `consensus_actors`, if it cannot be found through the manifest.
 #[proc_macro_attribute]
 pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
     simulate::expand(options.into(), item.into()).into()
 }
 
-/// Makes the methods of an impl block the steps of a saga, whose input is the type.
+/// Makes the methods of an impl block the steps of a saga. The type is the saga's input.
 ///
-/// A method marked `#[step(..)]` is a step. It takes `&self`, `cx: &SagaCx` if it wants to know who
-/// asks and under which key, and what earlier steps brought: a parameter named like a step is given
-/// its output, and makes this step wait for that one. Steps that do not wait for each other run at
-/// the same time. They stand in an order in which they could run one by one.
+/// A method marked `#[step(..)]` is a step. It takes `&self`, optionally `cx: &SagaCx` with the
+/// saga's services and the step's idempotency key, and the outputs of earlier steps. A parameter
+/// with the name of a step takes that step's output, and makes this step wait for that one. Steps
+/// that do not wait for each other run at the same time. Write the steps in an order in which they
+/// could run one after another.
 ///
 /// ```ignore
 /// use consensus_actors::{
@@ -445,43 +440,47 @@ pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
 /// }
 /// ```
 ///
-/// The type must be `Serialize`, `Deserialize`, `Clone`, `Send`, `Sync` and own its data; what
-/// steps bring `Serialize`, `Deserialize`, `Send` and `Sync`; the errors with which they refuse
-/// `Display`.
+/// The type must be `Serialize`, `Deserialize`, `Clone`, `Send`, `Sync` and own its data. The
+/// outputs of steps must be `Serialize`, `Deserialize`, `Send` and `Sync`. The errors of steps must
+/// be `Display`.
 ///
-/// The type then is a `SagaDefinition`: `node.sagas("orders").register::<PlaceOrder>()` has a node
-/// carry it out, `PlaceOrder::graph().mermaid()` and `.dot()` draw it. Methods without a mark that
-/// undo nothing are left alone, and all of them can be called in a unit test as ever.
+/// The macro implements `SagaDefinition` for the type.
+/// `node.sagas("orders").register::<PlaceOrder>()` lets a node run its sagas, and
+/// `PlaceOrder::graph().mermaid()` and `.dot()` draw the steps. Methods that are not steps and undo
+/// none are not used by the saga. All methods can still be called directly, for example in unit
+/// tests.
 ///
 /// # Options of the block
 /// In `#[saga(..)]`:
 /// * `name = "place-order"`: the saga's name; by default the type's in kebab case.
-/// * `version = 2`: which version this is, 1 by default. Another set of steps needs another.
-/// * `deadline = "2m"`: a saga that is not decided by then is undone; by default there is none.
-/// * `holds = keys`: the method `fn keys(&self) -> Holds` of this block says what the saga keeps
-///   others from while it is under way; by default nothing.
+/// * `version = 2`: the version of the steps, 1 by default. Raise it when the steps change.
+/// * `deadline = "2m"`: a saga that is not decided within this time is undone. By default there is
+///   no deadline.
+/// * `holds = keys`: the method `fn keys(&self) -> LockKeys` of this block returns the keys that
+///   the saga locks while it runs. By default it locks none.
 /// * `lock = "saga.lock"`: adds a test, `place_order_keeps_its_steps`, which compares the steps
-///   with their fingerprint in that file, in the folder of the package's manifest: so nobody
-///   changes them unawares. Run with `UPDATE_SAGA_LOCK=1` it writes the file; keep that with the
-///   source.
-/// * `crate = "path"`: where `consensus_actors` is, if the manifest does not say so.
+///   with their fingerprint in this file in the folder of the package's manifest. It fails if the
+///   steps were changed by accident. With `UPDATE_SAGA_LOCK=1` the test writes the file. Commit the
+///   file with the source.
+/// * `crate = "path"`: the path of `consensus_actors`, if it cannot be found through the manifest.
 ///
 /// # Options of a step
 /// In `#[step(..)]`, one of these four:
-/// * `undo = release`: it is undone by the method `release` of this block, which returns `Undo`, or
-///   what becomes one: an `Outcome<(), E>`, or the reply of a replicated actor. A parameter named
-///   like the step gets what it brought, as an `Option`: nobody may know that, or whether it was
-///   carried out at all. Others get what those steps brought that this one waits for.
-/// * `no_effect`: it changes nothing.
-/// * `pivot`: it decides. It waits for all before it, and once it is done the saga is carried to
-///   its end. There is one at most.
-/// * `retriable`: it comes after the pivot, and is tried until it succeeds.
+/// * `undo = release`: the method `release` of this block undoes the step. It returns `Undo`, or a
+///   type that converts into `Undo`: an `Outcome<(), E>`, or the reply of a replicated actor. A
+///   parameter with the name of the step takes its output as an `Option`, because the output may be
+///   unknown, and even whether the step was carried out. Other parameters take the outputs of steps
+///   that this step waits for.
+/// * `no_effect`: the step changes nothing, so there is nothing to undo.
+/// * `pivot`: the step decides the saga. It waits for all steps before it. Once it succeeds, the
+///   saga is completed and no longer undone. A saga has at most one pivot.
+/// * `retriable`: the step comes after the pivot, and is retried until it succeeds.
 ///
 /// And any of these:
-/// * `after(reserve, look_up)`: it waits for these, too.
+/// * `after(reserve, look_up)`: the step also waits for these steps.
 /// * `timeout = "10s"`: how long an attempt may take before its outcome is unknown; 5 s by default.
-/// * `retry(max = 5, backoff = "100ms..10s")`: how many attempts there are, and the longest pause
-///   after the first of them and of all; by default 8, `"100ms..10s"`.
+/// * `retry(max = 5, backoff = "100ms..10s")`: the maximum number of attempts, and the longest
+///   pause after the first attempt and after any attempt. The defaults are 8 and `"100ms..10s"`.
 /// * `name = "reserve"`: its name in logs; by default the method's. Give the old name to a method
 ///   that you rename.
 ///
@@ -491,7 +490,7 @@ pub fn saga(options: TokenStream, item: TokenStream) -> TokenStream {
     saga::expand(options.into(), item.into()).into()
 }
 
-/// Marks a method as a step, inside a [`macro@saga`] block and nowhere else.
+/// Marks a method as a step, inside a [`macro@saga`] block. It is an error elsewhere.
 #[proc_macro_attribute]
 pub fn step(_: TokenStream, item: TokenStream) -> TokenStream {
     error::misplaced("step", "saga", item.into()).into()

@@ -1,4 +1,5 @@
-//! Names: how a type's becomes a module's and a method's a message's; what may go over the wire.
+//! Conversions between names of types, modules, methods and messages, and checks of names on the
+//! wire.
 
 use syn::Ident;
 
@@ -41,7 +42,8 @@ pub(crate) fn camel_case(name: &str) -> String {
     camel
 }
 
-/// Returns a field's `name` by a rule of serde's `rename_all`; nothing if there is no such rule.
+/// Returns a field's `name` converted by a rule of serde's `rename_all`, or `None` for an unknown
+/// rule.
 pub(crate) fn renamed(name: &str, rule: &str) -> Option<String> {
     let pascal = || -> String {
         let words = name.split('_').map(|word| {
@@ -65,14 +67,16 @@ pub(crate) fn renamed(name: &str, rule: &str) -> Option<String> {
     })
 }
 
-/// Returns `name` as an identifier with the span of `like`, unless it is none or a keyword.
+/// Returns `name` as an identifier with the span of `like`. Returns `None` if it is a keyword or
+/// not an identifier.
 pub(crate) fn identifier(name: &str, like: &Ident) -> Option<Ident> {
     let mut ident: Ident = syn::parse_str(name).ok()?;
     ident.set_span(like.span());
     Some(ident)
 }
 
-/// Says what is wrong with `name` on the wire, in the configuration and in a URL, if anything is.
+/// Returns the reason why `name` is not allowed on the wire, in the configuration and in URLs, if
+/// there is one.
 pub(crate) fn wire_problem(name: &str) -> Option<&'static str> {
     if name.is_empty() {
         return Some("a name must not be empty");
@@ -87,7 +91,8 @@ pub(crate) fn wire_problem(name: &str) -> Option<&'static str> {
     None
 }
 
-/// Returns the one of `known` that `word` was probably meant to be.
+/// Returns the name in `known` that is most similar to `word`, if one is similar enough for a
+/// suggestion.
 pub(crate) fn closest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
     known
         .iter()
@@ -101,7 +106,8 @@ pub(crate) fn closest<'a>(word: &str, known: &[&'a str]) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    // The default name of a state is its type's name in snake case, acronyms and digits included.
+    // Goal: the default name of a state is its type's name in snake case, also with acronyms and
+    // digits.
     #[test]
     fn snake_case_splits_words_and_acronyms() {
         let cases = [
@@ -117,7 +123,7 @@ mod tests {
         }
     }
 
-    // Fields are renamed by the rules that serde's documentation names.
+    // Goal: fields are renamed by the rules in serde's documentation.
     #[test]
     fn fields_are_renamed_by_rule() {
         let cases = [
@@ -136,7 +142,7 @@ mod tests {
         assert_eq!(renamed("open_until", "Title Case"), None);
     }
 
-    // A message is named after its method.
+    // Goal: a message is named after its method.
     #[test]
     fn camel_case_joins_words() {
         for (name, camel) in [("add", "Add"), ("add_all", "AddAll"), ("_reset__now", "ResetNow")] {
@@ -144,7 +150,7 @@ mod tests {
         }
     }
 
-    // A near miss is suggested, a different word is not.
+    // Goal: a similar word is suggested, a different one is not.
     #[test]
     fn closest_suggests_only_near_misses() {
         let known = ["protocol", "name", "floats", "crate"];
@@ -154,7 +160,7 @@ mod tests {
         assert_eq!(closest("snapshot", &known), None);
     }
 
-    // What goes into a URL and an environment variable is kept plain.
+    // Goal: names in URLs and environment variables need no escaping.
     #[test]
     fn wire_names_are_plain() {
         for name in ["add", "add-all", "_add2", "Add"] {

@@ -1,7 +1,7 @@
 //! Well-known types that differ between replicas, and what to use instead.
 //!
-//! The trait bound on every field is the guard; this list only says it better for the types that
-//! people reach for.
+//! The trait bound on every field already rejects these types. This list gives better error
+//! messages for the common ones.
 
 use syn::{
     GenericArgument, PathArguments, PathSegment, Type,
@@ -12,23 +12,24 @@ use crate::tokens;
 
 /// Why a type does not belong in a replicated state.
 pub(crate) struct Violation {
-    /// The sentence.
+    /// The error message.
     pub(crate) problem: String,
     /// What to use instead.
     pub(crate) instead: String,
-    /// What a reason to use it all the same would have to say.
+    /// The placeholder for the reason in `trust = ".."`, which says what the reason must explain.
     pub(crate) trust: &'static str,
 }
 
 impl Violation {
-    /// Returns the way out: what to use, or the `attribute` by which the author vouches.
+    /// Returns the help text: the type to use instead, or the `attribute` that accepts this type
+    /// anyway.
     pub(crate) fn help(&self, attribute: &str) -> String {
         let Self { instead, trust, .. } = self;
         format!("{instead}, or mark {attribute}(trust = \"{trust}\")]`")
     }
 }
 
-/// Where a type stands.
+/// Where a type is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     /// In the state.
@@ -40,8 +41,8 @@ pub(crate) enum Place {
     Signature,
 }
 
-/// Returns the types within `ty` that are known to differ between replicas.
-pub(crate) fn offences(ty: &Type, place: Place) -> Vec<(&Type, Violation)> {
+/// Returns the types within `ty` that are known to differ between replicas, with the reasons.
+pub(crate) fn violations(ty: &Type, place: Place) -> Vec<(&Type, Violation)> {
     let mut search = Search { place, found: Vec::new() };
     search.visit_type(ty);
     search.found
@@ -50,7 +51,7 @@ pub(crate) fn offences(ty: &Type, place: Place) -> Vec<(&Type, Violation)> {
 /// Returns whether `ty` mentions a floating-point type.
 pub(crate) fn mentions_float(ty: &Type) -> bool {
     let place = Place::Field { floats: false };
-    offences(ty, place).iter().any(|(ty, _)| matches!(&*tokens::text(ty), "f32" | "f64"))
+    violations(ty, place).iter().any(|(ty, _)| matches!(&*tokens::text(ty), "f32" | "f64"))
 }
 
 struct Search<'a> {
@@ -60,25 +61,25 @@ struct Search<'a> {
 
 impl<'a> Visit<'a> for Search<'a> {
     fn visit_path_segment(&mut self, segment: &'a PathSegment) {
-        // It holds nothing.
+        // `PhantomData` holds no value of its type parameter.
         if segment.ident != "PhantomData" {
             visit::visit_path_segment(self, segment);
         }
     }
 
     fn visit_type(&mut self, ty: &'a Type) {
-        let offence = match self.place {
+        let violation = match self.place {
             Place::Field { floats } => encoding(ty).or_else(|| state(ty, floats)),
             Place::Signature => encoding(ty),
         };
-        match offence {
-            Some(offence) => self.found.push((ty, offence)),
+        match violation {
+            Some(violation) => self.found.push((ty, violation)),
             None => visit::visit_type(self, ty),
         }
     }
 }
 
-/// What is encoded differently by different replicas.
+/// Returns the problem of a type whose encoding differs between replicas.
 fn encoding(ty: &Type) -> Option<Violation> {
     let (name, arguments) = last_segment(ty)?;
     let unordered =
@@ -100,7 +101,7 @@ fn encoding(ty: &Type) -> Option<Violation> {
     Some(Violation { problem: format!("`{name}` {problem}"), instead, trust })
 }
 
-/// What else a state must not hold.
+/// Returns the problem of other types that a state must not contain.
 fn state(ty: &Type, floats: bool) -> Option<Violation> {
     let trust = "why replicas cannot differ";
     let (problem, instead) = match ty {

@@ -3,7 +3,7 @@
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{
-    Error, ExprPath, Ident, Lit, LitInt, LitStr, Path, Result, Token,
+    Error, ExprPath, Ident, Lit, LitInt, LitStr, Path, Result, Token, Type,
     ext::IdentExt,
     parse::{Parse, ParseStream, Parser},
     punctuated::Punctuated,
@@ -13,9 +13,9 @@ use crate::{error::Errors, names};
 
 /// One option.
 pub(crate) struct Entry {
-    /// What stands before `=` or the parenthesis.
+    /// The word before `=` or the parenthesis.
     pub(crate) key: Ident,
-    /// What stands after it.
+    /// The value after the key.
     value: Value,
 }
 
@@ -60,7 +60,7 @@ impl ToTokens for Entry {
 }
 
 impl Entry {
-    /// Parses `tokens` as options; those given twice are reported.
+    /// Parses `tokens` as options. Reports options that are given twice.
     pub(crate) fn parse_all(tokens: TokenStream, errors: &mut Errors) -> Vec<Self> {
         let parser = Punctuated::<Self, Token![,]>::parse_terminated;
         let entries = errors.take(parser.parse2(tokens)).into_iter().flatten();
@@ -95,10 +95,10 @@ impl Entry {
         }
     }
 
-    /// Returns the word with which the option's value begins, and what stands in parentheses behind
-    /// it: `stale` and `max_lag = "1s"` of `read = stale(max_lag = "1s")`.
-    pub(crate) fn headed(&self) -> Result<(Ident, Option<TokenStream>)> {
-        let head = self.head()?;
+    /// Returns the first word of the option's value, and the content of the parentheses after it.
+    /// For `read = stale(max_lag = "1s")` these are `stale` and `max_lag = "1s"`.
+    pub(crate) fn word_with_list(&self) -> Result<(Ident, Option<TokenStream>)> {
+        let head = self.first_word()?;
         let Value::Assigned(value) = &self.value else { return Ok((head, None)) };
         let mut rest = value.clone().into_iter().skip(1);
         match (rest.next(), rest.next()) {
@@ -112,8 +112,8 @@ impl Entry {
         }
     }
 
-    /// Returns the word with which the option's value begins: `stale` of `read = stale("1s")`.
-    pub(crate) fn head(&self) -> Result<Ident> {
+    /// Returns the first word of the option's value: `stale` for `read = stale("1s")`.
+    pub(crate) fn first_word(&self) -> Result<Ident> {
         match &self.value {
             Value::Assigned(value) => match value.clone().into_iter().next() {
                 Some(TokenTree::Ident(word)) => Ok(word),
@@ -156,7 +156,17 @@ impl Entry {
         }
     }
 
-    /// Tells whether the option has a list in parentheses.
+    /// Returns the option's value as a type.
+    pub(crate) fn kind(&self) -> Result<Type> {
+        match &self.value {
+            Value::Assigned(value) => {
+                syn::parse2(value.clone()).map_err(|_| self.form("a type: `{} = String`"))
+            }
+            Value::None | Value::List(_) => Err(self.form("a type: `{} = String`")),
+        }
+    }
+
+    /// Returns whether the option has a list in parentheses.
     pub(crate) fn is_list(&self) -> bool {
         matches!(self.value, Value::List(_))
     }
@@ -177,7 +187,7 @@ impl Entry {
         }
     }
 
-    /// Returns what stands in the option's parentheses.
+    /// Returns the content of the option's parentheses.
     pub(crate) fn list(&self) -> Result<TokenStream> {
         let list = match &self.value {
             Value::List(list) => syn::parse2::<Group>(list.clone()).ok(),
@@ -189,7 +199,7 @@ impl Entry {
         list.ok_or_else(|| self.form("words in parentheses: `{}(..)`"))
     }
 
-    /// Accepts an option without a value.
+    /// Checks that the option has no value.
     pub(crate) fn flag(&self) -> Result<()> {
         match &self.value {
             Value::None => Ok(()),
@@ -197,7 +207,7 @@ impl Entry {
         }
     }
 
-    /// Returns a reason: a string with something in it.
+    /// Returns the option's value as a reason: a string that is not empty.
     pub(crate) fn reason(&self) -> Result<LitStr> {
         let key = &self.key;
         let reason = match &self.value {
@@ -205,7 +215,7 @@ impl Entry {
             Value::None | Value::List(_) => None,
         };
         reason.filter(|reason| !reason.value().trim().is_empty()).ok_or_else(|| {
-            let problem = format_args!("`{key}` needs a reason, for whoever reads this next");
+            let problem = format_args!("`{key}` needs a reason, for later readers of the code");
             let help = format_args!("write `{key} = \"why replicas cannot differ here\"`");
             Error::new_spanned(self, format_args!("{problem}\nhelp: {help}"))
         })
@@ -217,7 +227,7 @@ impl Entry {
     }
 
     /// Returns an error about an option that is planned.
-    pub(crate) fn not_yet(&self, known: &[&str]) -> Error {
+    pub(crate) fn planned(&self, known: &[&str]) -> Error {
         let (key, known) = (&self.key, known.join(", "));
         Error::new_spanned(key, format_args!("`{key}` is not supported yet   (supported: {known})"))
     }
@@ -233,7 +243,7 @@ impl Entry {
     }
 }
 
-/// Returns what to say about `word`, which is no known `kind` of thing.
+/// Returns the error message for `word`, which is not a known name for this `kind`.
 pub(crate) fn unknown(kind: &str, word: &Ident, known: &[&str]) -> String {
     let meant = names::closest(&word.to_string(), known);
     let meant = meant.map(|meant| format!("; did you mean `{meant}`?")).unwrap_or_default();

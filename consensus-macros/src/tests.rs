@@ -1,4 +1,4 @@
-//! The macros as functions: whatever they are given, they return code and do not panic.
+//! Tests of the macros as functions: for any input they return valid code and do not panic.
 
 use proc_macro2::TokenStream;
 
@@ -8,7 +8,7 @@ fn tokens(source: &str) -> TokenStream {
     source.parse().unwrap_or_else(|error| panic!("{source}: {error}"))
 }
 
-/// Returns the code as text, having checked that it is code.
+/// Returns the code as text. Panics if it does not parse.
 fn code(output: TokenStream) -> String {
     let text = output.to_string();
     if let Err(error) = syn::parse2::<syn::File>(output) {
@@ -17,10 +17,11 @@ fn code(output: TokenStream) -> String {
     text
 }
 
-// Goal: no input makes `#[replicated]` panic, and what it says is always code, with an error in it.
-// Method: blocks in which something or everything is wrong.
+// Goal: no input makes `#[replicated]` panic. For invalid input the output is valid code with an
+// error in it.
+// Method: blocks with one or more mistakes, and invalid options.
 #[test]
-fn odd_blocks_are_refused_in_code() {
+fn invalid_blocks_become_compile_errors() {
     let blocks = [
         "impl Counter {}",
         "impl Counter { #[command] fn add(); }",
@@ -33,6 +34,8 @@ fn odd_blocks_are_refused_in_code() {
         "impl Counter { #[command(name = \"\")] fn add(&mut self) {} }",
         "impl Counter { #[command(since)] fn add(&mut self) {} }",
         "impl Counter { #[command(since = 0)] fn add(&mut self) {} }",
+        "impl Counter { #[command(tx = 3)] fn add(&mut self) {} }",
+        "impl Counter { #[query(tx)] fn get(&self) {} }",
         "impl Counter { #[query(since = 2)] fn get(&self) {} }",
         "impl Counter { #[query(read)] fn get(&self) {} }",
         "impl Counter { #[query(read = 3)] fn get(&self) {} }",
@@ -64,7 +67,7 @@ fn odd_blocks_are_refused_in_code() {
 
 // The same goal for the derive macros and for `main`.
 #[test]
-fn odd_types_and_mains_are_refused_in_code() {
+fn invalid_types_and_mains_become_compile_errors() {
     let types = [
         "#[replica] struct A;",
         "#[replica = 3] struct A;",
@@ -79,6 +82,9 @@ fn odd_types_and_mains_are_refused_in_code() {
         "#[replica(version = 2, upcast(2 = 3))] struct A;",
         "#[replica(version = 2, upcast(5_000_000_000 = a::b))] struct A;",
         "#[replica(lock = 3)] struct A;",
+        "#[replica(keyed)] struct A;",
+        "#[replica(keyed = 3)] struct A;",
+        "#[replica(keyed(u8))] struct A;",
         "struct A { #[replica(since)] a: u8 }",
         "struct A { #[replica(since = 0)] a: u8 }",
         "enum A { #[replica(trust = \"x\")] B(*const u8), C { d: &'static fn() } }",
@@ -99,7 +105,7 @@ fn odd_types_and_mains_are_refused_in_code() {
 
 // The same goal for `simulate`.
 #[test]
-fn odd_simulations_are_refused_in_code() {
+fn invalid_simulations_become_compile_errors() {
     let good = "fn f(sim: Sim<Counter>) {}";
     let cases = [
         ("", "fn f() {}"),
@@ -138,7 +144,7 @@ fn odd_simulations_are_refused_in_code() {
 
 // The same goal for `saga`.
 #[test]
-fn odd_sagas_are_refused_in_code() {
+fn invalid_sagas_become_compile_errors() {
     let blocks = [
         "impl A {}",
         "impl A { #[step] fn a(); }",
@@ -177,9 +183,9 @@ fn odd_sagas_are_refused_in_code() {
     assert!(!text.contains("compile_error"), "{text}");
 }
 
-// A module's name is a keyword for some states; a raw one will do, and where there is none another.
+// Goal: states whose module name would be a keyword compile, with `_` added to the module's name.
 #[test]
-fn states_named_like_keywords_work() {
+fn states_named_like_keywords_compile() {
     for (state, module) in
         [("Type", "mod type_"), ("r#Match", "mod match_"), ("Super", "mod super_")]
     {

@@ -1,4 +1,5 @@
-//! Types as tokens: moved into a module, freed of `Self`, and printed as a person would write them.
+//! Functions on the tokens of types: moving them into a module, replacing `Self`, and printing them
+//! as Rust code is usually written.
 
 use proc_macro2::{Delimiter, Group, Ident, Spacing, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote, quote_spanned};
@@ -10,7 +11,7 @@ pub(crate) fn without_self(tokens: &TokenStream, state: &TokenStream) -> TokenSt
     })
 }
 
-/// Returns `tokens` as if they stood at `span`.
+/// Returns `tokens` with the span `span`.
 pub(crate) fn at(span: Span, tokens: &TokenStream) -> TokenStream {
     let respan = |mut token: TokenTree| {
         token.set_span(span);
@@ -19,20 +20,20 @@ pub(crate) fn at(span: Span, tokens: &TokenStream) -> TokenStream {
     tokens.clone().into_iter().map(respan).collect()
 }
 
-/// Returns the place where `tokens` end.
+/// Returns the span of the last token.
 pub(crate) fn end(tokens: impl ToTokens) -> Span {
     let last = tokens.into_token_stream().into_iter().last();
     last.map_or_else(Span::call_site, |token| token.span())
 }
 
-/// A move of types from a module into a child of it that imports everything of it.
+/// A move of types from a module into a child module, which imports everything from its parent.
 pub(crate) struct Relocation {
-    /// The names that the child defines, which hide those it imports.
+    /// The names that the child module defines. They hide the imported ones.
     pub(crate) hidden: Vec<Ident>,
 }
 
 impl Relocation {
-    /// Returns `tokens` as they must be written in the child.
+    /// Returns `tokens` as they are written in the child module.
     pub(crate) fn apply(&self, tokens: impl ToTokens) -> TokenStream {
         rewrite(&tokens.into_token_stream(), &|ident, next| {
             let span = ident.span();
@@ -45,7 +46,8 @@ impl Relocation {
             if next.assigned || !self.hidden.contains(ident) {
                 return None;
             }
-            // What the prelude gives is hidden too, and is no item of the parent.
+            // A definition of the child module hides a name of the prelude too, and the parent
+            // module does not define that name.
             Some(match PRELUDE.iter().any(|name| ident == name) {
                 true => quote_spanned!(span=> ::std::prelude::rust_2024::#ident),
                 false => quote_spanned!(span=> super::#ident),
@@ -54,7 +56,7 @@ impl Relocation {
     }
 }
 
-/// The types and traits of the standard prelude that stand in signatures and bounds.
+/// The types and traits of the standard prelude that are used in signatures and bounds.
 const PRELUDE: [&str; 31] = [
     "AsMut",
     "AsRef",
@@ -97,7 +99,7 @@ struct Next {
     assigned: bool,
 }
 
-/// Rewrites the identifiers of `tokens` that begin a path.
+/// Rewrites the identifiers of `tokens` that begin a path. `rule` returns the replacement.
 fn rewrite(
     tokens: &TokenStream,
     rule: &dyn Fn(&Ident, &Next) -> Option<TokenStream>,
@@ -137,7 +139,7 @@ fn punct(token: Option<&TokenTree>, wanted: char) -> bool {
     matches!(token, Some(TokenTree::Punct(punct)) if punct.as_char() == wanted)
 }
 
-/// Returns a type's text: `BTreeMap<String, (u64, Vec<u8>)>`.
+/// Returns a type as text: `BTreeMap<String, (u64, Vec<u8>)>`.
 pub(crate) fn text(tokens: impl ToTokens) -> String {
     let mut text = String::new();
     print(tokens.into_token_stream(), &mut text);
@@ -202,7 +204,7 @@ mod tests {
         source.parse().unwrap()
     }
 
-    // A type printed reads as it was written.
+    // Goal: a type is printed as it was written.
     #[test]
     fn types_print_as_written() {
         let cases = [
@@ -227,7 +229,7 @@ mod tests {
         }
     }
 
-    // Types that are moved into a child module mean what they meant.
+    // Goal: types that are moved into a child module still refer to the same types.
     #[test]
     fn relocated_types_keep_their_meaning() {
         let hidden = ["Add", "String"].map(|name| Ident::new(name, Span::call_site()));
@@ -245,7 +247,7 @@ mod tests {
         }
     }
 
-    // `Self` in a signature is the state, also at the head of a path.
+    // Goal: `Self` in a signature is replaced with the state, also at the start of a path.
     #[test]
     fn self_becomes_the_state() {
         let state = parsed("Kv<K>");

@@ -1,7 +1,8 @@
-//! Warnings: what compiles, and has values that cannot be stored.
+//! Compiler warnings about types that have values which cannot be stored.
 //!
-//! A macro cannot warn by itself. It uses something deprecated at the place that it means, so that
-//! the compiler says what the deprecation says, and `#[allow(deprecated)]` silences it.
+//! A macro cannot emit warnings. Instead, the generated code uses a deprecated item with the span
+//! of the type. The compiler then shows the deprecation's note as a warning there, and
+//! `#[allow(deprecated)]` silences it.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
@@ -12,9 +13,9 @@ use syn::{
 
 use crate::tokens;
 
-/// Returns code that warns of the types which have values that cannot be stored, unless one of the
-/// attributes around them allows it.
-pub(crate) fn of_unstorable<'a>(
+/// Returns code that causes a warning for each type that has values which cannot be stored, unless
+/// one of the attributes `around` the type allows it.
+pub(crate) fn unstorable_warnings<'a>(
     kinds: impl Iterator<Item = &'a Type>,
     cfgs: &[&Attribute],
     around: &[&[Attribute]],
@@ -26,8 +27,8 @@ pub(crate) fn of_unstorable<'a>(
     });
     let levels: Vec<&Attribute> = levels.collect();
     let warnings = search.found.iter().map(|(kind, message)| {
-        // With the place of a token that the user wrote: of a macro's own the compiler says
-        // nothing.
+        // Uses the span of a token that the user wrote. The compiler shows no deprecation warning
+        // for the macro's own tokens.
         let first = kind.to_token_stream().into_iter().next();
         let span = first.map_or_else(Span::call_site, |token| token.span());
         let name = Ident::new("value_that_cannot_be_stored", span);
@@ -51,7 +52,7 @@ struct Search<'a> {
 
 impl<'a> Visit<'a> for Search<'a> {
     fn visit_path_segment(&mut self, segment: &'a PathSegment) {
-        // It holds nothing.
+        // `PhantomData` holds no value of its type parameter.
         if segment.ident != "PhantomData" {
             visit::visit_path_segment(self, segment);
         }

@@ -1,4 +1,4 @@
-//! Clusters of processes, the one of them that is this process, and the clients that work on them.
+//! Clusters of processes, of which this process can be a member, and the clients that call them.
 
 use std::{
     collections::BTreeMap,
@@ -17,30 +17,30 @@ use clap::Args;
 use consensus_actors::{Node, NodeBuilder, Placement, Protocol, Result};
 
 use crate::{
-    cast::Cast,
+    hosted_groups::HostedGroups,
     load::{Load, Tally},
     map::{Map, MapClient},
     report::{Row, Span},
 };
 
-/// What a cell is measured with.
+/// The parameters of a measurement.
 #[derive(Debug)]
-pub(crate) struct Scene<'a> {
+pub(crate) struct Setup<'a> {
     pub(crate) data: &'a Path,
     pub(crate) clients: usize,
     pub(crate) span: Span,
-    pub(crate) way: Way,
+    pub(crate) replication: Replication,
 }
 
-/// What replicates what is measured.
+/// The protocol and the placement of its roles.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Way {
+pub(crate) struct Replication {
     pub(crate) protocol: Protocol,
     pub(crate) placement: Placement,
 }
 
-impl Way {
-    /// Returns how tables call it.
+impl Replication {
+    /// Returns the name in tables.
     pub(crate) fn name(self) -> String {
         match self.placement {
             Placement::Together => self.protocol.name().to_owned(),
@@ -48,61 +48,61 @@ impl Way {
         }
     }
 
-    /// Lets a node replicate its groups so.
+    /// Sets the protocol and the placement of a node.
     pub(crate) fn configure(self, node: NodeBuilder) -> NodeBuilder {
         node.protocol(self.protocol).placement(self.placement)
     }
 }
 
-impl Scene<'_> {
-    /// Makes the row of what was measured.
+impl Setup<'_> {
+    /// Returns the results as a row.
     pub(crate) fn row(&self, mode: &str, load: &Load, tally: &Tally) -> Row {
         let (ops_per_s, p50_us, p99_us) = tally.figures(load);
         let (mode, clients) = (mode.to_owned(), self.clients);
-        Row { protocol: self.way.name(), mode, clients, ops_per_s, p50_us, p99_us }
+        Row { protocol: self.replication.name(), mode, clients, ops_per_s, p50_us, p99_us }
     }
 }
 
-/// How many groups each member hosts besides `map`.
+/// The number of groups that each member hosts in addition to `map`.
 pub(crate) const GROUPS: u64 = 100;
 
-/// How many nodes there are where nothing else is said.
+/// The default number of nodes.
 pub(crate) const NODES: u64 = 3;
 
-/// What a process is told to be a member: what the bench starts itself.
+/// The options of a member process. The benchmark starts these processes itself.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Member {
     /// Runs a member of a cluster
     #[arg(long = "member", hide = true, value_name = "ID")]
     pub(crate) id: Option<u64>,
 
-    /// The port of the first member; the others follow, and then those of HTTP
+    /// The port of the first member; those of the others follow, and then the HTTP ports
     #[arg(long, hide = true, default_value_t = 0)]
     port: u16,
 
-    /// How many members there are
+    /// The number of members
     #[arg(long, hide = true, default_value_t = NODES)]
     nodes: u64,
 
-    /// What they host
-    #[arg(long, hide = true, value_enum, default_value_t = Cast::Maps)]
-    cast: Cast,
+    /// The groups that the members host
+    #[arg(long = "cast", hide = true, value_enum, default_value_t = HostedGroups::Maps)]
+    groups: HostedGroups,
 }
 
 impl Member {
     /// Runs a member until it is killed.
-    pub(crate) fn run(&self, (id, way): (u64, Way), data: &Path) -> Result {
+    pub(crate) fn run(&self, (id, replication): (u64, Replication), data: &Path) -> Result {
         actix_rt::System::new().block_on(async {
-            let node = self.node((id, way), data).start()?;
-            self.cast.host(&node).await?;
+            let node = self.node((id, replication), data).start()?;
+            self.groups.host(&node).await?;
             node.run().await
         })
     }
 
-    fn node(&self, (id, way): (u64, Way), data: &Path) -> NodeBuilder {
+    fn node(&self, (id, replication): (u64, Replication), data: &Path) -> NodeBuilder {
         let node = Node::builder().id(id).data(data.join(id.to_string())).cluster("bench");
-        let node = way.configure(node);
-        let node = match self.cast.has_http() {
+        let node = replication.configure(node);
+        let node = match self.groups.has_http() {
             true => node.http(self.http_address(id)),
             false => node,
         };
@@ -114,13 +114,13 @@ impl Member {
         format!("127.0.0.1:{}", u64::from(self.port) + id - 1)
     }
 
-    /// Where a node listens for HTTP, if it does.
+    /// Returns the HTTP address of a node. Not all nodes have one.
     pub(crate) fn http_address(&self, id: u64) -> String {
         format!("127.0.0.1:{}", u64::from(self.port) + self.nodes + id - 1)
     }
 }
 
-/// Hosts `map` and the other groups that are measured; returns the client of each.
+/// Hosts `map` and the other measured groups. Returns a client for each.
 pub(crate) async fn host_maps(node: &Node) -> Result<Vec<MapClient>> {
     let mut clients = vec![node.host::<Map>("map").await?];
     for group in 0..GROUPS {
@@ -129,40 +129,41 @@ pub(crate) async fn host_maps(node: &Node) -> Result<Vec<MapClient>> {
     Ok(clients)
 }
 
-/// Members of a cluster that are processes of their own; they, and their data, end with this.
+/// Members of a cluster in processes of their own. Dropping this kills them and deletes their data.
 pub(crate) struct Members {
     children: BTreeMap<u64, Child>,
     data: PathBuf,
-    way: Way,
-    pub(crate) told: Member,
+    replication: Replication,
+    pub(crate) options: Member,
 }
 
 impl Members {
-    /// Starts the members whose ids are given, of a cluster of so many nodes.
+    /// Starts the members `ids` of a cluster with `nodes` nodes.
     pub(crate) fn start(
-        scene: &Scene<'_>,
-        (nodes, cast): (u64, Cast),
+        setup: &Setup<'_>,
+        (nodes, groups): (u64, HostedGroups),
         ids: impl IntoIterator<Item = u64>,
     ) -> Result<Self> {
         let port = free_ports(2 * nodes)?;
-        let data = scene.data.join(port.to_string());
+        let data = setup.data.join(port.to_string());
         fs::create_dir_all(&data)?;
-        let told = Member { id: None, port, nodes, cast };
-        let mut members = Self { children: BTreeMap::new(), data, way: scene.way, told };
+        let options = Member { id: None, port, nodes, groups };
+        let (children, replication) = (BTreeMap::new(), setup.replication);
+        let mut members = Self { children, data, replication, options };
         for id in ids {
             members.spawn(id)?;
         }
         Ok(members)
     }
 
-    /// Starts a member; one that was there before finds what it left behind.
+    /// Starts a member, on its existing data if it ran before.
     pub(crate) fn spawn(&mut self, id: u64) -> Result {
-        let Member { port, nodes, cast, .. } = &self.told;
+        let Member { port, nodes, groups, .. } = &self.options;
         let mut command = Command::new(env::current_exe()?);
         command.args(["--member", &id.to_string(), "--port", &port.to_string()]);
-        command.args(["--nodes", &nodes.to_string(), "--cast", cast.name()]);
-        command.args(["--protocol", self.way.protocol.name()]);
-        command.args(["--placement", self.way.placement.name()]);
+        command.args(["--nodes", &nodes.to_string(), "--cast", groups.name()]);
+        command.args(["--protocol", self.replication.protocol.name()]);
+        command.args(["--placement", self.replication.placement.name()]);
         command.arg("--data").arg(&self.data).stdin(Stdio::null()).stdout(Stdio::piped());
         self.children.insert(id, command.spawn()?);
         Ok(())
@@ -181,20 +182,20 @@ impl Members {
         self.children.iter().map(|(id, child)| (*id, child.id()))
     }
 
-    /// Returns what a member prints from now on; once.
-    pub(crate) fn words(&mut self, id: u64) -> Words {
+    /// Returns the output of a member. This works only once for each process.
+    pub(crate) fn output(&mut self, id: u64) -> MemberOutput {
         let out = self.children.get_mut(&id).and_then(|child| child.stdout.take());
-        Words(out.map(BufReader::new))
+        MemberOutput(out.map(BufReader::new))
     }
 
-    /// Where a node keeps its data.
+    /// Returns the data directory of a node.
     pub(crate) fn data(&self, id: u64) -> PathBuf {
         self.data.join(id.to_string())
     }
 
-    /// Where the members listen.
+    /// Returns the addresses of all members.
     pub(crate) fn addresses(&self) -> Vec<String> {
-        (1..=self.told.nodes).map(|id| self.told.address(id)).collect()
+        (1..=self.options.nodes).map(|id| self.options.address(id)).collect()
     }
 }
 
@@ -207,31 +208,31 @@ impl Drop for Members {
     }
 }
 
-/// What a member prints, line by line.
-pub(crate) struct Words(Option<BufReader<ChildStdout>>);
+/// The output of a member, line by line.
+pub(crate) struct MemberOutput(Option<BufReader<ChildStdout>>);
 
-impl Words {
-    /// Waits until the member has said `word`.
+impl MemberOutput {
+    /// Waits until the member has printed the line `expected`.
     ///
     /// # Panics
-    /// If it ends without.
-    pub(crate) fn await_word(&mut self, word: &str) {
-        let out = self.0.as_mut().expect("what a member prints is read by one");
+    /// If the member ends before that.
+    pub(crate) fn await_line(&mut self, expected: &str) {
+        let out = self.0.as_mut().expect("a member's output is taken only once");
         let mut line = String::new();
         while out.read_line(&mut line).is_ok_and(|length| length > 0) {
-            if line.trim_end() == word {
+            if line.trim_end() == expected {
                 return;
             }
             line.clear();
         }
-        panic!("a member ended before it said {word:?}");
+        panic!("a member ended before it printed {expected:?}");
     }
 }
 
-/// A node of this process, which ends with this.
-pub(crate) struct Own(pub(crate) Node);
+/// A node in this process. It is stopped when this is dropped.
+pub(crate) struct RunningNode(pub(crate) Node);
 
-impl Deref for Own {
+impl Deref for RunningNode {
     type Target = Node;
 
     fn deref(&self) -> &Node {
@@ -239,53 +240,54 @@ impl Deref for Own {
     }
 }
 
-impl Drop for Own {
+impl Drop for RunningNode {
     fn drop(&mut self) {
         self.0.stop();
     }
 }
 
-/// A cluster whose first member is this process, which leads what it hosts.
-pub(crate) struct Led<C> {
-    // Ends before the others do: it would campaign without them.
-    own: Own,
+/// A cluster whose first member is in this process and leads the groups.
+pub(crate) struct LeaderCluster<C> {
+    // This field is dropped first. If the other members ended before it, the node would start
+    // elections.
+    own: RunningNode,
     pub(crate) hosted: C,
     pub(crate) runtime: SystemRunner,
     pub(crate) members: Members,
 }
 
-impl<C> Led<C> {
-    /// Starts the other members, then this one, which hosts by `host` what the cast says.
+impl<C> LeaderCluster<C> {
+    /// Starts the other members, and then this one. `host` hosts the groups on this member.
     pub(crate) fn start<F: Future<Output = Result<C>>>(
-        scene: &Scene<'_>,
-        (nodes, cast): (u64, Cast),
+        setup: &Setup<'_>,
+        (nodes, groups): (u64, HostedGroups),
         host: impl FnOnce(Node) -> F,
     ) -> Result<Self> {
-        let members = Members::start(scene, (nodes, cast), 2..=nodes)?;
+        let members = Members::start(setup, (nodes, groups), 2..=nodes)?;
         let runtime = actix_rt::System::new();
         let (node, hosted) = runtime.block_on(async {
-            let node = members.told.node((1, scene.way), &members.data).start()?;
+            let node = members.options.node((1, setup.replication), &members.data).start()?;
             let hosted = host(node.clone()).await?;
             Ok::<_, consensus_actors::Error>((node, hosted))
         })?;
-        Ok(Self { own: Own(node), hosted, runtime, members })
+        Ok(Self { own: RunningNode(node), hosted, runtime, members })
     }
 
-    /// Returns where clients live beside the leader's actors.
+    /// Returns the arbiter of the leader's actors. Clients can run there, too.
     pub(crate) fn arbiter(&self) -> ArbiterHandle {
         self.own.arbiter()
     }
 
-    /// Ends the member that is this process; the others, and all data, stay.
+    /// Ends the member in this process. The other members and all data remain.
     pub(crate) fn into_members(self) -> Members {
         self.members
     }
 }
 
-impl Led<Vec<MapClient>> {
-    /// Starts the cluster that most modes measure.
-    pub(crate) fn maps(scene: &Scene<'_>) -> Result<Self> {
-        Self::start(scene, (NODES, Cast::Maps), async |node| {
+impl LeaderCluster<Vec<MapClient>> {
+    /// Starts the cluster that most modes use.
+    pub(crate) fn maps(setup: &Setup<'_>) -> Result<Self> {
+        Self::start(setup, (NODES, HostedGroups::Maps), async |node| {
             let clients = host_maps(&node).await?;
             client_of_leader(&clients).await?;
             Ok(clients)
@@ -293,7 +295,7 @@ impl Led<Vec<MapClient>> {
     }
 }
 
-/// Finds a port that is free with those that follow it.
+/// Returns the first of `count` consecutive free ports.
 pub(crate) fn free_ports(count: u64) -> Result<u16> {
     loop {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
@@ -304,18 +306,18 @@ pub(crate) fn free_ports(count: u64) -> Result<u16> {
     }
 }
 
-/// Lets the first node lead, and returns its client.
+/// Makes the first node the leader, and returns its client.
 pub(crate) async fn client_of_leader(clients: &[MapClient]) -> Result<MapClient> {
     let first = &clients[0];
     first.client().transfer(Some(1)).deadline("20s").await?;
     Ok(first.clone())
 }
 
-/// How long clients may go on once they have nothing to do but to end.
+/// The maximum time to wait for the next client to end.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Runs clients where `make` says, and adds up what they have done.
-pub(crate) fn drive<F>(clients: usize, make: impl FnMut(u64) -> (ArbiterHandle, F)) -> Tally
+/// Runs clients on the arbiters that `make` returns, and adds up their results.
+pub(crate) fn run_clients<F>(clients: usize, make: impl FnMut(u64) -> (ArbiterHandle, F)) -> Tally
 where
     F: Future<Output = Tally> + Send + 'static,
 {
@@ -324,10 +326,10 @@ where
     all
 }
 
-/// Runs clients where `make` says, and returns what came of them.
+/// Runs clients on the arbiters that `make` returns, and returns their results.
 ///
 /// # Panics
-/// If one does not end.
+/// If a client does not end.
 pub(crate) fn gather<T, F>(
     clients: usize,
     mut make: impl FnMut(u64) -> (ArbiterHandle, F),

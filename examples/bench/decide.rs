@@ -1,5 +1,5 @@
-//! Decisions, by either protocol, on real disks and over loopback: how long one takes that nobody
-//! contests.
+//! The latency of decisions without competing proposals, with both protocols, on real disks and
+//! over loopback.
 
 use std::{
     fs,
@@ -11,23 +11,23 @@ use consensus_actors::{DecisionProtocol, Node, Result};
 use serde_json::json;
 
 use crate::{
-    cluster::{Scene, free_ports},
+    cluster::{Setup, free_ports},
     report::{Report, Row, rounded},
 };
 
-/// How many nodes there are, by turns.
+/// The numbers of nodes, measured in turn.
 const NODES: [u64; 2] = [3, 5];
 
-/// The nodes of a cluster, all in this process; they, and their data, end with this.
+/// The nodes of a cluster, all in this process. Dropping this ends them and deletes their data.
 struct Cluster {
     nodes: Vec<Node>,
     data: PathBuf,
 }
 
 impl Cluster {
-    fn start(scene: &Scene<'_>, nodes: u64, protocol: DecisionProtocol) -> Result<Self> {
+    fn start(setup: &Setup<'_>, nodes: u64, protocol: DecisionProtocol) -> Result<Self> {
         let port = u64::from(free_ports(nodes)?);
-        let data = scene.data.join(port.to_string());
+        let data = setup.data.join(port.to_string());
         fs::create_dir_all(&data)?;
         let mut cluster = Self { nodes: Vec::new(), data };
         for id in 1..=nodes {
@@ -49,17 +49,17 @@ impl Drop for Cluster {
     }
 }
 
-/// Has clusters of each size decide, one decision after the other on one node after the other, both
-/// protocols by turns: whatever else the machine does comes upon both.
-pub(crate) fn measure(scene: &Scene<'_>, report: &mut Report) -> Result {
+/// Measures clusters of each size. The nodes propose one decision after the other. The two
+/// protocols take turns, so that other load on the machine affects both.
+pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
     let runtime = actix_rt::System::new();
     for nodes in NODES {
         let mut clusters = Vec::new();
         for protocol in DecisionProtocol::ALL {
-            clusters.push((protocol, Cluster::start(scene, nodes, protocol)?, Vec::new()));
+            clusters.push((protocol, Cluster::start(setup, nodes, protocol)?, Vec::new()));
         }
-        let from = Instant::now() + scene.span.warm_up;
-        let until = from + scene.span.measured;
+        let from = Instant::now() + setup.span.warm_up;
+        let until = from + setup.span.measured;
         for number in 0_u64.. {
             if Instant::now() >= until {
                 break;
@@ -76,7 +76,7 @@ pub(crate) fn measure(scene: &Scene<'_>, report: &mut Report) -> Result {
         let rows: Vec<Row> = rows.collect();
         let ratio = rounded(rows[1].p50_us / rows[0].p50_us);
         rows.into_iter().for_each(|row| report.add(row));
-        report.fact(json!({ "mode": "decide", "nodes": nodes, "fast_to_basic_p50": ratio }));
+        report.add_figures(json!({ "mode": "decide", "nodes": nodes, "fast_to_basic_p50": ratio }));
     }
     Ok(())
 }

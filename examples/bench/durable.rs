@@ -1,4 +1,5 @@
-//! Three processes and their disks; clients live in the leader's, beside its actors.
+//! Three processes with their disks. The clients run in the leader's process, on the same arbiter
+//! as its actors.
 
 use std::sync::Arc;
 
@@ -6,55 +7,55 @@ use actix_rt::ArbiterHandle;
 use consensus_actors::Result;
 
 use crate::{
-    cluster::{GROUPS, Led, Scene, drive},
+    cluster::{GROUPS, LeaderCluster, Setup, run_clients},
     load::{self, Load},
     map::{self, Level, MapClient},
     report::Row,
 };
 
-/// Puts of values of so many bytes.
-pub(crate) fn puts(scene: &Scene<'_>, mode: &str, value_bytes: usize) -> Result<Row> {
-    let led = Led::maps(scene)?;
-    let load = Load::begin(scene.span.warm_up, scene.span.measured);
+/// Measures puts of values with this size.
+pub(crate) fn puts(setup: &Setup<'_>, mode: &str, value_bytes: usize) -> Result<Row> {
+    let cluster = LeaderCluster::maps(setup)?;
+    let load = Load::begin(setup.span.warm_up, setup.span.measured);
     let value = "v".repeat(value_bytes);
-    let tally = drive(scene.clients, |number| {
-        let put = map::puts(&led.hosted[0], &value);
-        (led.arbiter(), Arc::clone(&load).client(number, put))
+    let tally = run_clients(setup.clients, |number| {
+        let put = map::puts(&cluster.hosted[0], &value);
+        (cluster.arbiter(), Arc::clone(&load).client(number, put))
     });
-    Ok(scene.row(mode, &load, &tally))
+    Ok(setup.row(mode, &load, &tally))
 }
 
-/// Queries at a level.
-pub(crate) fn reads(scene: &Scene<'_>, mode: &str, level: Level) -> Result<Row> {
-    let led = Led::maps(scene)?;
-    Ok(reads_by(scene, mode, (&led.hosted[0], led.arbiter()), level))
+/// Measures queries at a read level.
+pub(crate) fn reads(setup: &Setup<'_>, mode: &str, level: Level) -> Result<Row> {
+    let cluster = LeaderCluster::maps(setup)?;
+    Ok(reads_by(setup, mode, (&cluster.hosted[0], cluster.arbiter()), level))
 }
 
-/// Queries at a level by a node's client, beside its actors.
+/// Measures queries at a read level. The clients run on the given arbiter of a node.
 pub(crate) fn reads_by(
-    scene: &Scene<'_>,
+    setup: &Setup<'_>,
     mode: &str,
     (client, arbiter): (&MapClient, ArbiterHandle),
     level: Level,
 ) -> Row {
-    let load = Load::begin(scene.span.warm_up, scene.span.measured);
-    let tally = drive(scene.clients, |number| {
+    let load = Load::begin(setup.span.warm_up, setup.span.measured);
+    let tally = run_clients(setup.clients, |number| {
         (arbiter.clone(), Arc::clone(&load).client(number, map::reads(client, level)))
     });
-    scene.row(mode, &load, &tally)
+    setup.row(mode, &load, &tally)
 }
 
-/// Puts into many groups at once, each of which has its own clients.
-pub(crate) fn groups(scene: &Scene<'_>, groups: u64) -> Result<Row> {
-    let led = Led::maps(scene)?;
-    let load = Load::begin(scene.span.warm_up, scene.span.measured);
+/// Measures puts into many groups at the same time. Each group has its own clients.
+pub(crate) fn groups(setup: &Setup<'_>, groups: u64) -> Result<Row> {
+    let cluster = LeaderCluster::maps(setup)?;
+    let load = Load::begin(setup.span.warm_up, setup.span.measured);
     let value = "v".repeat(load::VALUE_BYTES);
     assert!(groups <= GROUPS, "there are {GROUPS} groups to measure");
-    let all = scene.clients * groups as usize;
-    let tally = drive(all, |number| {
+    let all = setup.clients * groups as usize;
+    let tally = run_clients(all, |number| {
         let group = 1 + number as usize % groups as usize;
-        let put = map::puts(&led.hosted[group], &value);
-        (led.arbiter(), Arc::clone(&load).client(number, put))
+        let put = map::puts(&cluster.hosted[group], &value);
+        (cluster.arbiter(), Arc::clone(&load).client(number, put))
     });
-    Ok(scene.row("groups-100", &load, &tally))
+    Ok(setup.row("groups-100", &load, &tally))
 }

@@ -1,5 +1,5 @@
-//! The work that is measured, the same for everybody: closed-loop clients, each of which puts a
-//! value under a key, waits for the answer, and puts the next.
+//! The measured work, which is the same for all: closed-loop clients. Each puts a value under a
+//! key, waits for the answer, and then puts the next.
 
 use std::{
     sync::Arc,
@@ -8,23 +8,23 @@ use std::{
 
 use hdrhistogram::Histogram;
 
-/// How many keys there are; a client's puts go over all of them.
+/// The number of keys. Each client writes to all of them.
 pub(crate) const KEYS: u64 = 10_000;
 
-/// How long a key is.
+/// The length of a key.
 pub(crate) const KEY_BYTES: usize = 16;
 
-/// How long a value is where nothing else is said.
+/// The default length of a value.
 pub(crate) const VALUE_BYTES: usize = 64;
 
-/// When clients work, and when it counts.
+/// The time in which clients work, and the part of it that is measured.
 #[derive(Debug)]
 pub(crate) struct Load {
     from: Instant,
     until: Instant,
 }
 
-/// What one client, or several, have done while it counted.
+/// The measured results of one or more clients.
 #[derive(Debug)]
 pub(crate) struct Tally {
     operations: u64,
@@ -32,17 +32,18 @@ pub(crate) struct Tally {
 }
 
 impl Load {
-    /// Makes a load that begins now and counts after `warm_up` for as long as `measured`.
+    /// Creates a load that starts now. Calls are measured after `warm_up`, for the duration
+    /// `measured`.
     pub(crate) fn begin(warm_up: Duration, measured: Duration) -> Arc<Self> {
         let from = Instant::now() + warm_up;
         Arc::new(Self { from, until: from + measured })
     }
 
-    /// Runs the client called `number`: makes call after call, which get a number of their own
-    /// each.
+    /// Runs the client with this number. It makes one call after the other, and passes a different
+    /// number to each.
     ///
     /// # Panics
-    /// If a call fails: a figure of a cluster that refuses work would mean nothing.
+    /// If a call fails. The results would be meaningless if the cluster refused calls.
     pub(crate) async fn client<F, A, T, E>(self: Arc<Self>, number: u64, mut call: F) -> Tally
     where
         F: FnMut(u64) -> A,
@@ -50,7 +51,7 @@ impl Load {
         E: std::fmt::Debug,
     {
         let mut tally = Tally::default();
-        // Clients begin apart, so that they do not all write the same keys.
+        // The clients start at different keys, so that they do not all write the same ones.
         let mut operation = number.wrapping_mul(7_919);
         let mut begun = Instant::now();
         while begun < self.until {
@@ -66,7 +67,7 @@ impl Load {
         tally
     }
 
-    /// How long it counts.
+    /// Returns the measured time in seconds.
     fn seconds(&self) -> f64 {
         (self.until - self.from).as_secs_f64()
     }
@@ -74,20 +75,21 @@ impl Load {
 
 impl Default for Tally {
     fn default() -> Self {
-        // Two digits: what clients write while they are measured must not fill the caches.
+        // Two significant digits keep the histogram small. A larger one would displace the measured
+        // data from the processor's caches.
         let latencies = Histogram::new_with_bounds(1, 60_000_000_000, 2);
         Self { operations: 0, latencies: latencies.expect("the bounds are in order") }
     }
 }
 
 impl Tally {
-    /// Adds what another client has done.
+    /// Adds the results of another client.
     pub(crate) fn add(&mut self, other: &Self) {
         self.operations += other.operations;
         self.latencies.add(&other.latencies).expect("all have the same bounds");
     }
 
-    /// Says what came of it: operations a second, the median and the 99th percentile in
+    /// Returns the operations per second, and the median and the 99th percentile of the latency in
     /// microseconds.
     pub(crate) fn figures(&self, load: &Load) -> (f64, f64, f64) {
         let micros = |quantile| self.latencies.value_at_quantile(quantile) as f64 / 1_000.0;

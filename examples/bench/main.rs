@@ -1,17 +1,18 @@
-//! Measures this framework: `make bench`, or one cell of it:
+//! Benchmarks of this framework. `make bench` runs all of them. This command runs one:
 //!
 //! ```console
 //! $ cargo run --profile measured --example bench -- --mode mem --clients 1,64
 //! ```
 //!
-//! Each row is printed as a line of JSON at once, and all of them as a table in the end.
+//! Each result is printed immediately as a line of JSON. At the end, all results are printed as a
+//! table.
 
-mod cast;
 mod cluster;
 mod decide;
 mod durable;
 mod floor;
 mod growth;
+mod hosted_groups;
 mod load;
 mod map;
 mod memory;
@@ -20,6 +21,7 @@ mod remote;
 mod replica;
 mod report;
 mod sagas;
+mod transfers;
 
 use std::{path::PathBuf, time::Duration};
 
@@ -27,7 +29,7 @@ use clap::{Parser, ValueEnum};
 use consensus_actors::{Placement, Protocol};
 
 use crate::{
-    cluster::{Member, Scene, Way},
+    cluster::{Member, Replication, Setup},
     mode::Mode,
     report::{Report, Span},
 };
@@ -35,67 +37,69 @@ use crate::{
 /// Measures clusters of three nodes on this machine.
 #[derive(Parser)]
 struct Options {
-    /// What is measured; everything, if not given
+    /// What to measure; by default everything
     #[arg(long, value_delimiter = ',', value_name = "MODE")]
     mode: Vec<Mode>,
 
-    /// How many closed-loop clients there are, by turns; what the mode asks for, if not given
+    /// The numbers of closed-loop clients, each in turn; by default those of the mode
     #[arg(long, value_delimiter = ',', value_name = "COUNT")]
     clients: Vec<usize>,
 
-    /// How long each cell is measured
+    /// The measured time of each run, in seconds
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
 
-    /// How long each cell runs before it is measured
+    /// The time that each run takes before that to warm up, in seconds
     #[arg(long, default_value_t = 1.0)]
     warm_up: f64,
 
-    /// Under which protocols, each cell by turns
+    /// The protocols, each in turn
     #[arg(long, value_delimiter = ',', value_name = "NAME", default_value = "raft",
         value_parser = protocol)]
     protocol: Vec<Protocol>,
 
-    /// Where nodes have the roles that stand side by side, each cell by turns
+    /// The placements of Multi-Paxos's roles on the nodes, each in turn
     #[arg(long, value_delimiter = ',', value_name = "NAME", default_value = "together",
         value_parser = placement)]
     placement: Vec<Placement>,
 
-    /// Where clusters of processes keep their data, on the disk that is measured
+    /// The directory for the clusters' data, on the disk to measure
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     data: PathBuf,
 
     #[command(flatten)]
     member: Member,
 
-    /// Writes blocks of so many bytes: what the bench starts itself
+    /// Writes blocks of this size. The benchmark starts such processes itself
     #[arg(long, hide = true, value_name = "BYTES")]
     floor_block: Option<usize>,
 }
 
 fn protocol(name: &str) -> Result<Protocol, String> {
     let known = || Protocol::ALL.map(Protocol::name).join(", ");
-    name.parse().map_err(|()| format!("there is no such protocol; there are {}", known()))
+    name.parse().map_err(|()| format!("unknown protocol; the protocols are {}", known()))
 }
 
 fn placement(name: &str) -> Result<Placement, String> {
     let known = || Placement::ALL.map(Placement::name).join(", ");
-    name.parse().map_err(|()| format!("there is no such placement; there are {}", known()))
+    name.parse().map_err(|()| format!("unknown placement; the placements are {}", known()))
 }
 
 impl Options {
-    /// Returns what replicates what is measured, by turns.
-    fn ways(&self) -> Vec<Way> {
-        let mut ways = Vec::new();
+    /// Returns the combinations of protocol and placement, in the order of measurement.
+    fn replications(&self) -> Vec<Replication> {
+        let mut replications = Vec::new();
         for protocol in self.protocol.iter().copied() {
-            let stand_together = protocol == Protocol::Raft;
-            let placements = match stand_together {
+            let has_one_placement = protocol == Protocol::Raft;
+            let placements = match has_one_placement {
                 true => &[Placement::Together],
                 false => &self.placement[..],
             };
-            ways.extend(placements.iter().map(|placement| Way { protocol, placement: *placement }));
+            for placement in placements.iter().copied() {
+                replications.push(Replication { protocol, placement });
+            }
         }
-        ways
+        replications
     }
 }
 
@@ -106,8 +110,10 @@ fn main() -> consensus_actors::Result {
         measured: Duration::from_secs_f64(options.seconds),
     };
     if let Some(id) = options.member.id {
-        let ways = options.ways();
-        return ways.first().map_or(Ok(()), |way| options.member.run((id, *way), &options.data));
+        let Some(replication) = options.replications().first().copied() else {
+            return Ok(());
+        };
+        return options.member.run((id, replication), &options.data);
     }
     if let Some(block) = options.floor_block {
         return floor::disk::write_blocks(block, &options.data, span);
@@ -123,9 +129,9 @@ fn main() -> consensus_actors::Result {
             false => &options.clients,
         };
         for clients in counts.iter().copied() {
-            for way in options.ways().into_iter().take(mode.protocols()) {
-                let scene = Scene { data: &options.data, clients, span, way };
-                mode.measure(&scene, &mut report)?;
+            for replication in options.replications().into_iter().take(mode.protocols()) {
+                let setup = Setup { data: &options.data, clients, span, replication };
+                mode.measure(&setup, &mut report)?;
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The state machine that is measured: a map.
+//! The measured state machine: a map.
 
 use std::{collections::BTreeMap, future::IntoFuture};
 
@@ -20,31 +20,31 @@ impl Map {
         self.map.insert(key, value);
     }
 
-    /// Returns how long the value of `key` is.
+    /// Returns the length of the value of `key`.
     #[query]
     fn length(&self, key: String) -> Option<u64> {
         self.map.get(&key).map(|value| value.len() as u64)
     }
 }
 
-/// Makes the calls of a client that puts `value` under one key after the other.
+/// Returns the function with which a client puts `value` under one key after the other.
 pub(crate) fn puts(client: &MapClient, value: &str) -> impl FnMut(u64) -> Calling<()> + use<> {
     let (client, value) = (client.clone(), value.to_owned());
     move |operation| client.put(load::key(operation), value.clone()).into_future()
 }
 
-/// At what level queries are read.
+/// The read level of queries.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Level {
-    /// As of now, which the leader asks its followers about
+    /// Up to date; the leader confirms with its followers that it still leads
     Linearizable,
-    /// As of now, which the leader knows by its lease
+    /// Up to date; the leader relies on its lease
     Lease,
-    /// As of a while ago
+    /// Possibly outdated by up to a second
     Stale,
 }
 
-/// Makes the calls of a client that reads one key after the other.
+/// Returns the function with which a client reads one key after the other.
 pub(crate) fn reads(
     client: &MapClient,
     level: Level,

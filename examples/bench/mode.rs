@@ -1,27 +1,33 @@
-//! What can be measured, and with how many clients.
+//! The modes of the benchmark, and their default numbers of clients.
 
 use clap::ValueEnum;
 use consensus_actors::Result;
 
 use crate::{
-    cluster::Scene, decide, durable, floor, growth, load::VALUE_BYTES, map::Level, memory, remote,
-    replica, report::Report, sagas,
+    cluster::Setup,
+    decide, durable, floor, growth,
+    load::VALUE_BYTES,
+    map::Level,
+    memory, remote, replica,
+    report::Report,
+    sagas,
+    transfers::{self, Accounts},
 };
 
-/// What is measured.
+/// The subject of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// One process and everything in memory
+    /// One process with everything in memory
     Mem,
-    /// Three processes and their disks; clients in the leader's process
+    /// Three processes with their disks; clients in the leader's process
     Durable,
-    /// Three processes and their disks; clients in a fourth
+    /// Three processes with their disks; clients in a fourth process
     DurableRemote,
     /// Linearizable queries in the leader's process
     ReadLinearizable,
     /// Queries from a lease in the leader's process
     ReadLease,
-    /// Values of a KiB
+    /// Values of 1 KiB
     #[value(name = "payload-1k")]
     Payload1K,
     /// Values of 64 KiB
@@ -29,32 +35,40 @@ pub(crate) enum Mode {
     Payload64K,
     /// A hundred groups on three processes, each with its own clients
     Groups100,
-    /// Puts and reads without a learner and with one, which is the process that reads
+    /// Puts and reads with and without a learner; the learner's process sends the reads
     Replica,
-    /// Sagas of three steps on three nodes, which write down what they do
+    /// Sagas of three steps on three nodes, with their logs on disk
     Sagas,
-    /// The same on one node
+    /// The same sagas on one node
     SagasAlone,
-    /// Decisions, by either protocol, on clusters of three and of five nodes with their disks
+    /// Transfers between two of ten thousand accounts, on three processes with their disks
+    Transfers,
+    /// The same, where half of the transfers use one of ten accounts
+    TransfersSkewed,
+    /// The transfers of `transfers` in the database at `DATABASE_URL`, without this framework
+    #[cfg(feature = "postgres")]
+    TransfersPostgres,
+    /// Decisions with both protocols, on clusters of three and five nodes with their disks
     Decide,
-    /// A block on three disks at once, and one round trip: no durable command takes less
+    /// Writing a block on three disks at once, and a network round trip: the minimum latency of a
+    /// durable command
     FloorDurable,
-    /// A request and its answer over channels, within a thread and between two
+    /// A request and its answer through channels, on one thread and between two
     FloorMpsc,
-    /// A message to an actor and its answer, within an arbiter and between two
+    /// A message to an actor and its answer, on one arbiter and between two
     FloorActix,
-    /// What a command costs after a thousand, a hundred thousand and ten million others
+    /// The cost of a command after a thousand, a hundred thousand and ten million others
     GrowthLog,
-    /// A thousand groups that nobody calls
+    /// A thousand idle groups
     IdleGroups,
-    /// From the start of a process to its first answer, with a million entries and no snapshot
+    /// The time from a process's start to its first answer, with a million entries and no snapshot
     Recovery,
     /// A snapshot of a gigabyte while clients write
     SnapshotGb,
 }
 
 impl Mode {
-    /// How many clients there are if nobody says.
+    /// Returns the default numbers of clients.
     pub(crate) fn clients(self) -> &'static [usize] {
         match self {
             Self::Mem => &[1, 64, 256, 1024, 4096],
@@ -63,7 +77,11 @@ impl Mode {
             Self::Payload1K | Self::Payload64K => &[64],
             Self::Groups100 => &[10],
             Self::Replica => &[1, 64],
-            Self::Sagas | Self::SagasAlone => &[1, 64, 256],
+            Self::Sagas | Self::SagasAlone | Self::Transfers | Self::TransfersSkewed => {
+                &[1, 64, 256]
+            }
+            #[cfg(feature = "postgres")]
+            Self::TransfersPostgres => &[1, 64, 256],
             Self::Decide | Self::FloorDurable | Self::IdleGroups => &[1],
             Self::GrowthLog | Self::Recovery => &[256],
             Self::SnapshotGb => &[16],
@@ -71,38 +89,49 @@ impl Mode {
         }
     }
 
-    /// Returns of how many of the protocols that are asked for it tells anything.
+    /// Returns the maximum number of protocols to measure. It is 1 for modes that do not depend on
+    /// the protocol option.
     pub(crate) fn protocols(self) -> usize {
         match self {
             Self::Decide | Self::FloorDurable | Self::FloorMpsc | Self::FloorActix => 1,
+            #[cfg(feature = "postgres")]
+            Self::TransfersPostgres => 1,
             _ => usize::MAX,
         }
     }
 
-    /// Measures it.
-    pub(crate) fn measure(self, scene: &Scene<'_>, report: &mut Report) -> Result {
+    /// Runs the measurement.
+    pub(crate) fn measure(self, setup: &Setup<'_>, report: &mut Report) -> Result {
         match self {
-            Self::Mem => report.add(memory::puts(scene)?),
-            Self::Durable => report.add(durable::puts(scene, "durable", VALUE_BYTES)?),
-            Self::DurableRemote => report.add(remote::puts(scene)?),
+            Self::Mem => report.add(memory::puts(setup)?),
+            Self::Durable => report.add(durable::puts(setup, "durable", VALUE_BYTES)?),
+            Self::DurableRemote => report.add(remote::puts(setup)?),
             Self::ReadLinearizable => {
-                report.add(durable::reads(scene, "read-linearizable", Level::Linearizable)?)
+                report.add(durable::reads(setup, "read-linearizable", Level::Linearizable)?)
             }
-            Self::ReadLease => report.add(durable::reads(scene, "read-lease", Level::Lease)?),
-            Self::Payload1K => report.add(durable::puts(scene, "payload-1k", 1 << 10)?),
-            Self::Payload64K => report.add(durable::puts(scene, "payload-64k", 64 << 10)?),
-            Self::Groups100 => report.add(durable::groups(scene, 100)?),
-            Self::Replica => replica::measure(scene, report)?,
-            Self::Sagas => sagas::trips(scene, ("sagas", 3), report)?,
-            Self::SagasAlone => sagas::trips(scene, ("sagas-alone", 1), report)?,
-            Self::Decide => decide::measure(scene, report)?,
-            Self::FloorDurable => floor::disk::rows(scene)?.into_iter().for_each(|r| report.add(r)),
-            Self::FloorMpsc => floor::channel::rows(scene).into_iter().for_each(|r| report.add(r)),
-            Self::FloorActix => floor::mailbox::rows(scene).into_iter().for_each(|r| report.add(r)),
-            Self::GrowthLog => growth::log::measure(scene, report)?,
-            Self::IdleGroups => growth::idle::measure(scene, report)?,
-            Self::Recovery => growth::recovery::measure(scene, report)?,
-            Self::SnapshotGb => growth::snapshot::measure(scene, report)?,
+            Self::ReadLease => report.add(durable::reads(setup, "read-lease", Level::Lease)?),
+            Self::Payload1K => report.add(durable::puts(setup, "payload-1k", 1 << 10)?),
+            Self::Payload64K => report.add(durable::puts(setup, "payload-64k", 64 << 10)?),
+            Self::Groups100 => report.add(durable::groups(setup, 100)?),
+            Self::Replica => replica::measure(setup, report)?,
+            Self::Sagas => sagas::trips(setup, ("sagas", 3), report)?,
+            Self::SagasAlone => sagas::trips(setup, ("sagas-alone", 1), report)?,
+            Self::Transfers => {
+                report.add(transfers::measure(setup, "transfers", Accounts::Uniform)?)
+            }
+            Self::TransfersSkewed => {
+                report.add(transfers::measure(setup, "transfers-skewed", Accounts::Skewed)?)
+            }
+            #[cfg(feature = "postgres")]
+            Self::TransfersPostgres => transfers::postgres::measure(setup, report)?,
+            Self::Decide => decide::measure(setup, report)?,
+            Self::FloorDurable => floor::disk::rows(setup)?.into_iter().for_each(|r| report.add(r)),
+            Self::FloorMpsc => floor::channel::rows(setup).into_iter().for_each(|r| report.add(r)),
+            Self::FloorActix => floor::mailbox::rows(setup).into_iter().for_each(|r| report.add(r)),
+            Self::GrowthLog => growth::log::measure(setup, report)?,
+            Self::IdleGroups => growth::idle::measure(setup, report)?,
+            Self::Recovery => growth::recovery::measure(setup, report)?,
+            Self::SnapshotGb => growth::snapshot::measure(setup, report)?,
         }
         Ok(())
     }

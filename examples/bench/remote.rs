@@ -1,28 +1,29 @@
-//! Three processes and their disks; clients live in a fourth, on one runtime with the connection
-//! that they share.
+//! Three processes with their disks. The clients run in a fourth process, on one runtime, and share
+//! a connection.
 
 use std::sync::Arc;
 
 use consensus_actors::Result;
 
 use crate::{
-    cast::Cast,
-    cluster::{Members, NODES, Scene},
+    cluster::{Members, NODES, Setup},
+    hosted_groups::HostedGroups,
     load::{self, Load, Tally},
     map::{self, MapClient},
     report::Row,
 };
 
 /// Puts over one connection.
-pub(crate) fn puts(scene: &Scene<'_>) -> Result<Row> {
-    let members = Members::start(scene, (NODES, Cast::Maps), 1..=NODES)?;
+pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
+    let members = Members::start(setup, (NODES, HostedGroups::Maps), 1..=NODES)?;
     let value = "v".repeat(load::VALUE_BYTES);
-    calls(scene, "durable-remote", members.addresses(), |client| map::puts(client, &value))
+    calls(setup, "durable-remote", members.addresses(), |client| map::puts(client, &value))
 }
 
-/// Calls over one connection to the nodes at `addresses`, each client's by what `make` makes.
+/// Measures calls over one connection to the nodes at `addresses`. `make` returns the function with
+/// which a client makes its calls.
 pub(crate) fn calls<C, A, T>(
-    scene: &Scene<'_>,
+    setup: &Setup<'_>,
     mode: &str,
     addresses: Vec<String>,
     make: impl Fn(&MapClient) -> C,
@@ -37,13 +38,13 @@ where
         let connecting = MapClient::connect(addresses, "map").deadline("20s");
         let client = connecting.on_this_runtime().await?;
         client.put(load::key(0), String::new()).deadline("20s").await?;
-        let load = Load::begin(scene.span.warm_up, scene.span.measured);
-        let clients = (0..scene.clients as u64)
+        let load = Load::begin(setup.span.warm_up, setup.span.measured);
+        let clients = (0..setup.clients as u64)
             .map(|number| tokio::spawn(Arc::clone(&load).client(number, make(&client))));
         let mut all = Tally::default();
         for client in clients.collect::<Vec<_>>() {
             all.add(&client.await.expect("every client ends its work"));
         }
-        Ok(scene.row(mode, &load, &all))
+        Ok(setup.row(mode, &load, &all))
     })
 }

@@ -1,11 +1,11 @@
-//! What is said of a measurement: a line of JSON at once, and a table in the end.
+//! The output of the results: a line of JSON for each at once, and a table at the end.
 
 use std::time::Duration;
 
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::{Value, json};
 
-/// What was measured of whom, and what came of it.
+/// The results of a measurement.
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) protocol: String,
@@ -16,22 +16,22 @@ pub(crate) struct Row {
     pub(crate) p99_us: f64,
 }
 
-/// How long things last.
+/// The durations of a measurement.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) warm_up: Duration,
     pub(crate) measured: Duration,
 }
 
-/// The rows so far, and what is no row.
+/// The rows so far, and the results with other figures.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     rows: Vec<Row>,
-    facts: Vec<Value>,
+    figures: Vec<Value>,
 }
 
 impl Report {
-    /// Adds a row and prints it for programs.
+    /// Adds a row, and prints it as JSON.
     pub(crate) fn add(&mut self, row: Row) {
         say(json!({
             "peer": "consensus",
@@ -45,21 +45,21 @@ impl Report {
         self.rows.push(row);
     }
 
-    /// Adds what has figures of its own, and prints it for programs.
-    pub(crate) fn fact(&mut self, fact: Value) {
-        say(&fact);
-        self.facts.push(fact);
+    /// Adds a result with its own figures, and prints it as JSON.
+    pub(crate) fn add_figures(&mut self, figures: Value) {
+        say(&figures);
+        self.figures.push(figures);
     }
 
-    /// Prints everything for people.
+    /// Prints all results as a table and text.
     pub(crate) fn print(&self) {
         if !self.rows.is_empty() {
             self.print_rows();
         }
-        for fact in &self.facts {
-            let mode = fact.get("mode").and_then(Value::as_str).unwrap_or_default();
+        for result in &self.figures {
+            let mode = result.get("mode").and_then(Value::as_str).unwrap_or_default();
             let figures =
-                fact.as_object().into_iter().flatten().filter(|(name, _)| *name != "mode");
+                result.as_object().into_iter().flatten().filter(|(name, _)| *name != "mode");
             let figures: Vec<String> =
                 figures.map(|(name, value)| format!("{name}={value}")).collect();
             say(format_args!(" {mode}: {}", figures.join(" ")));
@@ -84,7 +84,7 @@ impl Report {
     }
 }
 
-/// Keeps three digits behind the point.
+/// Rounds to three decimal places.
 pub(crate) fn rounded(value: f64) -> f64 {
     (value * 1_000.0).round() / 1_000.0
 }

@@ -1,5 +1,5 @@
-//! Sagas of three steps, one after the other, at services in the process that carries them out:
-//! what is measured is what it takes to write them down.
+//! Sagas of three steps, one after the other. The steps call no other process, so this measures the
+//! cost of the sagas' log.
 
 use std::{
     sync::{
@@ -20,16 +20,16 @@ use consensus_actors::{
 use serde_json::{Value, json};
 
 use crate::{
-    cast::Cast,
-    cluster::{Led, Scene, drive},
+    cluster::{LeaderCluster, Setup, run_clients},
+    hosted_groups::HostedGroups,
     load::Load,
     report::{Report, rounded},
 };
 
-/// The name of the group of their logs.
+/// The name of the group that stores the sagas' logs.
 const NAME: &str = "sagas";
 
-/// A saga whose steps have nothing to do.
+/// A saga whose steps do nothing.
 #[derive(Clone, Serialize, Deserialize)]
 struct Trip {
     number: u64,
@@ -63,12 +63,12 @@ impl SagaDefinition for Trip {
     }
 }
 
-/// Hosts them.
+/// Hosts the sagas on a node.
 pub(crate) async fn host(node: &Node) -> Result<Sagas> {
     node.sagas(NAME).register::<Trip>().await
 }
 
-/// Returns how many commands the log of a node's group holds, as the node says.
+/// Returns the number of commands in the log of the sagas' group, from the node's status.
 fn committed(address: &str) -> Result<u64> {
     let response = ureq::get(format!("http://{address}/v1/status")).call();
     let mut response = response.map_err(Error::application)?;
@@ -79,19 +79,20 @@ fn committed(address: &str) -> Result<u64> {
     Ok(group.expect("the node hosts them"))
 }
 
-/// Sagas on so many nodes; clients live in the process that carries them out. Says, too, how many
-/// commands to the group of the logs each saga took, of which many share all but one.
-pub(crate) fn trips(scene: &Scene<'_>, (mode, nodes): (&str, u64), report: &mut Report) -> Result {
-    let led = Led::start(scene, (nodes, Cast::Sagas), async |node| {
+/// Measures sagas on a cluster of `nodes` nodes. The clients run in the process that runs the
+/// sagas. Also reports the number of log commands per saga. One command can contain records of many
+/// sagas.
+pub(crate) fn trips(setup: &Setup<'_>, (mode, nodes): (&str, u64), report: &mut Report) -> Result {
+    let cluster = LeaderCluster::start(setup, (nodes, HostedGroups::Sagas), async |node| {
         let sagas = host(&node).await?;
         sagas.transfer(Some(1)).deadline("20s").await?;
         Ok(sagas)
     })?;
-    let address = led.members.told.http_address(1);
+    let address = cluster.members.options.http_address(1);
     let (before, ended) = (committed(&address)?, Arc::new(AtomicU64::new(0)));
-    let load = Load::begin(scene.span.warm_up, scene.span.measured);
-    let tally = drive(scene.clients, |number| {
-        let (sagas, count) = (led.hosted.clone(), Arc::clone(&ended));
+    let load = Load::begin(setup.span.warm_up, setup.span.measured);
+    let tally = run_clients(setup.clients, |number| {
+        let (sagas, count) = (cluster.hosted.clone(), Arc::clone(&ended));
         let trip = move |number| {
             let (sagas, count) = (sagas.clone(), Arc::clone(&count));
             async move {
@@ -101,13 +102,13 @@ pub(crate) fn trips(scene: &Scene<'_>, (mode, nodes): (&str, u64), report: &mut 
                 Ok::<_, Error>(())
             }
         };
-        (led.arbiter(), Arc::clone(&load).client(number, trip))
+        (cluster.arbiter(), Arc::clone(&load).client(number, trip))
     });
     let commands = committed(&address)?.saturating_sub(before) as f64;
     let each = commands / ended.load(Ordering::Relaxed).max(1) as f64;
-    report.add(scene.row(mode, &load, &tally));
-    report.fact(json!({
-        "mode": mode, "clients": scene.clients, "log_commands_per_saga": rounded(each),
+    report.add(setup.row(mode, &load, &tally));
+    report.add_figures(json!({
+        "mode": mode, "clients": setup.clients, "log_commands_per_saga": rounded(each),
     }));
     Ok(())
 }

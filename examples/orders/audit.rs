@@ -1,38 +1,38 @@
-//! Whether the books of all services agree with what customers were told, order by order.
+//! Checks, order by order, whether the books of all services agree with the answers to customers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     book::Book,
     checkout::Purchase,
-    orders::{Order, Standing},
+    orders::{Order, OrderState},
     payment::Charge,
     shipping::Parcel,
-    stock::{Inventory, Taking},
+    stock::{Inventory, StockMovement},
 };
 
-/// What a customer wanted, and was told in the end.
+/// The purchase of a customer, and the result that the customer received.
 #[derive(Clone, Debug)]
-pub(crate) struct Told {
+pub(crate) struct CustomerResult {
     pub(crate) purchase: Purchase,
-    pub(crate) ending: Ending,
+    pub(crate) outcome: CheckoutOutcome,
 }
 
 /// How a checkout ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum CheckoutOutcome {
     Completed {
         parcel: String,
     },
-    /// It was undone, for this reason.
+    /// It was undone for this reason.
     Compensated {
         cause: String,
     },
-    /// It waits for an operator, for this reason.
+    /// It waits for an operator for this reason.
     Stuck {
         cause: String,
     },
-    /// Nobody was told within the time there was.
+    /// The customer received no result in time.
     Unknown {
         last: String,
     },
@@ -47,13 +47,17 @@ pub(crate) struct Books {
     pub(crate) shipping: Book<Parcel>,
 }
 
-/// Returns a sentence for everything in which the books disagree with what customers were told, or
-/// with each other; `shelf` is how many units of each sku there were at first.
-pub(crate) fn audit(told: &BTreeMap<String, Told>, books: &Books, shelf: u32) -> Vec<String> {
-    let mut flaws = Vec::new();
-    for (id, told) in told {
-        for flaw in of_order(told, books, id) {
-            flaws.push(format!("{id}: {flaw}"));
+/// Returns a sentence for every contradiction between the books and the answers to customers, or
+/// between the books. `shelf` is the initial number of units of each product.
+pub(crate) fn audit(
+    results: &BTreeMap<String, CustomerResult>,
+    books: &Books,
+    shelf: u32,
+) -> Vec<String> {
+    let mut errors = Vec::new();
+    for (id, result) in results {
+        for error in check_order(result, books, id) {
+            errors.push(format!("{id}: {error}"));
         }
     }
     let known = [
@@ -63,109 +67,110 @@ pub(crate) fn audit(told: &BTreeMap<String, Told>, books: &Books, shelf: u32) ->
         books.shipping.lines.keys().collect(),
     ];
     for id in known.into_iter().flatten().collect::<BTreeSet<_>>() {
-        if !told.contains_key(id) {
-            flaws.push(format!("{id}: nobody has ordered that"));
+        if !results.contains_key(id) {
+            errors.push(format!("{id}: no customer has placed this order"));
         }
     }
-    flaws.extend(of_shelf(&books.stock, shelf));
-    flaws
+    errors.extend(check_stock(&books.stock, shelf));
+    errors
 }
 
-/// Judges all that is written of one order.
-fn of_order(told: &Told, books: &Books, id: &str) -> Vec<String> {
-    let nothing = (Charge::default(), Taking::default(), Parcel::default());
+/// Checks all entries for an order.
+fn check_order(result: &CustomerResult, books: &Books, id: &str) -> Vec<String> {
+    let nothing = (Charge::default(), StockMovement::default(), Parcel::default());
     let charge = books.payment.lines.get(id).unwrap_or(&nothing.0);
-    let taking = books.stock.takings.lines.get(id).unwrap_or(&nothing.1);
+    let movement = books.stock.takings.lines.get(id).unwrap_or(&nothing.1);
     let parcel = books.shipping.lines.get(id).unwrap_or(&nothing.2);
     let order = books.orders.lines.get(id);
-    let purchase = &told.purchase;
-    let found = match &told.ending {
-        Ending::Completed { parcel: number } => [
-            is_confirmed(order, number),
-            is_paid(charge, purchase.cents),
-            is_taken(taking, purchase),
-            is_sent(parcel, purchase, number),
+    let purchase = &result.purchase;
+    let found = match &result.outcome {
+        CheckoutOutcome::Completed { parcel: number } => [
+            check_confirmed(order, number),
+            check_paid(charge, purchase.cents),
+            check_taken(movement, purchase),
+            check_sent(parcel, purchase, number),
         ],
-        Ending::Compensated { .. } => [
-            is_cancelled(order),
-            is_given_back(charge, purchase.cents),
-            is_put_back(taking, purchase),
-            (*parcel != nothing.2).then(|| format!("undone, and yet sent: {parcel:?}")),
+        CheckoutOutcome::Compensated { .. } => [
+            check_cancelled(order),
+            check_refunded(charge, purchase.cents),
+            check_put_back(movement, purchase),
+            (*parcel != nothing.2).then(|| format!("undone, but sent: {parcel:?}")),
         ],
-        Ending::Stuck { cause } => [Some(format!("stuck: {cause}")), None, None, None],
-        Ending::Unknown { last } => {
-            [Some(format!("nobody knows how it ended: {last}")), None, None, None]
+        CheckoutOutcome::Stuck { cause } => [Some(format!("stuck: {cause}")), None, None, None],
+        CheckoutOutcome::Unknown { last } => {
+            [Some(format!("the customer received no result: {last}")), None, None, None]
         }
     };
-    let mut flaws: Vec<String> = found.into_iter().flatten().collect();
-    if order.is_some_and(|order| order.purchase != told.purchase) {
-        flaws.push(format!("another order stands in the book: {order:?}"));
+    let mut errors: Vec<String> = found.into_iter().flatten().collect();
+    if order.is_some_and(|order| order.purchase != result.purchase) {
+        errors.push(format!("the book has a different order: {order:?}"));
     }
-    flaws
+    errors
 }
 
-fn is_confirmed(order: Option<&Order>, number: &str) -> Option<String> {
-    let Some(order) = order else { return Some("completed, and not in the book".to_owned()) };
+fn check_confirmed(order: Option<&Order>, number: &str) -> Option<String> {
+    let Some(order) = order else { return Some("completed, but not in the book".to_owned()) };
     let counts = (order.placed, order.confirmed, order.cancelled);
     let is_right = counts == (1, 1, 0)
-        && order.standing == Standing::Confirmed
+        && order.standing == OrderState::Confirmed
         && order.parcel.as_deref() == Some(number);
-    (!is_right).then(|| format!("completed, and in the book as {order:?}"))
+    (!is_right).then(|| format!("completed, but the book has {order:?}"))
 }
 
-fn is_cancelled(order: Option<&Order>) -> Option<String> {
-    // One that was turned back before it was ever placed is in no book.
+fn check_cancelled(order: Option<&Order>) -> Option<String> {
+    // An order that was refused before its first step is not in the book.
     let order = order?;
     let counts = (order.placed, order.confirmed, order.cancelled);
-    let is_right = counts == (1, 0, 1) && order.standing == Standing::Cancelled;
-    (!is_right).then(|| format!("undone, and in the book as {order:?}"))
+    let is_right = counts == (1, 0, 1) && order.standing == OrderState::Cancelled;
+    (!is_right).then(|| format!("undone, but the book has {order:?}"))
 }
 
-fn is_paid(charge: &Charge, cents: u64) -> Option<String> {
+fn check_paid(charge: &Charge, cents: u64) -> Option<String> {
     let once = Charge { charges: 1, charged: cents, refunds: 0, refunded: 0 };
-    (*charge != once).then(|| format!("to be charged {cents} cents once, and {charge:?}"))
+    (*charge != once).then(|| format!("expected one charge of {cents} cents, found {charge:?}"))
 }
 
-fn is_given_back(charge: &Charge, cents: u64) -> Option<String> {
+fn check_refunded(charge: &Charge, cents: u64) -> Option<String> {
     let back = Charge { charges: 1, charged: cents, refunds: 1, refunded: cents };
     let is_right = *charge == Charge::default() || *charge == back;
-    (!is_right).then(|| format!("to be given back {cents} cents, if charged, and {charge:?}"))
+    (!is_right).then(|| format!("expected a refund of {cents} cents, found {charge:?}"))
 }
 
-fn is_taken(taking: &Taking, Purchase { sku, quantity, .. }: &Purchase) -> Option<String> {
-    let (sku, taken) = (sku.clone(), u64::from(*quantity));
-    let once = Taking { sku, takes: 1, taken, returns: 0, returned: 0 };
-    (*taking != once).then(|| format!("to be taken from the shelf as {once:?}, and {taking:?}"))
+fn check_taken(movement: &StockMovement, purchase: &Purchase) -> Option<String> {
+    let (sku, taken) = (purchase.sku.clone(), u64::from(purchase.quantity));
+    let once = StockMovement { sku, takes: 1, taken, returns: 0, returned: 0 };
+    (*movement != once).then(|| format!("expected {once:?}, found {movement:?}"))
 }
 
-fn is_put_back(taking: &Taking, Purchase { sku, quantity, .. }: &Purchase) -> Option<String> {
-    let (sku, taken) = (sku.clone(), u64::from(*quantity));
-    let back = Taking { sku, takes: 1, taken, returns: 1, returned: taken };
-    let is_right = *taking == Taking::default() || *taking == back;
-    (!is_right).then(|| format!("to be put back as {back:?}, if taken, and {taking:?}"))
+fn check_put_back(movement: &StockMovement, purchase: &Purchase) -> Option<String> {
+    let (sku, taken) = (purchase.sku.clone(), u64::from(purchase.quantity));
+    let back = StockMovement { sku, takes: 1, taken, returns: 1, returned: taken };
+    let is_right = *movement == StockMovement::default() || *movement == back;
+    (!is_right).then(|| format!("expected nothing, or {back:?}, found {movement:?}"))
 }
 
-fn is_sent(parcel: &Parcel, purchase: &Purchase, number: &str) -> Option<String> {
+fn check_sent(parcel: &Parcel, purchase: &Purchase, number: &str) -> Option<String> {
     let (sku, units) = (purchase.sku.clone(), u64::from(purchase.quantity));
     let once = Parcel { number: number.to_owned(), sku, parcels: 1, units };
-    (*parcel != once).then(|| format!("to be sent as {once:?}, and {parcel:?}"))
+    (*parcel != once).then(|| format!("expected {once:?}, found {parcel:?}"))
 }
 
-/// Judges whether what is left is what was there at first without what was taken.
-fn of_shelf(stock: &Inventory, shelf: u32) -> Vec<String> {
-    let mut gone: BTreeMap<&str, u64> = BTreeMap::new();
-    let mut flaws = Vec::new();
-    for Taking { sku, taken, returned, .. } in stock.takings.lines.values() {
-        *gone.entry(sku).or_default() += taken.saturating_sub(*returned);
+/// Checks that the initial stock is the sum of what is left and what was taken.
+fn check_stock(stock: &Inventory, shelf: u32) -> Vec<String> {
+    let mut taken_units: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut errors = Vec::new();
+    for StockMovement { sku, taken, returned, .. } in stock.takings.lines.values() {
+        *taken_units.entry(sku).or_default() += taken.saturating_sub(*returned);
     }
     for (sku, left) in &stock.left {
-        let gone = gone.remove(&**sku).unwrap_or_default();
-        if u64::from(*left) + gone != u64::from(shelf) {
-            flaws.push(format!("{sku}: of {shelf} units {gone} were taken, and {left} are left"));
+        let taken = taken_units.remove(&**sku).unwrap_or_default();
+        if u64::from(*left) + taken != u64::from(shelf) {
+            errors.push(format!("{sku}: {shelf} units, {taken} taken, but {left} left"));
         }
     }
-    flaws.extend(gone.into_keys().map(|sku| format!("{sku}: taken, and not sold")));
-    flaws
+    let unknown = |sku| format!("{sku}: taken, but not a product of the shop");
+    errors.extend(taken_units.into_keys().map(unknown));
+    errors
 }
 
 #[cfg(test)]
@@ -178,9 +183,9 @@ mod tests {
         Book { asked: 0, lines: lines.map(|(id, line)| (id.to_owned(), line)).into() }
     }
 
-    /// Returns two orders, one completed and one undone after all but the parcel, and books that
-    /// agree with that.
-    fn agreeing() -> (BTreeMap<String, Told>, Books) {
+    /// Returns two orders and books that agree with them. One order was completed, and one was
+    /// undone after all steps before the parcel.
+    fn matching_books() -> (BTreeMap<String, CustomerResult>, Books) {
         let purchase = |quantity, cents| Purchase {
             customer: "ada".to_owned(),
             sku: "tea".to_owned(),
@@ -198,7 +203,7 @@ mod tests {
             cancelled,
         };
         let charge = |charged, refunds, refunded| Charge { charges: 1, charged, refunds, refunded };
-        let taking = |taken, returns, returned| Taking {
+        let movement = |taken, returns, returned| StockMovement {
             sku: "tea".to_owned(),
             takes: 1,
             taken,
@@ -209,32 +214,32 @@ mod tests {
             Parcel { number: "parcel-1".to_owned(), sku: "tea".to_owned(), parcels: 1, units: 2 };
         let books = Books {
             orders: book([
-                ("kept", order(&kept, Standing::Confirmed, (1, 0))),
-                ("undone", order(&undone, Standing::Cancelled, (0, 1))),
+                ("kept", order(&kept, OrderState::Confirmed, (1, 0))),
+                ("undone", order(&undone, OrderState::Cancelled, (0, 1))),
             ]),
             payment: book([("kept", charge(500, 0, 0)), ("undone", charge(700, 1, 700))]),
             stock: Inventory {
                 left: [("tea".to_owned(), 8)].into(),
-                takings: book([("kept", taking(2, 0, 0)), ("undone", taking(3, 1, 3))]),
+                takings: book([("kept", movement(2, 0, 0)), ("undone", movement(3, 1, 3))]),
             },
             shipping: book([("kept", parcel)]),
         };
-        let completed = Ending::Completed { parcel: "parcel-1".to_owned() };
-        let compensated = Ending::Compensated { cause: "declined by the bank".to_owned() };
-        let told = [
-            ("kept".to_owned(), Told { purchase: kept, ending: completed }),
-            ("undone".to_owned(), Told { purchase: undone, ending: compensated }),
+        let completed = CheckoutOutcome::Completed { parcel: "parcel-1".to_owned() };
+        let compensated = CheckoutOutcome::Compensated { cause: "declined by the bank".to_owned() };
+        let results = [
+            ("kept".to_owned(), CustomerResult { purchase: kept, outcome: completed }),
+            ("undone".to_owned(), CustomerResult { purchase: undone, outcome: compensated }),
         ];
-        (told.into(), books)
+        (results.into(), books)
     }
 
-    // Goal: books that agree are found to agree, also where a checkout was turned back before a
-    // service heard of it.
-    // Method: the books of two orders, and again without every line of the one that was undone.
+    // Goal: the audit reports nothing if the books agree, even if a checkout was refused before any
+    // service received it.
+    // Method: the books of two orders, and again without all lines of the undone order.
     #[test]
-    fn books_that_agree_have_no_flaw() {
-        let (told, books) = agreeing();
-        assert_eq!(audit(&told, &books, SHELF), Vec::<String>::new());
+    fn matching_books_have_no_errors() {
+        let (results, books) = matching_books();
+        assert_eq!(audit(&results, &books, SHELF), Vec::<String>::new());
         for forget in [
             |books: &mut Books| drop(books.orders.lines.remove("undone")),
             |books: &mut Books| drop(books.payment.lines.remove("undone")),
@@ -242,24 +247,24 @@ mod tests {
         ] {
             let mut books = books.clone();
             forget(&mut books);
-            assert_eq!(audit(&told, &books, SHELF), Vec::<String>::new());
+            assert_eq!(audit(&results, &books, SHELF), Vec::<String>::new());
         }
     }
 
-    /// A way in which books go wrong, and the order or sku that is to be named.
-    type Wrong = (&'static str, fn(&mut Books));
+    /// A way to make the books wrong, and the order or product that the audit must name.
+    type Change = (&'static str, fn(&mut Books));
 
-    // Goal: each way in which books can disagree is found, though the sums may be right, and said
-    // of the order that it is about.
-    // Method: books that agree with one thing changed, each in turn.
+    // Goal: the audit finds every kind of contradiction, even if the sums are correct, and names
+    // the order or product.
+    // Method: books that agree, with a different change each time.
     #[test]
-    fn every_disagreement_is_found() {
-        let ways: [Wrong; 21] = [
+    fn every_mismatch_is_found() {
+        let changes: [Change; 21] = [
             ("kept", |books| drop(books.orders.lines.remove("kept"))),
             ("kept", |books| drop(books.payment.lines.remove("kept"))),
             ("kept", |books| drop(books.shipping.lines.remove("kept"))),
             ("kept", |books| {
-                books.orders.lines.get_mut("kept").unwrap().standing = Standing::Placed
+                books.orders.lines.get_mut("kept").unwrap().standing = OrderState::Placed
             }),
             ("kept", |books| books.orders.lines.get_mut("kept").unwrap().confirmed = 2),
             ("kept", |books| books.orders.lines.get_mut("kept").unwrap().placed = 2),
@@ -284,32 +289,34 @@ mod tests {
             ("more", |books| {
                 books.payment.lines.insert("more".to_owned(), Charge::default());
             }),
-            // Two that cancel out.
+            // Two errors that cancel each other out in the sums.
             ("kept", |books| {
                 books.payment.lines.get_mut("kept").unwrap().charged = 400;
                 books.payment.lines.get_mut("undone").unwrap().charged = 800;
             }),
         ];
-        let (told, agreed) = agreeing();
-        for (place, (named, change)) in ways.into_iter().enumerate() {
-            let mut books = agreed.clone();
+        let (results, matching) = matching_books();
+        for (place, (named, change)) in changes.into_iter().enumerate() {
+            let mut books = matching.clone();
             change(&mut books);
-            let flaws = audit(&told, &books, SHELF);
+            let errors = audit(&results, &books, SHELF);
             let named = format!("{named}: ");
-            assert!(flaws.iter().any(|flaw| flaw.starts_with(&named)), "{place}: {flaws:?}");
+            assert!(errors.iter().any(|error| error.starts_with(&named)), "{place}: {errors:?}");
         }
     }
 
-    // Goal: an order that is stuck, or of which nobody knows, is a flaw whatever the books say.
+    // Goal: an order that is stuck, or whose result is unknown, is reported whatever the books
+    // contain.
     #[test]
-    fn what_has_not_ended_is_found() {
-        let (told, books) = agreeing();
+    fn unfinished_orders_are_reported() {
+        let (results, books) = matching_books();
         let cause = "no answer".to_owned();
-        for ending in [Ending::Stuck { cause: cause.clone() }, Ending::Unknown { last: cause }] {
-            let mut told = told.clone();
-            told.get_mut("kept").unwrap().ending = ending;
-            let flaws = audit(&told, &books, SHELF);
-            assert!(matches!(&flaws[..], [one] if one.contains("no answer")), "{flaws:?}");
+        let stuck = CheckoutOutcome::Stuck { cause: cause.clone() };
+        for outcome in [stuck, CheckoutOutcome::Unknown { last: cause }] {
+            let mut results = results.clone();
+            results.get_mut("kept").unwrap().outcome = outcome;
+            let errors = audit(&results, &books, SHELF);
+            assert!(matches!(&errors[..], [one] if one.contains("no answer")), "{errors:?}");
         }
     }
 }

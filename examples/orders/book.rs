@@ -1,23 +1,23 @@
-//! What a service has to show of its state: a line for each order.
+//! The book of a service: a line for each order, which the service shows at `/books`.
 
 use std::{collections::BTreeMap, ops::Bound};
 
 use consensus_actors::Result;
 use serde::{Deserialize, Serialize};
 
-/// How many orders a book has at most: it is in memory, and a snapshot copies it.
+/// The maximum number of orders in a book. The book is in memory, and each snapshot copies it.
 pub(crate) const ORDERS_MAX: usize = 100_000;
 
-/// How many lines of a book are read at once: far fewer than fit into a reply.
+/// The number of lines that are read at once. They are far smaller than the maximum reply.
 pub(crate) const PAGE: u32 = 1_000;
 
-/// What a service has to show of what steps had it do.
+/// The record of a service's work for the steps of sagas.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Book<T> {
-    /// How often steps, and what undoes them, asked for something, what its guard did not let
-    /// happen again included.
+    /// The number of requests from steps and compensations. It includes repeated requests, which
+    /// the guard did not carry out again.
     pub(crate) asked: u64,
-    /// What was done, by order.
+    /// The work done for each order.
     pub(crate) lines: BTreeMap<String, T>,
 }
 
@@ -27,7 +27,7 @@ impl<T> Default for Book<T> {
     }
 }
 
-/// Returns the lines of a book behind an order.
+/// Returns the lines of a book after the order `after`.
 pub(crate) fn page<T: Clone>(
     book: &BTreeMap<String, T>,
     after: &str,
@@ -37,7 +37,8 @@ pub(crate) fn page<T: Clone>(
     lines.take(limit as usize).map(|(id, line)| (id.clone(), line.clone())).collect()
 }
 
-/// Reads a whole book, page by page. Where orders come in meanwhile it is of no one moment.
+/// Reads a whole book, page by page. If orders arrive meanwhile, the pages are from different
+/// moments.
 pub(crate) async fn read<T>(
     asked: u64,
     page: impl AsyncFn(String) -> Result<Vec<(String, T)>>,

@@ -1,4 +1,4 @@
-//! The saga: what is to happen when somebody orders something, and how it is undone.
+//! The saga: the steps of a checkout, and how to undo them.
 
 use consensus_actors::{
     prelude::*,
@@ -7,14 +7,14 @@ use consensus_actors::{
 
 use crate::{client::Services, layout::Service, orders::OrdersClient, payment::Bill, stock::Goods};
 
-/// What a customer wants.
+/// The goods that a customer orders.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Deterministic)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Purchase {
     pub(crate) customer: String,
     pub(crate) sku: String,
     pub(crate) quantity: u32,
-    /// The price of all of it.
+    /// The total price.
     pub(crate) cents: u64,
 }
 
@@ -24,20 +24,20 @@ impl Purchase {
     }
 }
 
-/// A checkout: the order is placed, the goods are reserved while the customer is charged, a parcel
-/// is sent, and the order is confirmed; or none of it.
+/// A checkout. It places the order, reserves the goods and charges the customer at the same time,
+/// sends a parcel, and confirms the order. If it fails before the parcel, everything is undone.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Checkout {
     pub(crate) order: String,
     pub(crate) purchase: Purchase,
 }
 
-// Services that die come back by themselves: steps and what undoes them are asked for again for
-// half an hour before an operator is called. Whoever waits longer than the deadline gets the money
-// back, unless the parcel may be on its way.
+// Services that crash are restarted automatically. So steps and compensations are retried for half
+// an hour before an operator is needed. A checkout that misses its deadline is undone and the
+// customer gets the money back, unless the parcel may have been sent.
 #[saga(version = 1, deadline = "60s", lock = "saga.lock")]
 impl Checkout {
-    /// The book of orders is replicated by the nodes that carry out the sagas, and called directly.
+    /// The book of orders is replicated by the nodes that run the sagas, so it is called directly.
     #[step(undo = cancel, retry(max = 2000, backoff = "50ms..2s"))]
     async fn place(&self, cx: &SagaCx) -> Outcome<()> {
         let (order, purchase) = (self.order.clone(), self.purchase.clone());
@@ -51,31 +51,31 @@ impl Checkout {
     #[step(undo = put_back, after(place), retry(max = 2000, backoff = "50ms..2s"))]
     async fn reserve(&self, cx: &SagaCx) -> Outcome<u32> {
         let to = (Service::Stock, "take");
-        cx.get::<Services>().ask(cx, to, &self.order, &self.purchase.goods()).await
+        cx.get::<Services>().request(cx, to, &self.order, &self.purchase.goods()).await
     }
 
     async fn put_back(&self, cx: &SagaCx) -> Undo {
         let to = (Service::Stock, "put-back");
-        cx.get::<Services>().ask::<()>(cx, to, &self.order, &()).await.into()
+        cx.get::<Services>().request::<()>(cx, to, &self.order, &()).await.into()
     }
 
     #[step(undo = refund, after(place), retry(max = 2000, backoff = "50ms..2s"))]
     async fn charge(&self, cx: &SagaCx) -> Outcome<u64> {
         let to = (Service::Payment, "charge");
         let bill = Bill { cents: self.purchase.cents };
-        cx.get::<Services>().ask(cx, to, &self.order, &bill).await
+        cx.get::<Services>().request(cx, to, &self.order, &bill).await
     }
 
     async fn refund(&self, cx: &SagaCx) -> Undo {
         let to = (Service::Payment, "refund");
-        cx.get::<Services>().ask::<()>(cx, to, &self.order, &()).await.into()
+        cx.get::<Services>().request::<()>(cx, to, &self.order, &()).await.into()
     }
 
-    /// Nothing is undone once a parcel may be on its way.
+    /// Nothing is undone once the parcel may have been sent.
     #[step(pivot, retry(max = 2000, backoff = "50ms..2s"))]
     async fn ship(&self, cx: &SagaCx) -> Outcome<String> {
         let to = (Service::Shipping, "ship");
-        cx.get::<Services>().ask(cx, to, &self.order, &self.purchase.goods()).await
+        cx.get::<Services>().request(cx, to, &self.order, &self.purchase.goods()).await
     }
 
     #[step(retriable, retry(max = 2000, backoff = "50ms..2s"))]
@@ -89,8 +89,8 @@ impl Checkout {
 mod tests {
     use super::*;
 
-    // Goal: the page shows the saga as it is.
-    // Method: look for what `orders graph` prints.
+    // Goal: the documentation shows the current steps of the saga.
+    // Method: look for the output of `orders graph` in it.
     #[test]
     fn the_page_shows_the_steps() {
         let page = include_str!("../../docs/orders.md");

@@ -1,4 +1,4 @@
-//! What calls services over HTTP: steps, and whoever places orders.
+//! The HTTP client of the saga's steps and of the simulated customers.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -10,19 +10,20 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::layout::{Layout, Service};
 
-/// How long one replica may take: all three of a service fit into an attempt of a step.
+/// The timeout for one replica. All three replicas of a service can be tried within one attempt of
+/// a step.
 const REPLICA_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// An answer: its status and body.
 pub(crate) type Answer = (u16, Vec<u8>);
 
-/// Makes a client that keeps connections.
+/// Creates a client that keeps its connections open.
 pub(crate) fn agent(timeout: Duration) -> ureq::Agent {
     let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
     config.timeout_global(Some(timeout)).build().into()
 }
 
-/// Posts JSON and reads the answer, whatever its status. It blocks.
+/// Posts JSON and returns the response with any status. Blocks the thread.
 pub(crate) fn post(
     agent: &ureq::Agent,
     url: &str,
@@ -35,12 +36,12 @@ pub(crate) fn post(
     read(request.send(body)?)
 }
 
-/// Gets a page, whatever its status. It blocks.
+/// Requests a URL and returns the response with any status. Blocks the thread.
 pub(crate) fn get(agent: &ureq::Agent, url: &str) -> Result<Answer, ureq::Error> {
     read(agent.get(url).call()?)
 }
 
-/// A book is longer than what is read unless one says so.
+/// The maximum size of a response. The client's default is too small for a book.
 const BODY_BYTES_MAX: u64 = 64 << 20;
 
 fn read(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::Error> {
@@ -49,25 +50,26 @@ fn read(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::
     Ok((status, body))
 }
 
-/// The services, as steps call them.
+/// The client that steps use to call services.
 pub(crate) struct Services {
     layout: Layout,
     agent: ureq::Agent,
-    /// Which replica of each answered last.
-    last: [AtomicUsize; Service::ALL.len()],
+    /// For each service, the index of the replica that answered last.
+    last_index: [AtomicUsize; Service::ALL.len()],
 }
 
 impl Services {
     pub(crate) fn new(layout: Layout) -> Self {
-        Self { layout, agent: agent(REPLICA_TIMEOUT), last: Default::default() }
+        Self { layout, agent: agent(REPLICA_TIMEOUT), last_index: Default::default() }
     }
 
-    /// Asks a service to do `what` about an order, on behalf of a saga: one replica after the other
-    /// until one answers. To ask several is safe, since all have one state with one guard.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    /// Sends the request `action` for an order to a service, as a step of a saga. Tries one replica
+    /// after the other until one answers. It is safe to ask several replicas, because they share
+    /// one state with one guard.
+    pub(crate) async fn request<T: DeserializeOwned>(
         &self,
         cx: &SagaCx,
-        (service, what): (Service, &str),
+        (service, action): (Service, &str),
         order: &str,
         body: &impl Serialize,
     ) -> Outcome<T> {
@@ -76,31 +78,32 @@ impl Services {
             Err(error) => return Outcome::unknown(error),
         };
         let (agent, headers, path) =
-            (self.agent.clone(), cx.headers(), format!("/orders/{order}/{what}"));
-        let last = self.last.get(service as usize);
-        let first = last.map_or(0, |last| last.load(Ordering::Relaxed));
+            (self.agent.clone(), cx.headers(), format!("/orders/{order}/{action}"));
+        let last_index = self.last_index.get(service as usize);
+        let first = last_index.map_or(0, |last_index| last_index.load(Ordering::Relaxed));
         let replicas: Vec<_> = service.members().map(|member| self.layout.http(member)).collect();
-        let mut places: Vec<usize> = (0..replicas.len()).collect();
-        places.rotate_left(first);
-        // The client blocks, and what blocks the node's own thread would hold up its groups.
-        let asked = tokio::task::spawn_blocking(move || {
+        let mut indices: Vec<usize> = (0..replicas.len()).collect();
+        indices.rotate_left(first);
+        // The client blocks. On the node's own thread, it would delay the node's groups.
+        let answered = tokio::task::spawn_blocking(move || {
             let mut answer = Err("it has no replica".to_owned());
-            for place in places {
-                let Some(replica) = replicas.get(place) else { continue };
+            for index in indices {
+                let Some(replica) = replicas.get(index) else { continue };
                 answer = post(&agent, &format!("http://{replica}{path}"), &headers, &body)
-                    .map(|answer| (place, answer))
-                    .map_err(|error| format!("{replica} cannot be asked: {error}"));
-                // One that answers 5xx has no leader, or is ending: another may know more.
+                    .map(|answer| (index, answer))
+                    .map_err(|error| format!("{replica} did not answer: {error}"));
+                // A replica that answers 5xx has no leader or is shutting down. Another one may be
+                // able to answer.
                 if answer.as_ref().is_ok_and(|(_, (status, _))| *status < 500) {
                     break;
                 }
             }
             answer
         });
-        match asked.await.map_err(|error| error.to_string()).flatten() {
-            Ok((place, (status, body))) => {
-                if let Some(last) = last {
-                    last.store(place, Ordering::Relaxed);
+        match answered.await.map_err(|error| error.to_string()).flatten() {
+            Ok((index, (status, body))) => {
+                if let Some(last_index) = last_index {
+                    last_index.store(index, Ordering::Relaxed);
                 }
                 Outcome::from_service(service.name(), status, &body)
             }

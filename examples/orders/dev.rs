@@ -1,4 +1,4 @@
-//! `dev`: all services on this machine, until Ctrl-C.
+//! `dev`: runs all services on this machine until Ctrl-C.
 
 use std::{
     path::{Path, PathBuf},
@@ -11,32 +11,32 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     Dev,
-    fleet::{Fleet, LOOK_EVERY, answers},
+    fleet::{CHECK_INTERVAL, Fleet, answers},
     layout::{Layout, Member, Service},
     orders::CHECKOUT,
     say,
-    shipping::{Database, store_of},
+    shipping::{Database, describe_store},
 };
 
-/// How long a process that died stays down.
+/// The time until a crashed process is started again.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
 
-/// Runs all services until this process is asked to end.
+/// Runs all services until this process receives a signal to end.
 pub(crate) fn run(options: &Dev) -> Result<ExitCode> {
     let temporary = tempfile::Builder::new().prefix("orders-dev-").tempdir()?;
     let data = options.data.clone().unwrap_or_else(|| temporary.path().to_owned());
     let layout = Layout::new(options.base_port);
     let database = options.stores.postgres.clone();
-    let database = database.map(|database| database.of_data(&data)).transpose()?;
+    let database = database.map(|database| database.for_data(&data)).transpose()?;
     let system = actix_web::rt::System::new();
     if let Some(database) = &database {
         system.block_on(database.create())?;
     }
-    say(store_of(database.as_ref()));
+    say(describe_store(database.as_ref()));
     system.block_on(supervise(options, layout, database.clone(), data))?;
-    // What is there belongs to the data, which goes as well.
+    // The schema belongs to the temporary data, so both are deleted.
     if let (Some(database), None) = (&database, &options.data) {
-        system.block_on(database.discard())?;
+        system.block_on(database.drop_schema())?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -52,8 +52,8 @@ async fn supervise(
         signal(SignalKind::terminate())?,
         signal(SignalKind::hangup())?,
     );
-    let mut fleet = Fleet::start(layout, options.rules.clone(), database, &data)?;
-    introduce(&fleet, &data);
+    let mut fleet = Fleet::start(layout, options.settings.clone(), database, &data)?;
+    print_introduction(&fleet, &data);
     let mut waiting: Vec<(Member, Instant)> = Vec::new();
     let mut is_ready = false;
     loop {
@@ -62,10 +62,10 @@ async fn supervise(
             _ = interrupt.recv() => return Ok(()),
             _ = terminate.recv() => return Ok(()),
             _ = hangup.recv() => return Ok(()),
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
         for (member, status) in fleet.ended() {
-            say(format_args!("{member} died ({status}); it starts again in a second"));
+            say(format_args!("{member} died ({status}); it restarts in a second"));
             waiting.push((member, Instant::now() + RESTART_AFTER));
         }
         let now = Instant::now();
@@ -80,14 +80,14 @@ async fn supervise(
             });
             is_ready = all.await.map_err(Error::application)?;
             if is_ready {
-                say("all of them answer; Ctrl-C ends them");
+                say("all processes are ready; Ctrl-C stops them");
             }
         }
     }
 }
 
-/// Says where everything is, and what to try.
-fn introduce(fleet: &Fleet, data: &Path) {
+/// Prints the addresses of all processes, and commands to try.
+fn print_introduction(fleet: &Fleet, data: &Path) {
     let layout = fleet.layout();
     say(format_args!("{:<12}{:<24}{:<24}PID", "PROCESS", "CUSTOMERS", "OPERATORS"));
     for member in Member::all() {
@@ -103,7 +103,7 @@ fn introduce(fleet: &Fleet, data: &Path) {
          try:  curl {shop}/orders/17 -d '{{\"customer\":\"ada\",\"sku\":\"tea\",\"quantity\":2,\"cents\":1200}}'\n\
          \x20     curl {shop}/orders/17\n\
          \x20     curl {shop}/books            (every service has books)\n\
-         \x20     kill -9 a process's pid: the orders under way are seen to, and it comes back\n\
+         \x20     kill -9 PID      (the process restarts, and its orders are completed or undone)\n\
          \x20     consensus saga list {CHECKOUT} --addr {admin}\n\
          \x20     consensus saga show {CHECKOUT} ID --addr {admin}\n\
          \x20     (cargo run --release -p consensus-actors --bin consensus -- saga list ..)\n",

@@ -1,4 +1,4 @@
-//! The processes of all services, as children of this one.
+//! The processes of all services, as child processes.
 
 use std::{
     collections::BTreeMap,
@@ -11,24 +11,25 @@ use std::{
 };
 
 use crate::{
-    Rules,
+    ShopSettings,
     client::{agent, get},
     layout::{Layout, Member, Service},
     shipping::Database,
 };
 
-/// How long children may take to end by themselves: longer than they allow themselves.
+/// The maximum time for child processes to end by themselves. It is longer than the limit that they
+/// set themselves.
 const GRACE: Duration = Duration::from_secs(6);
 
-/// How often something that is waited for is looked at.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// The polling interval for expected events.
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The processes that run; all have ended when this is dropped.
+/// The running processes. Dropping this ends all of them.
 pub(crate) struct Fleet {
     program: PathBuf,
     layout: Layout,
-    rules: Rules,
-    /// Where shipping keeps its parcels, if not in its replicated actor.
+    settings: ShopSettings,
+    /// The database for shipping's parcels. `None` if shipping keeps them in its replicated actor.
     database: Option<Database>,
     data: PathBuf,
     children: BTreeMap<Member, Child>,
@@ -41,31 +42,33 @@ impl Fleet {
     /// When ports are taken, or a process cannot be started.
     pub(crate) fn start(
         layout: Layout,
-        rules: Rules,
+        settings: ShopSettings,
         database: Option<Database>,
         data: &Path,
     ) -> Result<Self> {
         if let Some(address) = layout.taken() {
             let message = format!(
-                "another process listens on {address}: stop that, or move these with --base-port"
+                "{address} is in use; stop the other process, or choose other ports with \
+                 --base-port"
             );
             return Err(Error::new(ErrorKind::AddrInUse, message));
         }
         fs::create_dir_all(data)?;
         let (program, data) = (std::env::current_exe()?, data.to_owned());
-        let mut fleet = Self { program, layout, rules, database, data, children: BTreeMap::new() };
+        let children = BTreeMap::new();
+        let mut fleet = Self { program, layout, settings, database, data, children };
         for member in Member::all() {
             fleet.start_one(member)?;
         }
         Ok(fleet)
     }
 
-    /// Starts a process, or starts it again with the data that it left.
+    /// Starts a process, on its existing data if it ran before.
     pub(crate) fn start_one(&mut self, member: Member) -> Result<()> {
         let name = format!("{}-{}", member.service.name(), member.node);
         let log = self.data.join(format!("{name}.log"));
         let log = OpenOptions::new().create(true).append(true).open(log)?;
-        let Rules { decline, seed, shelf } = &self.rules;
+        let ShopSettings { decline, seed, shelf } = &self.settings;
         let mut command = Command::new(&self.program);
         command
             .args(["serve", member.service.name(), "--node", &member.node.to_string()])
@@ -73,13 +76,13 @@ impl Fleet {
             .args(["--decline", &decline.to_string(), "--seed", &seed.to_string()])
             .args(["--shelf", &shelf.to_string(), "--end-with-stdin", "--data"])
             .arg(self.data.join(name))
-            // The pipe that tells the child that this process is gone; it must stay open.
+            // The child process ends when this pipe is closed, so it must stay open.
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log);
         command.env_remove("POSTGRES_URL");
         if let (Service::Shipping, Some(database)) = (member.service, &self.database) {
-            // Who lists processes sees their arguments, and the environment of his own only.
+            // Other users can see the arguments of a process, but not its environment.
             command.env("POSTGRES_URL", database.config()).args(["--schema", database.schema()]);
         }
         self.children.insert(member, command.spawn()?);
@@ -95,7 +98,8 @@ impl Fleet {
         self.children.get(&member).map(Child::id)
     }
 
-    /// Returns which processes have ended by themselves, and how; each is told once.
+    /// Returns the processes that have ended by themselves since the last call, with their exit
+    /// statuses.
     pub(crate) fn ended(&mut self) -> Vec<(Member, ExitStatus)> {
         let children = self.children.iter_mut();
         let ended = children.filter_map(|(member, child)| {
@@ -108,20 +112,21 @@ impl Fleet {
         ended
     }
 
-    /// Kills a process with SIGKILL, in the middle of whatever it does.
+    /// Kills a process with SIGKILL.
     pub(crate) fn kill(&mut self, member: Member) -> Result<()> {
         let Some(mut child) = self.children.remove(&member) else { return Ok(()) };
         child.kill()?;
         child.wait().map(drop)
     }
 
-    /// Ends all: closing their standard input asks, and after a grace they are killed.
+    /// Ends all processes: closes their standard input, and kills those that are still running
+    /// after [`GRACE`].
     pub(crate) fn end(&mut self) {
         self.children.values_mut().for_each(|child| drop(child.stdin.take()));
         let patience = Instant::now() + GRACE;
         for child in self.children.values_mut() {
             while matches!(child.try_wait(), Ok(None)) && Instant::now() < patience {
-                thread::sleep(LOOK_EVERY);
+                thread::sleep(CHECK_INTERVAL);
             }
             child.kill().ok();
             child.wait().ok();
@@ -136,7 +141,7 @@ impl Drop for Fleet {
     }
 }
 
-/// Tells whether a process is ready, and listens to customers.
+/// Returns whether a process is ready, and answers on its port for customers.
 pub(crate) fn answers(layout: Layout, member: Member) -> bool {
     let agent = agent(Duration::from_secs(2));
     let is_ready = format!("http://{}/readyz", layout.admin(member));

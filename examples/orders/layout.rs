@@ -1,4 +1,4 @@
-//! Which processes there are, and where each is reached.
+//! The processes of the shop, and their addresses.
 
 use std::{
     fmt,
@@ -7,14 +7,14 @@ use std::{
 
 use clap::ValueEnum;
 
-/// A service, of one process or several that replicate its state.
+/// A service. It has one process, or several that replicate its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Service {
-    /// Takes orders, and has the sagas carried out.
+    /// Takes orders and runs the sagas.
     Orders,
     /// Charges customers.
     Payment,
-    /// Has the goods.
+    /// Manages the goods.
     Stock,
     /// Sends parcels.
     Shipping,
@@ -23,7 +23,7 @@ pub(crate) enum Service {
 impl Service {
     pub(crate) const ALL: [Self; 4] = [Self::Orders, Self::Payment, Self::Stock, Self::Shipping];
 
-    /// Returns its name, which is its cluster's and its group's too.
+    /// Returns the service's name. Its cluster and its group have the same name.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Orders => "orders",
@@ -33,7 +33,7 @@ impl Service {
         }
     }
 
-    /// Returns its processes.
+    /// Returns the service's processes.
     pub(crate) fn members(self) -> impl Iterator<Item = Member> {
         let count = match self {
             Self::Orders | Self::Payment | Self::Stock => 3,
@@ -42,7 +42,7 @@ impl Service {
         (1..=count).map(move |node| Member { service: self, node })
     }
 
-    /// Returns how many processes stand before its first.
+    /// Returns the number of processes of all services before this one.
     fn before(self) -> u16 {
         match self {
             Self::Orders => 0,
@@ -53,7 +53,7 @@ impl Service {
     }
 }
 
-/// A process: a node of a service, counted from 1.
+/// A process: a node of a service. The nodes are numbered from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Member {
     pub(crate) service: Service,
@@ -73,7 +73,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// Where processes are reached, all on loopback. In a real shop this is what names resolve to.
+/// The addresses of all processes, on loopback. A real shop would use DNS names instead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Layout {
     base_port: u16,
@@ -84,17 +84,17 @@ impl Layout {
         Self { base_port }
     }
 
-    /// Finds a row of ports that nobody has; it is another one in another process.
+    /// Finds a free range of ports. Different processes start to search at different ports.
     pub(crate) fn free() -> Option<Self> {
-        // They lie below those that systems give to outgoing connections, which would take the port
-        // of a process that is down.
+        // These ports are below the range for outgoing connections. Otherwise such a connection
+        // could take the port of a process that is down.
         let first = std::process::id().wrapping_mul(7_919) % 50;
         let bases = (0..50).map(|row| 12_000 + (first + row) % 50 * 200);
         let mut layouts = bases.filter_map(|base| u16::try_from(base).ok()).map(Self::new);
         layouts.find(|layout| layout.taken().is_none())
     }
 
-    /// Returns an address that some other process has.
+    /// Returns an address that is already in use, if there is one.
     pub(crate) fn taken(self) -> Option<SocketAddr> {
         let ports = |member| [self.admin(member), self.http(member), self.peer(member)];
         Member::all().flat_map(ports).find(|address| TcpListener::bind(address).is_err())
@@ -104,17 +104,17 @@ impl Layout {
         self.base_port
     }
 
-    /// Returns where a node answers operators.
+    /// Returns the address of a node's interface for operators.
     pub(crate) fn admin(self, member: Member) -> SocketAddr {
         self.address(member, 0)
     }
 
-    /// Returns where a service answers customers and other services.
+    /// Returns the address at which a service answers customers and other services.
     pub(crate) fn http(self, member: Member) -> SocketAddr {
         self.address(member, 50)
     }
 
-    /// Returns where a node listens to the others of its service.
+    /// Returns the address at which a node listens for the other nodes of its service.
     pub(crate) fn peer(self, member: Member) -> SocketAddr {
         self.address(member, 100)
     }

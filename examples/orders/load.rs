@@ -1,4 +1,4 @@
-//! `load`: orders are placed while processes are killed, and the books are audited in the end.
+//! `load`: places orders while processes are killed, and audits the books at the end.
 
 use std::{
     collections::BTreeMap,
@@ -17,48 +17,49 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::{
-    Load, Rules,
-    audit::{Books, Ending, Told, audit},
+    Load, ShopSettings,
+    audit::{Books, CheckoutOutcome, CustomerResult, audit},
     checkout::Purchase,
     client::{agent, get, post},
     draw::{draw, one_of},
-    fleet::{Fleet, LOOK_EVERY, answers},
+    fleet::{CHECK_INTERVAL, Fleet, answers},
     layout::{Layout, Member, Service},
     orders::CHECKOUT,
     report::{Kills, Report},
     say,
-    shipping::{Database, store_of},
+    shipping::{Database, describe_store},
     stock::SKUS,
 };
 
-/// How long a customer waits for one node: longer than it takes to say that it is under way.
+/// The timeout of a customer's request to a node. It is longer than the time after which a node
+/// answers that the order is still in progress.
 const CUSTOMER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a customer waits before asking another node.
+/// The pause before a customer asks another node.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// How often orders look whether they may begin, and kills whether they are due.
-const LOOK_OFTEN: Duration = Duration::from_millis(1);
+/// The polling interval of customers that wait to place an order, and of the next kill.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// How long all processes may take to start.
+/// The maximum time for all processes to start.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Of how many orders there is one kill, unless one says how many kills there are.
+/// The number of orders for each kill, if `--kills` is not given.
 const ORDERS_PER_KILL: u32 = 50;
 
-/// What all threads of a run share.
+/// The state that all threads of a run share.
 struct Run<'a> {
     options: &'a Load,
     seed: u64,
     layout: Layout,
-    begun: Instant,
-    /// How many orders were begun.
+    started: Instant,
+    /// The number of orders that were started.
     next: AtomicU32,
-    /// How many may be begun before somebody is killed.
+    /// The number of orders that may be started before the next kill.
     allowed: AtomicU32,
-    /// What customers were told in the end.
-    told: Mutex<BTreeMap<String, Told>>,
-    /// How often a customer had to ask again.
+    /// The results that customers received.
+    results: Mutex<BTreeMap<String, CustomerResult>>,
+    /// How often a customer had to repeat a request.
     repeats: AtomicU32,
 }
 
@@ -68,74 +69,77 @@ pub(crate) fn run(options: &Load) -> Result<ExitCode> {
         options.seed.unwrap_or_else(|| draw(std::process::id().into(), "a seed") % 1_000_000);
     let layout = match options.base_port {
         Some(port) => Layout::new(port),
-        None => Layout::free().ok_or_else(|| Error::application("no row of ports is free"))?,
+        None => Layout::free().ok_or_else(|| {
+            Error::application("no free range of ports was found; choose one with --base-port")
+        })?,
     };
     let mut folder = tempfile::Builder::new().prefix("orders-load-").tempdir()?;
-    // Each order wants three units of one of four skus, and a tenth is declined: some of the last
-    // find the shelf empty.
+    // An order has three units of one of four products on average, and a tenth of the orders is
+    // declined. With this number of units, some of the last orders find the shelf empty.
     let shelf = (options.orders * 68 / 100).max(10);
-    let rules = Rules { decline: options.decline, seed, shelf };
+    let settings = ShopSettings { decline: options.decline, seed, shelf };
     say(format_args!("seed {seed}; data and logs in {}", folder.path().display()));
     let database = options.stores.postgres.clone();
-    let database = database.map(|database| database.of_data(folder.path())).transpose()?;
-    say(store_of(database.as_ref()));
+    let database = database.map(|database| database.for_data(folder.path())).transpose()?;
+    say(describe_store(database.as_ref()));
     let system = actix_web::rt::System::new();
     if let Some(database) = &database {
         system.block_on(database.create())?;
     }
-    let result = carry_out(options, (seed, layout), (rules, database.clone()), folder.path());
-    let is_well = matches!(result, Ok(true));
-    if options.keep || !is_well {
+    let services = (settings, database.clone());
+    let result = run_and_audit(options, (seed, layout), services, folder.path());
+    let has_passed = matches!(result, Ok(true));
+    if options.keep || !has_passed {
         folder.disable_cleanup(true);
         say(format_args!("data and logs are kept in {}", folder.path().display()));
     } else if let Some(database) = &database {
-        system.block_on(database.discard())?;
+        system.block_on(database.drop_schema())?;
     }
-    result.map(|is_well| if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    result.map(|has_passed| if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Tells whether all is well in the end.
-fn carry_out(
+/// Runs the load and the audit. Returns whether there were no errors.
+fn run_and_audit(
     options: &Load,
     (seed, layout): (u64, Layout),
-    (rules, database): (Rules, Option<Database>),
+    (settings, database): (ShopSettings, Option<Database>),
     folder: &Path,
 ) -> Result<bool> {
-    let (shelf, in_database) = (rules.shelf, database.is_some());
-    let mut fleet = Fleet::start(layout, rules, database, folder)?;
-    await_all(layout, START_PATIENCE)?;
+    let (shelf, in_database) = (settings.shelf, database.is_some());
+    let mut fleet = Fleet::start(layout, settings, database, folder)?;
+    await_all_ready(layout, START_PATIENCE)?;
     let [next, allowed, repeats] = [0, 0, 0].map(AtomicU32::new);
-    let (begun, told) = (Instant::now(), Mutex::default());
-    let run = Run { options, seed, layout, begun, next, allowed, told, repeats };
+    let (started, results) = (Instant::now(), Mutex::default());
+    let run = Run { options, seed, layout, started, next, allowed, results, repeats };
     let kills = thread::scope(|scope| {
         for _ in 0..options.in_flight {
-            scope.spawn(|| run.shop());
+            scope.spawn(|| run.place_orders());
         }
         let kills = run.kill(&mut fleet);
-        run.allow(options.orders.into());
+        run.allow_orders(options.orders.into());
         kills
     })?;
-    let duration = run.begun.elapsed();
-    let told = run.told.into_inner().unwrap_or_else(PoisonError::into_inner);
-    await_all(layout, START_PATIENCE)?;
-    let mut flaws = under_way(layout)?;
+    let duration = run.started.elapsed();
+    let results = run.results.into_inner().unwrap_or_else(PoisonError::into_inner);
+    await_all_ready(layout, START_PATIENCE)?;
+    let mut errors = unfinished_sagas(layout)?;
     let books = read_books(layout)?;
     fleet.end();
-    flaws.extend(audit(&told, &books, shelf));
+    errors.extend(audit(&results, &books, shelf));
     let repeats = run.repeats.into_inner();
-    let (told, books, kills) = (&told, &books, &kills);
-    Report { told, books, kills, flaws: &flaws, duration, repeats, in_database }.print();
-    Ok(flaws.is_empty())
+    let (results, books, kills) = (&results, &books, &kills);
+    Report { results, books, kills, errors: &errors, duration, repeats, in_database }.print();
+    Ok(errors.is_empty())
 }
 
 impl Run<'_> {
-    fn ended(&self) -> u32 {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        u32::try_from(told.len()).unwrap_or(u32::MAX)
+    fn finished_orders(&self) -> u32 {
+        let results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+        u32::try_from(results.len()).unwrap_or(u32::MAX)
     }
 
-    /// Orders one thing after the other until all is ordered.
-    fn shop(&self) {
+    /// Places one order after the other until all are placed.
+    fn place_orders(&self) {
         let agent = agent(CUSTOMER_TIMEOUT);
         loop {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -143,17 +147,17 @@ impl Run<'_> {
                 return;
             }
             while number >= self.allowed.load(Ordering::Relaxed) {
-                thread::sleep(LOOK_OFTEN);
+                thread::sleep(POLL_INTERVAL);
             }
             let id = format!("order-{number}");
             let purchase = self.purchase(&id);
-            let ending = self.order(&agent, &id, &purchase);
-            let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-            told.insert(id, Told { purchase, ending });
+            let outcome = self.order(&agent, &id, &purchase);
+            let mut results = self.results.lock().unwrap_or_else(PoisonError::into_inner);
+            results.insert(id, CustomerResult { purchase, outcome });
         }
     }
 
-    /// Draws what is ordered.
+    /// Returns a random purchase.
     fn purchase(&self, id: &str) -> Purchase {
         let draw = |what: &str| draw(self.seed, &format!("{id} {what}"));
         let quantity = 1 + (draw("quantity") % 5) as u32;
@@ -162,27 +166,29 @@ impl Run<'_> {
         Purchase { customer: format!("customer-{}", draw("customer") % 100), sku, quantity, cents }
     }
 
-    /// Places an order under its id, on one node after the other, until it is known how it ended.
-    fn order(&self, agent: &ureq::Agent, id: &str, purchase: &Purchase) -> Ending {
+    /// Places an order on one node after the other, always with the same id, until its result is
+    /// known.
+    fn order(&self, agent: &ureq::Agent, id: &str, purchase: &Purchase) -> CheckoutOutcome {
         let nodes: Vec<_> = Service::Orders.members().collect();
         let body = serde_json::to_vec(purchase).unwrap_or_default();
-        let patience = Instant::now() + Duration::from_secs(self.options.patience);
+        let deadline = Instant::now() + Duration::from_secs(self.options.patience);
         let mut last = String::new();
         for attempt in 0_u64.. {
             let node = one_of(&nodes, self.seed, &format!("{id} attempt {attempt}"));
-            let Some(node) = node.filter(|_| Instant::now() < patience) else { break };
+            let Some(node) = node.filter(|_| Instant::now() < deadline) else { break };
             let url = format!("http://{}/orders/{id}", self.layout.http(node));
             let answer = post(agent, &url, &[], &body);
             match &answer {
                 Ok((status @ (200 | 202), body)) => {
-                    if let Some(ending) = (*status == 200).then(|| read_ending(body)).flatten() {
-                        return ending;
+                    if let Some(outcome) = (*status == 200).then(|| read_outcome(body)).flatten() {
+                        return outcome;
                     }
                 }
                 Ok((429 | 500.., _)) | Err(_) => thread::sleep(PAUSE),
-                // It is refused, and always will be.
+                // The order is refused, and a retry would not change that.
                 Ok((_, body)) => {
-                    return Ending::Unknown { last: String::from_utf8_lossy(body).into_owned() };
+                    let last = String::from_utf8_lossy(body).into_owned();
+                    return CheckoutOutcome::Unknown { last };
                 }
             }
             last = match answer {
@@ -191,96 +197,103 @@ impl Run<'_> {
             };
             self.repeats.fetch_add(1, Ordering::Relaxed);
         }
-        Ending::Unknown { last }
+        CheckoutOutcome::Unknown { last }
     }
 
-    /// Kills one process after the other, each amidst its share of the orders, and starts it again.
+    /// Kills and restarts one process after the other, each within its share of the orders.
     fn kill(&self, fleet: &mut Fleet) -> Result<Kills> {
         let mut kills = Kills::default();
         let count = self.options.kills.unwrap_or(self.options.orders / ORDERS_PER_KILL);
         let share = |kill| u64::from(self.options.orders) * kill / u64::from(count.max(1));
         for kill in 0..u64::from(count) {
-            let Some((victim, led)) = self.victim(kill) else { break };
+            let Some((process, ran_sagas)) = self.choose_process(kill) else { break };
             let (share, upto) = (share(kill + 1) - share(kill), share(kill + 1));
             let draw = |what: &str| draw(self.seed, &format!("kill {kill} {what}"));
-            // Those that begin together go on in step, and kills are to come in any step, while
-            // half of them are under way at least.
-            let due = u64::from(self.ended()) + draw("after how many") % (share / 2).max(1);
-            self.allow(upto);
-            while u64::from(self.ended()) < due.min(upto) {
-                thread::sleep(LOOK_OFTEN);
+            // Orders that start together run in step with each other. The random number of
+            // completed orders and the random pause below let kills hit any step, while at least
+            // half of the share is in progress.
+            let orders = draw("after how many") % (share / 2).max(1);
+            let kill_at = u64::from(self.finished_orders()) + orders;
+            self.allow_orders(upto);
+            while u64::from(self.finished_orders()) < kill_at.min(upto) {
+                thread::sleep(POLL_INTERVAL);
             }
             thread::sleep(Duration::from_micros(draw("after how long") % 10_000));
-            let (at, done) = (self.begun.elapsed(), self.ended());
-            fleet.kill(victim)?;
+            let (at, done) = (self.started.elapsed(), self.finished_orders());
+            fleet.kill(process)?;
             thread::sleep(Duration::from_millis(200 + draw("for how long") % 1_000));
-            fleet.start_one(victim)?;
-            // Two of a service that are down at once stop it, which is another trial.
-            let patience = Instant::now() + START_PATIENCE;
-            while !answers(self.layout, victim) && Instant::now() < patience {
-                thread::sleep(LOOK_EVERY);
+            fleet.start_one(process)?;
+            // If two processes of a service are down, the service has no quorum. This run does not
+            // test that, so it waits for the process.
+            let deadline = Instant::now() + START_PATIENCE;
+            while !answers(self.layout, process) && Instant::now() < deadline {
+                thread::sleep(CHECK_INTERVAL);
             }
             say(format_args!(
-                "{:6.1} s: {done} orders have ended; killed {victim}{}, back after {:.1} s",
+                "{:6.1} s: {done} orders have ended; killed {process}{}, back after {:.1} s",
                 at.as_secs_f64(),
-                if led { ", which led the sagas" } else { "" },
-                (self.begun.elapsed() - at).as_secs_f64(),
+                if ran_sagas { ", which ran the sagas" } else { "" },
+                (self.started.elapsed() - at).as_secs_f64(),
             ));
-            kills.add(victim.service, led);
+            kills.add(process.service, ran_sagas);
         }
         Ok(kills)
     }
 
-    /// Lets so many orders begin in all.
-    fn allow(&self, orders: u64) {
+    /// Raises the number of orders that may be started to `orders`.
+    fn allow_orders(&self, orders: u64) {
         self.allowed.store(u32::try_from(orders).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 
-    /// Draws who is killed; every third time it is who leads the sagas.
-    fn victim(&self, kill: u64) -> Option<(Member, bool)> {
+    /// Returns a random process to kill, and whether it runs the sagas. Every third time it is the
+    /// process that does.
+    fn choose_process(&self, kill: u64) -> Option<(Member, bool)> {
         if kill % 3 != 2 {
             let all: Vec<Member> = Member::all().collect();
             return Some((one_of(&all, self.seed, &format!("kill {kill} whom"))?, false));
         }
-        let patience = Instant::now() + START_PATIENCE;
-        while Instant::now() < patience {
-            if let Some(leader) = leader(self.layout) {
+        let deadline = Instant::now() + START_PATIENCE;
+        while Instant::now() < deadline {
+            if let Some(leader) = saga_leader(self.layout) {
                 return Some((leader, true));
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(CHECK_INTERVAL);
         }
         None
     }
 }
 
-/// Reads how an order ended, if it has.
-fn read_ending(body: &[u8]) -> Option<Ending> {
+/// Reads the result of an order, if it has one.
+fn read_outcome(body: &[u8]) -> Option<CheckoutOutcome> {
     let body: Value = serde_json::from_slice(body).ok()?;
     let text = |name: &str| body.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
     match &*text("standing") {
-        "completed" => Some(Ending::Completed { parcel: text("parcel") }),
-        "compensated" => Some(Ending::Compensated { cause: text("cause") }),
-        "stuck" => Some(Ending::Stuck { cause: format!("{}: {}", text("step"), text("cause")) }),
+        "completed" => Some(CheckoutOutcome::Completed { parcel: text("parcel") }),
+        "compensated" => Some(CheckoutOutcome::Compensated { cause: text("cause") }),
+        "stuck" => {
+            let cause = format!("{}: {}", text("step"), text("cause"));
+            Some(CheckoutOutcome::Stuck { cause })
+        }
         _ => None,
     }
 }
 
 /// Waits until all processes answer.
-fn await_all(layout: Layout, patience: Duration) -> Result {
-    let until = Instant::now() + patience;
+fn await_all_ready(layout: Layout, timeout: Duration) -> Result {
+    let deadline = Instant::now() + timeout;
     for member in Member::all() {
         while !answers(layout, member) {
-            if Instant::now() > until {
-                let message = format!("{member} does not answer; its log says why");
+            if Instant::now() > deadline {
+                let message = format!("{member} does not answer; see its log for the reason");
                 return Err(Error::application(message));
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(CHECK_INTERVAL);
         }
     }
     Ok(())
 }
 
-/// Gets JSON from the first node of a service that has it.
+/// Requests JSON from the nodes of a service in turn, and returns the first successful answer.
 fn read<T: DeserializeOwned>(service: Service, url: impl Fn(Member) -> String) -> Result<T> {
     let agent = agent(CUSTOMER_TIMEOUT);
     let mut last = format!("{} has no node", service.name());
@@ -294,8 +307,8 @@ fn read<T: DeserializeOwned>(service: Service, url: impl Fn(Member) -> String) -
     Err(Error::application(format!("{} does not answer: {last}", service.name())))
 }
 
-/// Returns the process that carries the sagas out, if somebody knows.
-fn leader(layout: Layout) -> Option<Member> {
+/// Returns the process that runs the sagas, if it is known.
+fn saga_leader(layout: Layout) -> Option<Member> {
     let url = |member| format!("http://{}/v1/status", layout.admin(member));
     let status: Value = read(Service::Orders, url).ok()?;
     let groups = status.get("groups")?.as_array()?;
@@ -304,12 +317,13 @@ fn leader(layout: Layout) -> Option<Member> {
     Service::Orders.members().find(|member| u64::from(member.node) == leader)
 }
 
-/// Names the sagas that have not ended, though all customers were answered.
-fn under_way(layout: Layout) -> Result<Vec<String>> {
+/// Returns a sentence for each saga that has not ended, although all customers have received a
+/// result.
+fn unfinished_sagas(layout: Layout) -> Result<Vec<String>> {
     let url = |member| format!("http://{}/v1/sagas/{CHECKOUT}", layout.admin(member));
     let listed: Value = read(Service::Orders, url)?;
     let sagas = listed.get("sagas").and_then(Value::as_array).into_iter().flatten();
-    Ok(sagas.map(|saga| format!("a saga has not ended: {saga}")).collect())
+    Ok(sagas.map(|saga| format!("this saga is still in progress: {saga}")).collect())
 }
 
 fn read_books(layout: Layout) -> Result<Books> {

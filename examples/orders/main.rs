@@ -1,16 +1,15 @@
-//! A shop of four services, and a checkout across them that always ends, carried out or undone,
-//! whichever process is killed meanwhile.
+//! A shop of four services. A checkout across them is always either completed or undone, even if
+//! processes are killed meanwhile.
 //!
 //! ```console
 //! $ cargo run --release --example orders -- dev                  # ten processes on this machine
 //! $ curl localhost:4751/orders/17 -d '{"customer":"ada","sku":"tea","quantity":2,"cents":1200}'
 //! {"order":"17","parcel":"parcel-1","saga":"5d0c..","standing":"completed"}
-//! $ cargo run --release --example orders -- load --orders 1000   # kills processes, audits the books
+//! $ cargo run --release --example orders -- load --orders 1000   # kills processes, checks books
 //! ```
 //!
-//! `docs/orders.md` tells the story. `checkout.rs` is the saga; `orders.rs`, `payment.rs`,
-//! `stock.rs` and `shipping/` are the services, each a replicated state and what it answers over
-//! HTTP.
+//! `docs/orders.md` explains the example. `checkout.rs` is the saga. `orders.rs`, `payment.rs`,
+//! `stock.rs` and `shipping/` are the services, each with a replicated state and an HTTP interface.
 
 mod audit;
 mod book;
@@ -55,101 +54,102 @@ enum Verb {
     Graph,
 }
 
-/// What services are told, the same in all processes.
+/// The settings of the services, the same in all processes.
 #[derive(Clone, Debug, Args)]
-struct Rules {
-    /// The bank declines one order in so many; none if 0.
+struct ShopSettings {
+    /// The bank declines one in this many orders; 0 declines none.
     #[arg(long, value_name = "COUNT", default_value_t = 10)]
     decline: u64,
-    /// Draws which orders are declined, and all else that happens by chance.
+    /// The seed for all random decisions, such as which orders are declined.
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     seed: u64,
-    /// How many units of each sku are on the shelf at first.
+    /// The initial number of units of each product.
     #[arg(long, value_name = "UNITS", default_value_t = 100)]
     shelf: u32,
 }
 
-/// Where shipping keeps its parcels, if not in its replicated actor.
+/// The database for shipping's parcels, if they are not in its replicated actor.
 #[derive(Clone, Debug, Args)]
 struct Stores {
-    /// Has shipping keep its parcels in a PostgreSQL database, "host=localhost user=postgres" or a
-    /// URL. Takes a build with `--features postgres`, to which POSTGRES_URL says it, too.
-    #[arg(long, value_name = "CONFIG", value_parser = Database::named)]
+    /// Lets shipping keep its parcels in a PostgreSQL database, "host=localhost user=postgres" or a
+    /// URL. Requires a build with `--features postgres`. The environment variable POSTGRES_URL sets
+    /// it, too.
+    #[arg(long, value_name = "CONFIG", value_parser = Database::parse)]
     #[cfg_attr(feature = "postgres", arg(env = "POSTGRES_URL", hide_env = true))]
     postgres: Option<Database>,
 }
 
 #[derive(Debug, Args)]
 struct Dev {
-    /// The ports: process i of ten serves operators at this plus i, customers at this plus 50 plus
-    /// i, and its peers at this plus 100 plus i.
+    /// The first port. Process i of ten uses this port plus i for operators, plus 50 plus i for
+    /// customers, and plus 100 plus i for its peers.
     #[arg(long, value_name = "PORT", default_value_t = 4700,
         value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: u16,
-    /// Where the processes keep their data and logs; a fresh temporary directory if not given.
+    /// The directory for the processes' data and logs; by default a new temporary directory.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     #[command(flatten)]
-    rules: Rules,
+    settings: ShopSettings,
     #[command(flatten)]
     stores: Stores,
 }
 
 #[derive(Debug, Args)]
 struct Load {
-    /// How many orders are placed.
+    /// The number of orders.
     #[arg(long, value_name = "COUNT", default_value_t = 1000,
         value_parser = clap::value_parser!(u32).range(1..=50_000))]
     orders: u32,
-    /// How many customers wait at a time.
+    /// The number of concurrent customers.
     #[arg(long, value_name = "COUNT", default_value_t = 32,
         value_parser = clap::value_parser!(u32).range(1..=512))]
     in_flight: u32,
-    /// How many processes are killed meanwhile; one for every 50 orders if not given.
+    /// The number of processes to kill; by default one for every 50 orders.
     #[arg(long, value_name = "COUNT")]
     kills: Option<u32>,
-    /// Draws orders, declined ones, and who is killed when; drawn itself if not given.
+    /// The seed for orders, declined payments and kills; random by default.
     #[arg(long, value_name = "SEED")]
     seed: Option<u64>,
-    /// The bank declines one order in so many; none if 0.
+    /// The bank declines one in this many orders; 0 declines none.
     #[arg(long, value_name = "COUNT", default_value_t = 10)]
     decline: u64,
     #[command(flatten)]
     stores: Stores,
-    /// As of `dev`; a row of ports that nobody has if not given.
+    /// The first port, as for `dev`; by default a free range is used.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: Option<u16>,
-    /// For how many seconds an order may be under way before the run has failed.
+    /// The maximum time for an order, in seconds. If an order takes longer, the run fails.
     #[arg(long, value_name = "SECONDS", default_value_t = 180)]
     patience: u64,
-    /// Keeps data and logs; without it they are kept only when the run has failed.
+    /// Keeps data and logs. By default they are kept only if the run fails.
     #[arg(long)]
     keep: bool,
 }
 
 #[derive(Debug, Args)]
 struct Serve {
-    /// Which service.
+    /// The service to run.
     #[arg(value_enum)]
     service: Service,
-    /// Which of its nodes.
+    /// The number of the service's node, from 1.
     #[arg(long, value_name = "ID")]
     node: u16,
-    /// As of `dev`.
+    /// The first port, as for `dev`.
     #[arg(long, value_name = "PORT", default_value_t = 4700,
         value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: u16,
-    /// Where it keeps its data.
+    /// The directory for the node's data.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     #[command(flatten)]
-    rules: Rules,
+    settings: ShopSettings,
     #[command(flatten)]
     stores: Stores,
     /// The schema of the database.
     #[arg(long, value_name = "NAME", requires = "postgres")]
     schema: Option<String>,
-    /// Ends with its standard input, so that it does not outlive who started it.
+    /// Ends the process when its standard input is closed, so that it does not outlive its parent.
     #[arg(long, hide = true)]
     end_with_stdin: bool,
 }
@@ -170,8 +170,8 @@ fn main() -> ExitCode {
     })
 }
 
-/// Prints a line of what was asked for.
+/// Prints a line of output.
 fn say(line: impl Display) {
-    // A reader that went away (`| head`) is no error of ours.
+    // An error only means that the reader has ended (`| head`).
     writeln!(std::io::stdout(), "{line}").ok();
 }

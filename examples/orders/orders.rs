@@ -1,4 +1,4 @@
-//! The service that takes orders, and has their sagas carried out.
+//! The service that takes orders and runs their sagas.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,30 +22,31 @@ use crate::{
     serve::{Refusal, Routes},
 };
 
-/// The group that keeps the logs of the sagas.
+/// The name of the group that stores the sagas' logs.
 pub(crate) const CHECKOUT: &str = "checkout";
 
-/// How long a customer waits for an answer before they are told to ask again.
+/// The maximum time that a customer's request waits for the result. After that, the customer has to
+/// ask again.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// How many units may be ordered at once.
+/// The maximum quantity of an order.
 const QUANTITY_MAX: u32 = 1_000;
 
-/// The highest price of an order.
+/// The maximum price of an order.
 const CENTS_MAX: u64 = 100_000_000;
 
-/// The longest id of an order, and the longest other text.
+/// The maximum length of an order's id and of other texts.
 const TEXT_BYTES_MAX: usize = 64;
 
-/// How far an order is.
+/// The state of an order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Deterministic)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Standing {
-    /// Its checkout is under way.
+pub(crate) enum OrderState {
+    /// Its checkout is in progress.
     Placed,
-    /// A parcel is on its way.
+    /// Its parcel has been sent.
     Confirmed,
-    /// Whatever was done for it is undone.
+    /// Everything done for it has been undone.
     Cancelled,
 }
 
@@ -53,17 +54,18 @@ pub(crate) enum Standing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Deterministic)]
 pub(crate) struct Order {
     pub(crate) purchase: Purchase,
-    pub(crate) standing: Standing,
+    pub(crate) standing: OrderState,
     pub(crate) parcel: Option<String>,
-    /// The saga that sees to it.
+    /// The id of its saga.
     pub(crate) saga: String,
-    /// How often it was placed, confirmed and cancelled; once at most, if all is well.
+    /// How often it was placed, confirmed and cancelled. None of these may exceed 1.
     pub(crate) placed: u32,
     pub(crate) confirmed: u32,
     pub(crate) cancelled: u32,
 }
 
-/// The book of orders. A real service has a database here, and the guard in it.
+/// The book of orders. A real service would use a database for this, which would contain the guard
+/// too.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 pub(crate) struct Orders {
     orders: BTreeMap<String, Order>,
@@ -82,7 +84,7 @@ impl Orders {
                 return Err("the book of orders is full");
             }
             let saga = format!("{:032x}", of.key.saga.0);
-            let (standing, parcel) = (Standing::Placed, None);
+            let (standing, parcel) = (OrderState::Placed, None);
             let (placed, confirmed, cancelled) = (0, 0, 0);
             let order = Order { purchase, standing, parcel, saga, placed, confirmed, cancelled };
             self.orders.entry(id).or_insert(order).placed += 1;
@@ -96,19 +98,19 @@ impl Orders {
         self.asked += 1;
         self.guard.undo(of, |(): ()| {
             let order = self.orders.get_mut(&id).ok_or("there is no such order")?;
-            order.standing = Standing::Cancelled;
+            order.standing = OrderState::Cancelled;
             order.cancelled += 1;
             Ok::<_, &str>(())
         })
     }
 
-    /// Confirms an order whose parcel is on its way.
+    /// Confirms an order whose parcel has been sent.
     #[command]
     fn confirm(&mut self, of: Request, id: String, parcel: String) -> Guarded<String> {
         self.asked += 1;
         self.guard.act(of, || {
             let order = self.orders.get_mut(&id).ok_or("there is no such order")?;
-            order.standing = Standing::Confirmed;
+            order.standing = OrderState::Confirmed;
             order.parcel = Some(parcel.clone());
             order.confirmed += 1;
             Ok::<_, &str>(parcel)
@@ -121,13 +123,13 @@ impl Orders {
         self.orders.get(&id).cloned()
     }
 
-    /// Returns how often it was asked for something.
+    /// Returns the number of requests to place, cancel or confirm an order.
     #[query]
     fn asked(&self) -> u64 {
         self.asked
     }
 
-    /// Returns a page of the book, behind an order.
+    /// Returns a page of the book, starting after the order `after`.
     #[query]
     fn page(&self, after: String, limit: u32) -> Vec<(String, Order)> {
         book::page(&self.orders, &after, limit)
@@ -149,7 +151,7 @@ pub(crate) async fn host(node: &Node, layout: Layout) -> consensus_actors::Resul
     }))
 }
 
-/// Places an order. Whoever is not answered repeats it, here or on another node.
+/// Places an order. If there is no answer, the customer repeats the request on any node.
 async fn place(
     sagas: Data<Sagas>,
     id: Path<String>,
@@ -165,28 +167,28 @@ async fn place(
     let run = sagas.start_once(&order, input).await.map_err(|error| match error.code() {
         Code::KeyReused => {
             let message = format!(
-                "order {order:?} was placed before and is another one; give this one an id of its \
-                 own"
+                "order {order:?} was already placed with other contents; use a new id for this \
+                 one"
             );
             Refusal::new(StatusCode::CONFLICT, message)
         }
         _ => error.into(),
     })?;
-    // It goes on without anybody waiting.
+    // The saga continues even if no request waits for it.
     let ended = match tokio::time::timeout(ANSWER_WITHIN, run.wait()).await {
         Ok(ended) => Some(ended?),
         Err(_) => None,
     };
     let mut answer = json!({ "order": order, "saga": format!("{:032x}", run.id().0) });
-    let (status, rest) = told(ended);
+    let (status, rest) = describe_result(ended);
     if let (Some(answer), Value::Object(rest)) = (answer.as_object_mut(), rest) {
         answer.extend(rest);
     }
     Ok(HttpResponse::build(status).json(answer))
 }
 
-/// Says how a checkout did, if it has ended.
-fn told(ended: Option<Saga<String>>) -> (StatusCode, Value) {
+/// Returns the HTTP status and the result of a checkout, which may still be in progress.
+fn describe_result(ended: Option<Saga<String>>) -> (StatusCode, Value) {
     match ended {
         None => (StatusCode::ACCEPTED, json!({ "standing": "under_way" })),
         Some(Saga::Completed(parcel)) => {
@@ -203,7 +205,7 @@ fn told(ended: Option<Saga<String>>) -> (StatusCode, Value) {
     }
 }
 
-/// What an order looks like.
+/// An example of an order's JSON.
 const EXAMPLE: &str = r#"{"customer":"ada","sku":"tea","quantity":2,"cents":1200}"#;
 
 fn check(id: &str, purchase: &Purchase) -> Result<(), String> {
@@ -211,19 +213,19 @@ fn check(id: &str, purchase: &Purchase) -> Result<(), String> {
     let Purchase { customer, sku, quantity, cents } = purchase;
     if id.len() > TEXT_BYTES_MAX || id.is_empty() || !id.chars().all(is_plain) {
         return Err(format!(
-            "{id:?} is no id of an order: it has up to {TEXT_BYTES_MAX} letters, digits and hyphens"
+            "{id:?} is not an order id; use up to {TEXT_BYTES_MAX} letters, digits and hyphens"
         ));
     }
     for (name, text) in [("customer", customer), ("sku", sku)] {
         if text.is_empty() || text.len() > TEXT_BYTES_MAX {
-            return Err(format!("the {name} is {text:?}: it has 1 to {TEXT_BYTES_MAX} bytes"));
+            return Err(format!("the {name} must have 1 to {TEXT_BYTES_MAX} bytes, not {text:?}"));
         }
     }
     if !(1..=QUANTITY_MAX).contains(quantity) {
-        return Err(format!("the quantity is {quantity}: order 1 to {QUANTITY_MAX} units"));
+        return Err(format!("the quantity is {quantity}; order 1 to {QUANTITY_MAX} units"));
     }
     if !(1..=CENTS_MAX).contains(cents) {
-        return Err(format!("the price is {cents} cents: it is 1 to {CENTS_MAX}"));
+        return Err(format!("the price is {cents} cents; it must be 1 to {CENTS_MAX} cents"));
     }
     Ok(())
 }

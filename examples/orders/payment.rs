@@ -10,32 +10,33 @@ use consensus_actors::{
 };
 
 use crate::{
-    Rules,
+    ShopSettings,
     book::{self, Book, ORDERS_MAX, PAGE},
     draw::draw,
     serve::Routes,
 };
 
-/// What is to be paid.
+/// The amount of a charge.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Bill {
     pub(crate) cents: u64,
 }
 
-/// What was taken from a customer for an order, and given back.
+/// The money charged and refunded for an order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Deterministic)]
 pub(crate) struct Charge {
-    /// How often the customer was charged; once, if all is well.
+    /// How often the customer was charged. The correct number is 1.
     pub(crate) charges: u32,
-    /// What was charged in all.
+    /// The total amount charged, in cents.
     pub(crate) charged: u64,
-    /// How often the customer got money back.
+    /// How often the customer got a refund.
     pub(crate) refunds: u32,
-    /// What was given back in all, in cents.
+    /// The total amount refunded, in cents.
     pub(crate) refunded: u64,
 }
 
-/// The charges of all orders. A real service has a database here, and the guard in it.
+/// The charges of all orders. A real service would use a database for this, which would contain the
+/// guard too.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 pub(crate) struct Payment {
     charges: BTreeMap<String, Charge>,
@@ -63,7 +64,7 @@ impl Payment {
         })
     }
 
-    /// Gives back what was charged.
+    /// Refunds the charge of an order.
     #[command]
     fn refund(&mut self, of: Request, order: String) -> Guarded<()> {
         self.asked += 1;
@@ -75,35 +76,36 @@ impl Payment {
         })
     }
 
-    /// Returns how often it was asked for something.
+    /// Returns the number of requests for charges and refunds.
     #[query]
     fn asked(&self) -> u64 {
         self.asked
     }
 
-    /// Returns a page of the book, behind an order.
+    /// Returns a page of the book, starting after the order `after`.
     #[query]
     fn page(&self, after: String, limit: u32) -> Vec<(String, Charge)> {
         book::page(&self.charges, &after, limit)
     }
 }
 
-/// The bank: it has its reasons, which are the same whoever asks and however often.
+/// The bank. It gives the same answer for an order each time, on every node.
 #[derive(Clone)]
 struct Bank {
-    rules: Rules,
+    settings: ShopSettings,
 }
 
 impl Bank {
     fn declines(&self, order: &str) -> bool {
-        self.rules.decline > 0 && draw(self.rules.seed, order).is_multiple_of(self.rules.decline)
+        let ShopSettings { decline, seed, .. } = self.settings;
+        decline > 0 && draw(seed, order).is_multiple_of(decline)
     }
 }
 
 /// Hosts the service on a node.
-pub(crate) async fn host(node: &Node, rules: &Rules) -> Result<Routes> {
+pub(crate) async fn host(node: &Node, settings: &ShopSettings) -> Result<Routes> {
     let payment = Data::new(node.host::<Payment>("payment").await?);
-    let bank = Data::new(Bank { rules: rules.clone() });
+    let bank = Data::new(Bank { settings: settings.clone() });
     Ok(Routes::new(move |app| {
         app.app_data(payment.clone())
             .app_data(bank.clone())

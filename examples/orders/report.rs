@@ -1,31 +1,31 @@
-//! What came of a run, for people.
+//! The printed report of a run.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use comfy_table::{CellAlignment, Table, presets};
 
 use crate::{
-    audit::{Books, Ending, Told},
+    audit::{Books, CheckoutOutcome, CustomerResult},
     layout::Service,
-    orders::Standing,
+    orders::OrderState,
     say,
 };
 
-/// How many flaws are named.
-const FLAWS_MAX: usize = 50;
+/// The maximum number of errors that are printed.
+const ERRORS_MAX: usize = 50;
 
-/// How often processes were killed.
+/// The number of killed processes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Kills {
     by_service: BTreeMap<Service, u32>,
-    /// How many of them carried out the sagas.
-    led: u32,
+    /// How many of them ran the sagas at that time.
+    ran_sagas: u32,
 }
 
 impl Kills {
-    pub(crate) fn add(&mut self, service: Service, led: bool) {
+    pub(crate) fn add(&mut self, service: Service, ran_sagas: bool) {
         *self.by_service.entry(service).or_default() += 1;
-        self.led += u32::from(led);
+        self.ran_sagas += u32::from(ran_sagas);
     }
 
     fn of(&self, service: Service) -> u32 {
@@ -33,20 +33,20 @@ impl Kills {
     }
 }
 
-/// What came of a run.
+/// The results of a run.
 pub(crate) struct Report<'a> {
-    pub(crate) told: &'a BTreeMap<String, Told>,
+    pub(crate) results: &'a BTreeMap<String, CustomerResult>,
     pub(crate) books: &'a Books,
     pub(crate) kills: &'a Kills,
-    pub(crate) flaws: &'a [String],
+    pub(crate) errors: &'a [String],
     pub(crate) duration: Duration,
-    /// How often customers had to ask again.
+    /// How often customers had to repeat a request.
     pub(crate) repeats: u32,
     /// Whether shipping keeps its parcels in a database.
     pub(crate) in_database: bool,
 }
 
-/// What a service was asked for, has done and undone, and what is left of it.
+/// The requests that a service received, what it has done and undone, and the remaining difference.
 struct Sum {
     asked: u64,
     done: u64,
@@ -61,40 +61,41 @@ impl Report<'_> {
         say(self.sagas());
         say("");
         say(self.services());
-        if self.flaws.is_empty() {
+        if self.errors.is_empty() {
             return say("the books agree, order by order");
         }
-        for flaw in self.flaws.iter().take(FLAWS_MAX) {
-            say(format_args!("flaw: {flaw}"));
+        for error in self.errors.iter().take(ERRORS_MAX) {
+            say(format_args!("error: {error}"));
         }
-        say(format_args!("the books disagree: {} flaws", self.flaws.len()));
+        say(format_args!("the books disagree: {} errors", self.errors.len()));
     }
 
     fn sagas(&self) -> Table {
-        let count = |is: fn(&Ending) -> bool| {
-            self.told.values().filter(|told| is(&told.ending)).count().to_string()
+        let count = |is: fn(&CheckoutOutcome) -> bool| {
+            self.results.values().filter(|result| is(&result.outcome)).count().to_string()
         };
         let mut causes: BTreeMap<&str, u32> = BTreeMap::new();
-        for told in self.told.values() {
-            if let Ending::Compensated { cause } = &told.ending {
+        for result in self.results.values() {
+            if let CheckoutOutcome::Compensated { cause } = &result.outcome {
                 *causes.entry(cause).or_default() += 1;
             }
         }
         let causes: Vec<String> =
             causes.iter().map(|(cause, count)| format!("{count} {cause}")).collect();
-        let (kills, led) = (self.kills.by_service.values().sum::<u32>(), self.kills.led);
+        let kills = self.kills.by_service.values().sum::<u32>();
+        let ran_sagas = self.kills.ran_sagas;
         let mut table = plain();
-        table.add_row(["orders placed", &self.told.len().to_string(), ""]);
-        let completed = count(|ending| matches!(ending, Ending::Completed { .. }));
+        table.add_row(["orders placed", &self.results.len().to_string(), ""]);
+        let completed = count(|outcome| matches!(outcome, CheckoutOutcome::Completed { .. }));
         table.add_row(["completed", &completed, ""]);
-        let compensated = count(|ending| matches!(ending, Ending::Compensated { .. }));
+        let compensated = count(|outcome| matches!(outcome, CheckoutOutcome::Compensated { .. }));
         table.add_row(["compensated", &compensated, &causes.join(", ")]);
-        let stuck = count(|ending| matches!(ending, Ending::Stuck { .. }));
+        let stuck = count(|outcome| matches!(outcome, CheckoutOutcome::Stuck { .. }));
         table.add_row(["stuck", &stuck, ""]);
-        let unknown = count(|ending| matches!(ending, Ending::Unknown { .. }));
+        let unknown = count(|outcome| matches!(outcome, CheckoutOutcome::Unknown { .. }));
         table.add_row(["unknown", &unknown, ""]);
-        table.add_row(["asked again", &self.repeats.to_string(), ""]);
-        table.add_row(["kills", &kills.to_string(), &format!("{led} of who led the sagas")]);
+        table.add_row(["retries", &self.repeats.to_string(), ""]);
+        table.add_row(["kills", &kills.to_string(), &format!("{ran_sagas} of them ran the sagas")]);
         let seconds = format!("{:.1}", self.duration.as_secs_f64());
         table.add_row(["duration", &seconds, "seconds"]);
         align(&mut table, 1..2);
@@ -103,7 +104,8 @@ impl Report<'_> {
 
     fn services(&self) -> Table {
         let mut table = plain();
-        let header = ["SERVICE", "KILLS", "ASKED", "DONE", "UNDONE", "UNITS", "CENTS", "STATE IN"];
+        let header =
+            ["SERVICE", "KILLS", "REQUESTS", "DONE", "UNDONE", "UNITS", "CENTS", "STATE IN"];
         table.set_header(header);
         let text = |number: Option<u64>| number.map(|it| it.to_string()).unwrap_or_default();
         for service in Service::ALL {
@@ -130,11 +132,11 @@ impl Report<'_> {
                 let is = |standing| {
                     books.orders.lines.values().filter(move |it| it.standing == standing)
                 };
-                let kept = || is(Standing::Confirmed).map(|order| &order.purchase);
+                let kept = || is(OrderState::Confirmed).map(|order| &order.purchase);
                 Sum {
                     asked: books.orders.asked,
-                    done: is(Standing::Confirmed).count() as u64,
-                    undone: is(Standing::Cancelled).count() as u64,
+                    done: is(OrderState::Confirmed).count() as u64,
+                    undone: is(OrderState::Cancelled).count() as u64,
                     units: Some(kept().map(|purchase| u64::from(purchase.quantity)).sum()),
                     cents: Some(kept().map(|purchase| purchase.cents).sum()),
                 }
@@ -156,12 +158,12 @@ impl Report<'_> {
             }
             Service::Stock => {
                 let takings = || books.stock.takings.lines.values();
-                let taken: u64 = takings().map(|taking| taking.taken).sum();
-                let returned: u64 = takings().map(|taking| taking.returned).sum();
+                let taken: u64 = takings().map(|movement| movement.taken).sum();
+                let returned: u64 = takings().map(|movement| movement.returned).sum();
                 Sum {
                     asked: books.stock.takings.asked,
-                    done: takings().map(|taking| u64::from(taking.takes)).sum(),
-                    undone: takings().map(|taking| u64::from(taking.returns)).sum(),
+                    done: takings().map(|movement| u64::from(movement.takes)).sum(),
+                    undone: takings().map(|movement| u64::from(movement.returns)).sum(),
                     units: Some(taken.saturating_sub(returned)),
                     cents: None,
                 }

@@ -1,4 +1,4 @@
-//! One process: a node of a service's cluster, and its HTTP interface beside it.
+//! One process: a node of a service's cluster, and the service's HTTP interface.
 
 use std::{fmt, io::Read, process::ExitCode, sync::Arc, time::Duration};
 
@@ -17,13 +17,13 @@ use crate::{
     orders, payment, shipping, stock,
 };
 
-/// How long to wait before what failed is tried again.
+/// The pause before a failed request is retried.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// The largest request that is read.
+/// The maximum size of a request's body.
 const BODY_BYTES_MAX: usize = 4 << 10;
 
-/// What a service answers, on any number of threads.
+/// The HTTP routes of a service. They can be installed on any number of threads.
 #[derive(Clone)]
 pub(crate) struct Routes(Arc<dyn Fn(&mut ServiceConfig) + Send + Sync>);
 
@@ -33,12 +33,12 @@ impl Routes {
     }
 }
 
-/// Why a request is refused.
+/// The reason why a request is refused.
 #[derive(Debug)]
 pub(crate) enum Refusal {
-    /// By the service, for this reason.
+    /// An error of the service, with a message.
     Own(StatusCode, String),
-    /// By the framework.
+    /// An error of the framework.
     Framework(Error),
 }
 
@@ -74,7 +74,7 @@ impl ResponseError for Refusal {
     }
 }
 
-/// Runs a process until it is asked to end.
+/// Runs a process until it receives a signal to end.
 pub(crate) fn run(options: Serve) -> Result<ExitCode> {
     trace();
     actix_web::rt::System::new().block_on(serve(options))?;
@@ -82,10 +82,11 @@ pub(crate) fn run(options: Serve) -> Result<ExitCode> {
 }
 
 async fn serve(options: Serve) -> Result {
-    let Serve { service, node, base_port, rules, .. } = &options;
+    let Serve { service, node, base_port, settings, .. } = &options;
     let (layout, member) = (Layout::new(*base_port), Member { service: *service, node: *node });
     if !service.members().any(|known| known == member) {
-        return Err(Error::application(format!("there is no {member}; see `orders dev`")));
+        let message = format!("there is no process {member}; `orders dev` lists all processes");
+        return Err(Error::application(message));
     }
     let node = start(&options, layout, member)?;
     if options.end_with_stdin {
@@ -93,12 +94,12 @@ async fn serve(options: Serve) -> Result {
     }
     let routes = match service {
         Service::Orders => orders::host(&node, layout).await?,
-        Service::Payment => payment::host(&node, rules).await?,
-        Service::Stock => stock::host(&node, rules).await?,
+        Service::Payment => payment::host(&node, settings).await?,
+        Service::Stock => stock::host(&node, settings).await?,
         Service::Shipping => {
             let (database, schema) = (options.stores.postgres.clone(), options.schema.clone());
             let database = database.map(|database| match schema {
-                Some(schema) => database.in_schema(schema),
+                Some(schema) => database.with_schema(schema),
                 None => database,
             });
             shipping::host(&node, database).await?
@@ -108,10 +109,10 @@ async fn serve(options: Serve) -> Result {
         let routes = Arc::clone(&routes.0);
         let json = JsonConfig::default().limit(BODY_BYTES_MAX);
         App::new()
-            // Who writes `curl -d` says something else of what it sends, or nothing.
+            // `curl -d` sends another content type by default.
             .app_data(json.content_type(|_| true).content_type_required(false))
             .configure(move |app| routes(app))
-            .default_service(web::to(unknown))
+            .default_service(web::to(not_found))
     });
     let server = server.workers(1).disable_signals().bind(layout.http(member))?.run();
     let serving = server.handle();
@@ -129,7 +130,7 @@ fn start(options: &Serve, layout: Layout, member: Member) -> Result<Node> {
         .cluster(member.service.name())
         .http(layout.admin(member).to_string())
         .data(&options.data)
-        // All are on one machine.
+        // All nodes are on one machine, so short timeouts are enough.
         .election_timeout(Duration::from_millis(300))
         .heartbeat(Duration::from_millis(60));
     let founder = |builder: NodeBuilder, peer: Member| {
@@ -138,17 +139,17 @@ fn start(options: &Serve, layout: Layout, member: Member) -> Result<Node> {
     member.service.members().fold(builder, founder).start()
 }
 
-/// Writes what happens to the standard error.
+/// Writes log messages to the standard error.
 fn trace() {
     let filter = EnvFilter::try_from_default_env();
     let filter = filter.unwrap_or_else(|_| EnvFilter::new("warn"));
     let events = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
-    // A standard error that is closed or full must not end the process.
+    // A closed or full standard error must not end the process.
     events.log_internal_errors(false).init();
 }
 
-/// Whoever started this process holds the other end of the pipe: however it dies, this process ends
-/// as if it were asked to.
+/// Ends this process when its standard input is closed. The parent process holds the other end of
+/// the pipe, so this also happens if the parent crashes.
 fn end_with_stdin(node: Node) {
     std::thread::spawn(move || {
         let mut rest = Vec::new();
@@ -158,7 +159,7 @@ fn end_with_stdin(node: Node) {
     });
 }
 
-async fn unknown(request: HttpRequest) -> Result<HttpResponse, Refusal> {
-    let message = format!("{} {} is nothing that is served here", request.method(), request.path());
+async fn not_found(request: HttpRequest) -> Result<HttpResponse, Refusal> {
+    let message = format!("{} {} not found", request.method(), request.path());
     Err(Refusal::new(StatusCode::NOT_FOUND, message))
 }

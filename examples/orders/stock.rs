@@ -1,4 +1,4 @@
-//! The service that has the goods.
+//! The service that manages the stock.
 
 use std::collections::BTreeMap;
 
@@ -10,49 +10,49 @@ use consensus_actors::{
 };
 
 use crate::{
-    Rules,
+    ShopSettings,
     book::{self, Book, ORDERS_MAX, PAGE},
     serve::{PAUSE, Routes},
 };
 
-/// What the shop sells.
+/// The products that the shop sells.
 pub(crate) const SKUS: [&str; 4] = ["cocoa", "coffee", "mate", "tea"];
 
-/// What is taken from the shelf, or sent.
+/// The product and quantity of an order.
 #[derive(Clone, Debug, Serialize, Deserialize, Deterministic)]
 pub(crate) struct Goods {
     pub(crate) sku: String,
     pub(crate) quantity: u32,
 }
 
-/// What was taken from the shelf for an order, and put back.
+/// The goods taken from the shelf for an order, and those put back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Deterministic)]
-pub(crate) struct Taking {
+pub(crate) struct StockMovement {
     pub(crate) sku: String,
-    /// How often something was taken; once, if all is well.
+    /// How often goods were taken. The correct number is 1.
     pub(crate) takes: u32,
-    /// How many units were taken in all.
+    /// The total number of units taken.
     pub(crate) taken: u64,
-    /// How often something was put back.
+    /// How often goods were put back.
     pub(crate) returns: u32,
-    /// How many units were put back in all.
+    /// The total number of units put back.
     pub(crate) returned: u64,
 }
 
-/// The shelf, and what was taken from it for each order. A real service has a database here, and
-/// the guard in it.
+/// The shelf, and the goods taken from it for each order. A real service would use a database for
+/// this, which would contain the guard too.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 pub(crate) struct Stock {
-    /// How many units are left of each sku.
+    /// The number of units left of each product.
     left: BTreeMap<String, u32>,
-    takings: BTreeMap<String, Taking>,
+    takings: BTreeMap<String, StockMovement>,
     asked: u64,
     guard: Guard,
 }
 
 #[replicated]
 impl Stock {
-    /// Fills the shelf, if that was never done.
+    /// Fills the shelf on the first call. Later calls do nothing.
     #[command]
     fn fill(&mut self, units: u32) {
         if self.left.is_empty() {
@@ -70,61 +70,61 @@ impl Stock {
             if self.takings.len() >= ORDERS_MAX {
                 return Err("the book of takings is full".to_owned());
             }
-            // Check before you change: what an effect has changed stays, however it ends.
+            // Check before changing the state: changes are kept even if the effect then fails.
             *left = left.checked_sub(quantity).ok_or("not enough in stock")?;
-            let taking = self.takings.entry(order).or_default();
-            taking.sku = sku;
-            taking.takes += 1;
-            taking.taken += u64::from(quantity);
+            let movement = self.takings.entry(order).or_default();
+            movement.sku = sku;
+            movement.takes += 1;
+            movement.taken += u64::from(quantity);
             Ok(quantity)
         })
     }
 
-    /// Puts back what was taken.
+    /// Puts back the goods taken for an order.
     #[command]
     fn put_back(&mut self, of: Request, order: String) -> Guarded<()> {
         self.asked += 1;
         self.guard.undo(of, |quantity: u32| {
-            let taking = self.takings.get_mut(&order).ok_or("nothing was taken for the order")?;
-            let left = self.left.get_mut(&taking.sku).ok_or("the shelf is gone")?;
+            let movement = self.takings.get_mut(&order).ok_or("nothing was taken for the order")?;
+            let left = self.left.get_mut(&movement.sku).ok_or("the shelf is gone")?;
             *left += quantity;
-            taking.returns += 1;
-            taking.returned += u64::from(quantity);
+            movement.returns += 1;
+            movement.returned += u64::from(quantity);
             Ok::<_, &str>(())
         })
     }
 
-    /// Returns how many units are left of each sku.
+    /// Returns the number of units left of each product.
     #[query]
     fn shelf(&self) -> BTreeMap<String, u32> {
         self.left.clone()
     }
 
-    /// Returns how often it was asked for something.
+    /// Returns the number of requests to take goods or put them back.
     #[query]
     fn asked(&self) -> u64 {
         self.asked
     }
 
-    /// Returns a page of the book, behind an order.
+    /// Returns a page of the book, starting after the order `after`.
     #[query]
-    fn page(&self, after: String, limit: u32) -> Vec<(String, Taking)> {
+    fn page(&self, after: String, limit: u32) -> Vec<(String, StockMovement)> {
         book::page(&self.takings, &after, limit)
     }
 }
 
-/// What the service has to show.
+/// The content of the service's `/books`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Inventory {
     pub(crate) left: BTreeMap<String, u32>,
-    pub(crate) takings: Book<Taking>,
+    pub(crate) takings: Book<StockMovement>,
 }
 
-/// Hosts the service on a node, and fills the shelf before anybody takes something from it.
-pub(crate) async fn host(node: &Node, rules: &Rules) -> Result<Routes> {
+/// Hosts the service on a node, and fills the shelf before the service takes requests.
+pub(crate) async fn host(node: &Node, settings: &ShopSettings) -> Result<Routes> {
     let stock = node.host::<Stock>("stock").await?;
-    while let Err(error) = stock.fill(rules.shelf).await {
-        // Most of the others are not up yet. To ask again is safe.
+    while let Err(error) = stock.fill(settings.shelf).await {
+        // Most of the other nodes are still starting. It is safe to retry.
         tracing::warn!("the shelf is not filled yet: {error}");
         tokio::time::sleep(PAUSE).await;
     }

@@ -1,7 +1,8 @@
-//! Runs the cells of the comparison in turn, and says what came of them.
+//! Runs the cells of the comparison in turn, and reports the results.
 //!
-//! A machine is never equally fast for long, so peers take turns: a round measures each of them
-//! once, the next one in the opposite order, and what is compared are figures of one round.
+//! The speed of a machine changes over time, so the peers take turns. A round measures each of them
+//! once, and the next round does so in reverse order. Ratios are computed from figures of the same
+//! round.
 
 use std::{
     fs::File,
@@ -21,31 +22,31 @@ mod process;
 mod row;
 mod table;
 
-use process::{Measured, Runner};
+use process::{Parameters, Runner};
 use row::Row;
 
-/// What is to be compared.
+/// The options of a comparison.
 #[derive(Clone, Debug, Args)]
 pub struct Comparison {
-    /// How replicas are run
+    /// The modes to measure
     #[arg(long, value_delimiter = ',', default_values_t = Mode::ALL)]
     modes: Vec<Mode>,
-    /// How many clients there are; each mode has its own numbers where nothing is said
+    /// The numbers of clients. By default, each mode has its own
     #[arg(long, value_delimiter = ',')]
     clients: Vec<usize>,
-    /// How often each cell is run
+    /// The number of times that each cell is run
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// How many seconds of a run count
+    /// The measured time of each run, in seconds
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// How many seconds a run has before that
+    /// The time that each run takes before that to warm up, in seconds
     #[arg(long, default_value_t = 1.0)]
     warm_up: f64,
-    /// Where to write the results, a line of JSON each
+    /// The file for the results, with one line of JSON for each
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// The directory in which replicas keep what they keep on disk while they are measured
+    /// The directory for the replicas' data during a run
     #[arg(long, value_name = "DIR", default_value = "target")]
     data: PathBuf,
     /// The program that measures this project
@@ -57,10 +58,10 @@ impl Comparison {
     /// Runs all cells, and prints a table.
     ///
     /// # Errors
-    /// If a cell fails; what was measured by then is printed.
+    /// If a cell fails. The results up to then are printed.
     pub fn run(&self) -> Result {
         if self.rounds == 0 {
-            return Err("there must be a round at least: --rounds 1".into());
+            return Err("--rounds must be at least 1".into());
         }
         let mut json = self.json.as_ref().map(File::create).transpose()?;
         let mut rows = Vec::new();
@@ -71,46 +72,47 @@ impl Comparison {
             rows.push(row);
             Ok(())
         });
-        writeln!(io::stdout(), "{}", table::of(&rows))?;
+        writeln!(io::stdout(), "{}", table::build(&rows))?;
         done
     }
 
-    /// Measures every mode with every number of clients, and hands over what came of each.
+    /// Measures every mode with every number of clients, and passes each result to `done`.
     fn measure(&self, mut done: impl FnMut(Row) -> Result) -> Result {
         for &mode in &self.modes {
             let clients = if self.clients.is_empty() { mode.clients() } else { &self.clients };
             for &clients in clients {
-                self.cell(mode, clients)?.into_iter().try_for_each(&mut done)?;
+                self.measure_cell(mode, clients)?.into_iter().try_for_each(&mut done)?;
             }
         }
         Ok(())
     }
 
-    /// Measures everybody in one mode with one number of clients: us, and then the peers.
-    fn cell(&self, mode: Mode, clients: usize) -> Result<Vec<Row>> {
-        let mut parties = vec![Peer::Consensus];
-        parties.extend(mode.peers());
+    /// Measures this project and its peers in one mode with one number of clients. The first row is
+    /// that of this project.
+    fn measure_cell(&self, mode: Mode, clients: usize) -> Result<Vec<Row>> {
+        let mut peers = vec![Peer::Consensus];
+        peers.extend(mode.peers());
         let runner = Runner {
             ours: &self.ours,
-            measured: Measured { mode, clients, seconds: self.seconds, warm_up: self.warm_up },
+            parameters: Parameters { mode, clients, seconds: self.seconds, warm_up: self.warm_up },
             data: &self.data,
         };
         let mut rounds = Vec::new();
         for round in 0..self.rounds {
             let mut figures = Vec::new();
-            for place in 0..parties.len() {
+            for index in 0..peers.len() {
                 let forwards = round % 2 == 0;
-                let party = parties[if forwards { place } else { parties.len() - 1 - place }];
-                figures.push(self.turn(&runner, party, round)?);
+                let peer = peers[if forwards { index } else { peers.len() - 1 - index }];
+                figures.push(self.measure_peer(&runner, peer, round)?);
             }
             rounds.push(figures);
         }
-        Ok(parties.into_iter().map(|party| Row::of(party, &rounds)).collect())
+        Ok(peers.into_iter().map(|peer| Row::of(peer, &rounds)).collect())
     }
 
-    /// Measures one of them once, and says so: a comparison takes a while.
-    fn turn(&self, runner: &Runner<'_>, party: Peer, round: usize) -> Result<Figures> {
-        let figures = runner.run(party)?;
+    /// Measures a peer once, and prints the result as progress, because a comparison takes a while.
+    fn measure_peer(&self, runner: &Runner<'_>, peer: Peer, round: usize) -> Result<Figures> {
+        let figures = runner.run(peer)?;
         writeln!(
             io::stderr(),
             "{} with {} clients, round {} of {}: {} {:.0}/s",
@@ -118,7 +120,7 @@ impl Comparison {
             figures.clients,
             round + 1,
             self.rounds,
-            party,
+            peer,
             figures.ops_per_s
         )?;
         Ok(figures)

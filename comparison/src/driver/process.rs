@@ -1,4 +1,4 @@
-//! One run of one cell, in a process of its own.
+//! Runs a cell once, in a process of its own.
 
 use std::{
     env,
@@ -12,33 +12,33 @@ use crate::{
     figures::Figures,
 };
 
-/// What a run is to measure, whoever is measured.
-pub(super) struct Measured {
+/// The parameters of a run, which are the same for all peers.
+pub(super) struct Parameters {
     pub(super) mode: Mode,
     pub(super) clients: usize,
     pub(super) seconds: f64,
     pub(super) warm_up: f64,
 }
 
-/// Who can run it.
+/// Starts the program that measures a peer.
 pub(super) struct Runner<'a> {
     pub(super) ours: &'a Path,
     pub(super) data: &'a Path,
-    pub(super) measured: Measured,
+    pub(super) parameters: Parameters,
 }
 
 impl Runner<'_> {
-    /// Runs the cell of one of those who are compared.
-    pub(super) fn run(&self, party: Peer) -> Result<Figures> {
-        let mut command = match party {
+    /// Measures a peer once.
+    pub(super) fn run(&self, peer: Peer) -> Result<Figures> {
+        let mut command = match peer {
             Peer::Consensus | Peer::ConsensusMultiPaxos => {
                 let mut command = Command::new(self.ours);
-                command.args(["--protocol", party.protocol()]);
+                command.args(["--protocol", peer.protocol()]);
                 command
             }
-            Peer::Openraft | Peer::Omnipaxos | Peer::Etcd => self.of_this_program(party)?,
+            Peer::Openraft | Peer::Omnipaxos | Peer::Etcd => self.cell_command(peer)?,
         };
-        let Measured { mode, clients, seconds, warm_up } = &self.measured;
+        let Parameters { mode, clients, seconds, warm_up } = &self.parameters;
         command.args(["--mode", &mode.to_string(), "--clients", &clients.to_string()]);
         command.args(["--seconds", &seconds.to_string(), "--warm-up", &warm_up.to_string()]);
         let output = command
@@ -52,13 +52,15 @@ impl Runner<'_> {
             .lines()
             .filter_map(|line| serde_json::from_str::<Figures>(line).ok())
             .find(|figures| figures.mode == *mode && figures.clients == *clients)
-            .map(|figures| Figures { peer: party, ..figures })
-            .ok_or_else(|| format!("{command:?} printed no such figures").into())
+            .map(|figures| Figures { peer, ..figures })
+            .ok_or_else(|| {
+                format!("{command:?} printed no result for {mode} with {clients} clients").into()
+            })
     }
 
-    fn of_this_program(&self, party: Peer) -> Result<Command> {
+    fn cell_command(&self, peer: Peer) -> Result<Command> {
         let mut command = Command::new(env::current_exe()?);
-        command.args(["cell", "--peer", &party.to_string()]).arg("--data").arg(self.data);
+        command.args(["cell", "--peer", &peer.to_string()]).arg("--data").arg(self.data);
         Ok(command)
     }
 }

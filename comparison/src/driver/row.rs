@@ -1,43 +1,44 @@
-//! What all rounds of a cell come to.
+//! The summary of all rounds of a cell.
 
 use serde::Serialize;
 
 use crate::{cell::Peer, figures::Figures};
 
-/// The medians of a cell over all rounds, and how we compare.
+/// The medians of a peer's figures over all rounds, and how this project compares.
 #[derive(Debug, Serialize)]
 pub(super) struct Row {
     #[serde(flatten)]
     pub(super) figures: Figures,
-    /// The median of our operations a second by those of this peer, each of one round. None of us.
+    /// The median of the ratio of this project's throughput to the peer's, in the same round.
+    /// `None` for this project itself.
     pub(super) ratio: Option<f64>,
 }
 
 impl Row {
-    /// Reckons the row of one of those who were measured in every round.
+    /// Computes the row of a peer.
     ///
     /// # Panics
-    /// If there is no round, or one in which it was not measured.
-    pub(super) fn of(party: Peer, rounds: &[Vec<Figures>]) -> Self {
-        let of = |party| rounds.iter().map(move |round| find(round, party));
-        let over = |figure: fn(&Figures) -> f64| median(of(party).map(figure));
-        let mut figures = of(party).next().expect("there is a round at least").clone();
-        figures.ops_per_s = over(|figures| figures.ops_per_s);
-        figures.p50_us = over(|figures| figures.p50_us);
-        figures.p99_us = over(|figures| figures.p99_us);
+    /// If there is no round, or one in which the peer was not measured.
+    pub(super) fn of(peer: Peer, rounds: &[Vec<Figures>]) -> Self {
+        let of = |peer| rounds.iter().map(move |round| find(round, peer));
+        let median_of = |figure: fn(&Figures) -> f64| median(of(peer).map(figure));
+        let mut figures = of(peer).next().expect("there is at least one round").clone();
+        figures.ops_per_s = median_of(|figures| figures.ops_per_s);
+        figures.p50_us = median_of(|figures| figures.p50_us);
+        figures.p99_us = median_of(|figures| figures.p99_us);
         let ratios = of(Peer::Consensus)
-            .zip(of(party))
+            .zip(of(peer))
             .map(|(ours, theirs)| ours.ops_per_s / theirs.ops_per_s);
-        let ratio = (party != Peer::Consensus).then(|| median(ratios));
+        let ratio = (peer != Peer::Consensus).then(|| median(ratios));
         Self { figures, ratio }
     }
 }
 
-fn find(round: &[Figures], party: Peer) -> &Figures {
-    round.iter().find(|figures| figures.peer == party).expect("a round measures everybody")
+fn find(round: &[Figures], peer: Peer) -> &Figures {
+    round.iter().find(|figures| figures.peer == peer).expect("each round measures every peer")
 }
 
-/// Returns the one in the middle; of two, the mean.
+/// Returns the median. For an even number of values, it is the mean of the two in the middle.
 fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<_> = values.collect();
     values.sort_by(f64::total_cmp);
@@ -56,8 +57,9 @@ mod tests {
         Figures { peer, protocol, mode: Mode::Mem, clients: 1, ops_per_s, p50_us, p99_us }
     }
 
-    /// Goal: one bad round of either side does not decide. Method: rounds of which one is bad for
-    /// us and another for the peer; the ratio is of the third.
+    /// Goal: a single bad round does not change the ratio.
+    /// Method: three rounds, one bad for this project and one bad for the peer. The ratio is that
+    /// of the third.
     #[test]
     fn ratio_is_the_median_of_the_ratios_of_rounds() {
         let round =
@@ -71,7 +73,8 @@ mod tests {
         assert_eq!((ours.figures.ops_per_s, ours.ratio), (100.0, None));
     }
 
-    /// Goal: an even number of rounds has a median, too. Method: two values.
+    /// Goal: the median of an even number of rounds is correct.
+    /// Method: two values.
     #[test]
     fn median_of_two_is_their_mean() {
         assert_eq!(median([3.0, 1.0].into_iter()), 2.0);

@@ -1,11 +1,11 @@
-//! The results for people.
+//! The results as a table.
 
 use comfy_table::{CellAlignment, Table, presets::ASCII_MARKDOWN};
 
 use super::row::Row;
 
 /// Makes the table of all rows.
-pub(super) fn of(rows: &[Row]) -> Table {
+pub(super) fn build(rows: &[Row]) -> Table {
     let mut table = Table::new();
     table.load_style(ASCII_MARKDOWN);
     table.set_header(["mode", "clients", "peer", "protocol", "puts/s", "p50 us", "p99 us", "ours"]);

@@ -1,7 +1,9 @@
-//! Three processes: the one of the cell, whose replica is to lead, and two more of this program.
+//! A cluster of three processes: that of the cell, with the intended leader, and two followers,
+//! which run the same program.
 //!
-//! A follower listens on a port that it prints, is told all ports by its standard input, and ends
-//! when that is closed, which happens however the cell ends.
+//! A follower listens on a free port and prints it. It then reads the ports of all replicas from
+//! its standard input. It ends when its standard input is closed, which happens however the cell's
+//! process ends.
 
 use std::{
     env, fs,
@@ -22,30 +24,31 @@ use crate::{
     process::Process,
 };
 
-/// How many replicas there are; they are called 1 to 3.
+/// The number of replicas. Their ids are 1 to 3.
 const REPLICAS: u64 = 3;
 
-/// Where a replica is to be.
+/// The id, addresses and log file of a replica.
 #[derive(Debug)]
-pub struct Seat {
-    /// Who it is.
+pub struct ReplicaSetup {
+    /// The replica's id.
     pub id: u64,
-    /// Where it listens.
+    /// The replica's listener.
     pub listener: TcpListener,
-    /// Where all listen, in the order of their ids.
+    /// The addresses of all replicas, in the order of their ids.
     pub addresses: Vec<SocketAddr>,
-    /// Where its log is kept.
+    /// The replica's log file.
     pub log: LogFile,
 }
 
-/// The followers of a cell, and what all of them keep on disk; both end with this.
+/// The followers of a cell, and the directory of all logs. Dropping this ends the followers and
+/// deletes the directory.
 #[derive(Debug)]
 pub struct Cluster {
     followers: Vec<Process>,
     directory: TempDir,
 }
 
-/// Runs a follower: what a cell starts itself.
+/// Runs a follower. A cell starts it.
 #[derive(Clone, Debug, Args)]
 pub struct Member {
     #[arg(long)]
@@ -57,11 +60,11 @@ pub struct Member {
 }
 
 impl Cluster {
-    /// Starts the followers of a cell, and returns the seat of the replica that is to lead.
+    /// Starts the followers of a cell, and returns the parameters of the intended leader.
     ///
     /// # Errors
-    /// If a process cannot be started, or does not say where it listens.
-    pub fn start(cell: &Cell) -> Result<(Self, Seat)> {
+    /// If a process cannot be started, or does not print its port.
+    pub fn start(cell: &Cell) -> Result<(Self, ReplicaSetup)> {
         fs::create_dir_all(&cell.data)?;
         let directory = tempfile::Builder::new().prefix("comparison-").tempdir_in(&cell.data)?;
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -83,7 +86,7 @@ impl Cluster {
             let input = process.stdin.as_mut().expect("its standard input is ours");
             writeln!(input, "{}", ports.join(" "))?;
         }
-        Ok((cluster, Seat { id: 1, listener, addresses, log }))
+        Ok((cluster, ReplicaSetup { id: 1, listener, addresses, log }))
     }
 
     fn start_follower(&mut self, peer: Peer, id: u64) -> Result<ChildStdout> {
@@ -102,12 +105,12 @@ impl Cluster {
 }
 
 impl Member {
-    /// Says where this follower listens, and waits to be told where all do. From then on the
-    /// process lasts for as long as its standard input.
+    /// Prints this follower's port, and waits for the ports of all replicas. After that, the
+    /// process ends when its standard input is closed.
     ///
     /// # Errors
-    /// If it cannot listen, or is told nothing of use.
-    pub fn seat(&self) -> Result<Seat> {
+    /// If it cannot listen, or the input is not a list of ports.
+    pub fn setup(&self) -> Result<ReplicaSetup> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let log = log(&self.data, self.id)?;
         writeln!(io::stdout(), "{}", listener.local_addr()?.port())?;
@@ -120,7 +123,7 @@ impl Member {
             process::exit(0);
         });
         let addresses = ports.into_iter().map(|port| (Ipv4Addr::LOCALHOST, port).into()).collect();
-        Ok(Seat { id: self.id, listener, addresses, log })
+        Ok(ReplicaSetup { id: self.id, listener, addresses, log })
     }
 }
 

@@ -1,9 +1,10 @@
-//! The file of a log. Records are appended by a thread of its own, which takes all that waits,
-//! writes it at once, syncs once, and then tells everybody.
+//! The log file of a replica. A separate thread appends the records. It writes all waiting records
+//! at once, syncs once, and then calls their callbacks.
 //!
-//! A record is its length, a CRC-32 of its bytes, and its bytes; both numbers have four bytes and
-//! are little-endian. Zeros follow the last one: they are written beforehand, so that a sync has no
-//! more to do than to write data. The file is never read back: what is measured does not restart.
+//! A record is the length of its content, the CRC-32 of the content, and the content. Both numbers
+//! are little-endian and have four bytes. The file is filled with zeros beyond the last record, so
+//! that a sync only has to write data and no metadata. The file is never read back, because no
+//! replica restarts during a run.
 
 use std::{
     fs::{File, OpenOptions},
@@ -16,39 +17,41 @@ use std::{
 
 use crate::Result;
 
-/// How much is written ahead at first: what the fastest peer takes in five seconds.
-const AHEAD: u64 = 256 << 20;
+/// The number of bytes filled with zeros at the start. It is what the fastest peer writes in five
+/// seconds.
+const PREALLOCATED: u64 = 256 << 20;
 
-/// How much is written ahead when that was too little.
-const MORE: usize = 16 << 20;
+/// The number of bytes filled with zeros when the space is used up.
+const PREALLOCATION_STEP: usize = 16 << 20;
 
-/// What a record has before its bytes.
+/// The number of bytes before a record's content.
 const HEADER: usize = 8;
 
-/// Who is to be told that a record is durable, or why it is not.
-type Told = Box<dyn FnOnce(io::Result<()>) + Send>;
+/// The callback of a record. It is called when the record is durable, or has failed to be.
+type Callback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// The file of a log, as seen by those who append. Copies append to the same file.
+/// A handle for appending to a log file. Clones append to the same file.
 #[derive(Clone, Debug)]
-pub struct LogFile(Sender<(Vec<u8>, Told)>);
+pub struct LogFile(Sender<(Vec<u8>, Callback)>);
 
 /// The thread that writes.
 struct Writer {
     file: File,
     end: u64,
-    ahead: u64,
+    allocated: u64,
 }
 
 impl LogFile {
-    /// Makes a file and the thread that writes it, which ends with the last copy of this.
+    /// Creates a file and its writer thread. The thread ends when the last clone of the handle is
+    /// dropped.
     ///
     /// # Errors
-    /// If there is such a file, or it cannot be made.
+    /// If the file exists already, or cannot be created.
     pub fn create(path: &Path) -> Result<Self> {
         let file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        let mut writer = Writer { file, end: 0, ahead: 0 };
-        while writer.ahead < AHEAD {
-            writer.write_ahead()?;
+        let mut writer = Writer { file, end: 0, allocated: 0 };
+        while writer.allocated < PREALLOCATED {
+            writer.preallocate()?;
         }
         writer.file.sync_all()?;
         let (sender, receiver) = channel();
@@ -56,36 +59,36 @@ impl LogFile {
         Ok(Self(sender))
     }
 
-    /// Appends a record; `told` runs on the thread of the file once it is durable.
+    /// Appends a record. `callback` is called on the writer thread once the record is durable.
     ///
     /// # Panics
-    /// If the thread is gone, which outlives those who append.
-    pub fn append(&self, record: Vec<u8>, told: impl FnOnce(io::Result<()>) + Send + 'static) {
-        self.0.send((record, Box::new(told))).expect("the thread of the file is there");
+    /// If the writer thread has ended. It only ends after the last handle.
+    pub fn append(&self, record: Vec<u8>, callback: impl FnOnce(io::Result<()>) + Send + 'static) {
+        self.0.send((record, Box::new(callback))).expect("the writer thread is running");
     }
 }
 
 impl Writer {
-    fn run(mut self, waiting: &Receiver<(Vec<u8>, Told)>) {
+    fn run(mut self, waiting: &Receiver<(Vec<u8>, Callback)>) {
         let mut bytes = Vec::new();
-        let mut all = Vec::new();
+        let mut callbacks = Vec::new();
         while let Ok(first) = waiting.recv() {
-            for (record, told) in std::iter::once(first).chain(waiting.try_iter()) {
+            for (record, callback) in std::iter::once(first).chain(waiting.try_iter()) {
                 push(&record, &mut bytes);
-                all.push(told);
+                callbacks.push(callback);
             }
             let written = self.write(&bytes);
             bytes.clear();
-            for told in all.drain(..) {
-                told(written.as_ref().map_err(|error| error.kind().into()).copied());
+            for callback in callbacks.drain(..) {
+                callback(written.as_ref().map_err(|error| error.kind().into()).copied());
             }
         }
     }
 
     /// Appends bytes; they are durable when this returns.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        while self.end + bytes.len() as u64 > self.ahead {
-            self.write_ahead()?;
+        while self.end + bytes.len() as u64 > self.allocated {
+            self.preallocate()?;
         }
         self.file.write_all_at(bytes, self.end)?;
         self.file.sync_data()?;
@@ -93,14 +96,14 @@ impl Writer {
         Ok(())
     }
 
-    fn write_ahead(&mut self) -> io::Result<()> {
-        self.file.write_all_at(&vec![0; MORE], self.ahead)?;
-        self.ahead += MORE as u64;
+    fn preallocate(&mut self) -> io::Result<()> {
+        self.file.write_all_at(&vec![0; PREALLOCATION_STEP], self.allocated)?;
+        self.allocated += PREALLOCATION_STEP as u64;
         Ok(())
     }
 }
 
-/// Adds a record to the bytes that are to be written.
+/// Adds an encoded record to the bytes to be written.
 fn push(record: &[u8], bytes: &mut Vec<u8>) {
     let length = u32::try_from(record.len()).expect("a record is less than 4 GiB");
     bytes.reserve(HEADER + record.len());
@@ -115,25 +118,25 @@ mod tests {
 
     use super::*;
 
-    /// Goal: whoever is told that a record is durable finds it in the file, whole and in order.
-    /// Method: append from two threads, wait until all are told, and read the file.
+    /// Goal: a record is complete and in order in the file when its callback is called. Method:
+    /// append from two threads, wait for all callbacks, and read the file.
     #[test]
-    fn what_is_told_is_in_the_file() {
+    fn records_are_in_the_file_before_their_callbacks() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("log");
         let file = LogFile::create(&path).unwrap();
-        let (told, all) = channel();
+        let (sender, results) = channel();
         let writers = [1u8, 2].map(|number| {
-            let (file, told) = (file.clone(), told.clone());
+            let (file, sender) = (file.clone(), sender.clone());
             thread::spawn(move || {
                 for length in 1..=100 {
-                    let told = told.clone();
-                    file.append(vec![number; length], move |done| told.send(done).unwrap());
+                    let sender = sender.clone();
+                    file.append(vec![number; length], move |done| sender.send(done).unwrap());
                 }
             })
         });
         writers.into_iter().for_each(|writer| writer.join().unwrap());
-        all.iter().take(200).for_each(|done| done.unwrap());
+        results.iter().take(200).for_each(|done| done.unwrap());
 
         let bytes = fs::read(&path).unwrap();
         let mut rest = &bytes[..];
@@ -148,6 +151,6 @@ mod tests {
             rest = &rest[HEADER + record.len()..];
         }
         assert_eq!(next, [101, 101]);
-        assert_eq!(bytes.len() as u64, AHEAD);
+        assert_eq!(bytes.len() as u64, PREALLOCATED);
     }
 }

@@ -1,10 +1,10 @@
-//! What peers need to run as three processes that keep their logs on disk: a file that syncs for
-//! all that waits at once, messages over TCP, and processes that end when the cell does.
+//! Support for peers that run as three processes with durable logs: a log file with group commit,
+//! messages over TCP, and processes that end together with the cell.
 
 mod cluster;
 mod file;
 mod wire;
 
-pub use cluster::{Cluster, Member, Seat};
+pub use cluster::{Cluster, Member, ReplicaSetup};
 pub use file::LogFile;
 pub use wire::{Incoming, encode, frame};

@@ -1,39 +1,39 @@
-//! Messages over TCP: each is its length, in four bytes that are little-endian, and itself in the
-//! encoding of `postcard`.
+//! Messages over TCP. Each has a length of four bytes, little-endian, followed by the message in
+//! the `postcard` encoding.
 
 use std::io;
 
 use serde::{Deserialize, Serialize};
 use tokio::{io::AsyncReadExt, net::tcp::OwnedReadHalf};
 
-/// What a message has before itself.
+/// The number of bytes before a message.
 const HEADER: usize = 4;
 
-/// How much is read at once, at least.
+/// The minimum buffer size for reading.
 const READ: usize = 256 << 10;
 
-/// The messages that come over a connection.
+/// The messages received over a connection.
 #[derive(Debug)]
 pub struct Incoming {
     stream: OwnedReadHalf,
     bytes: Vec<u8>,
-    /// Where the first message begins that was not taken.
+    /// The position of the first message that was not taken.
     from: usize,
 }
 
-/// Adds a value to bytes, in the encoding that messages have.
+/// Appends a value to `bytes`, in the encoding of messages.
 ///
 /// # Panics
-/// If the value cannot be encoded, which ours all can.
+/// If the value cannot be encoded. All values of this program can.
 pub fn encode(value: &impl Serialize, bytes: &mut Vec<u8>) {
     let filled = postcard::to_extend(value, std::mem::take(bytes));
     *bytes = filled.expect("what we send can be encoded");
 }
 
-/// Adds a message to bytes that are to be sent.
+/// Appends a message with its length to `bytes`.
 ///
 /// # Panics
-/// If the message cannot be encoded, which ours all can, or is as large as 4 GiB.
+/// If the message cannot be encoded, or has 4 GiB or more. No message of this program does.
 pub fn frame(message: &impl Serialize, bytes: &mut Vec<u8>) {
     let begin = bytes.len();
     bytes.extend_from_slice(&[0; HEADER]);
@@ -43,17 +43,17 @@ pub fn frame(message: &impl Serialize, bytes: &mut Vec<u8>) {
 }
 
 impl Incoming {
-    /// Takes the half of a connection that is read.
+    /// Reads messages from this half of a connection.
     pub fn new(stream: OwnedReadHalf) -> Self {
         Self { stream, bytes: Vec::new(), from: 0 }
     }
 
-    /// Waits until there is a message that was not taken; false if there will be none.
+    /// Waits for the next message. Returns `false` if the connection was closed after the last one.
     ///
     /// # Errors
-    /// If the connection is lost, also in the middle of a message.
+    /// If the connection is lost, or ends within a message.
     pub async fn wait(&mut self) -> io::Result<bool> {
-        while self.whole().is_none() {
+        while self.next_length().is_none() {
             if self.from > 0 {
                 self.bytes.drain(..self.from);
                 self.from = 0;
@@ -67,19 +67,19 @@ impl Incoming {
         Ok(true)
     }
 
-    /// Takes the next message, if it is there.
+    /// Takes the next message, if it has been received completely.
     ///
     /// # Errors
-    /// If it is none.
+    /// If it cannot be decoded.
     pub fn take<'a, T: Deserialize<'a>>(&'a mut self) -> io::Result<Option<T>> {
-        let Some(length) = self.whole() else { return Ok(None) };
+        let Some(length) = self.next_length() else { return Ok(None) };
         let begin = self.from + HEADER;
         self.from = begin + length;
         postcard::from_bytes(&self.bytes[begin..begin + length]).map(Some).map_err(io::Error::other)
     }
 
-    /// The length of the next message, if all of it is there.
-    fn whole(&self) -> Option<usize> {
+    /// Returns the length of the next message, if it has been received completely.
+    fn next_length(&self) -> Option<usize> {
         let (length, rest) = self.bytes[self.from..].split_first_chunk::<HEADER>()?;
         let length = u32::from_le_bytes(*length) as usize;
         (rest.len() >= length).then_some(length)

@@ -1,5 +1,5 @@
-//! The least client that puts: a gRPC call is a POST over HTTP/2, whose body is a byte that says
-//! "not compressed", a length, and a message of Protocol Buffers.
+//! A minimal client that only sends puts. A gRPC call is a POST over HTTP/2. Its body is a zero
+//! byte for "not compressed", a length, and a message of Protocol Buffers.
 
 use std::{
     net::SocketAddr,
@@ -16,21 +16,22 @@ use tokio::net::TcpStream;
 
 use crate::{Result, load::KEY_BYTES, put::Put};
 
-/// How many clients share a connection, at most: with 64, etcd does a tenth less.
-const CLIENTS_A_CONNECTION: usize = 256;
+/// The maximum number of clients per connection. With 64, etcd is a tenth slower.
+const CLIENTS_PER_CONNECTION: usize = 256;
 
-/// How many calls a connection may have under way until the server says how many it takes.
-const MOST_CALLS: usize = 8_192;
+/// The maximum number of concurrent calls per connection, until the server sends its own limit.
+const MAX_CALLS: usize = 8_192;
 
-/// How many bytes of frames that are almost empty may wait to be taken, as answers are: more than
-/// all clients can make the server send. What `h2` allows else is for servers that attack.
-const ANSWERS_AT_ONCE: usize = 1 << 30;
+/// The maximum number of bytes in unread, almost empty frames. Answers are such frames. The limit
+/// is more than all clients can cause. The default of `h2` is lower, as a protection against
+/// attacks.
+const DATA_FRAME_BUDGET: usize = 1 << 30;
 
-/// The key of `PutRequest` and its value: fields 1 and 2, each a length and so many bytes.
+/// The tags of the key and the value in `PutRequest`: fields 1 and 2, each with a length.
 const KEY: u8 = 0x0a;
 const VALUE: u8 = 0x12;
 
-/// What all calls have in common: their head.
+/// The connections to a server, and the request head that all calls use.
 #[derive(Clone)]
 pub(super) struct Client {
     connections: Arc<[SendRequest<Bytes>]>,
@@ -45,17 +46,17 @@ pub(super) struct Call {
 }
 
 impl Client {
-    /// Connects to a server, for so many clients.
+    /// Connects to a server, with enough connections for this number of clients.
     ///
     /// # Errors
     /// If the server does not speak HTTP/2.
     pub(super) async fn connect(server: SocketAddr, clients: usize) -> Result<Self> {
         let mut connections = Vec::new();
-        for _ in 0..clients.div_ceil(CLIENTS_A_CONNECTION) {
+        for _ in 0..clients.div_ceil(CLIENTS_PER_CONNECTION) {
             let stream = TcpStream::connect(server).await?;
             stream.set_nodelay(true)?;
             let mut builder = Builder::new();
-            builder.data_frame_budget(ANSWERS_AT_ONCE).initial_max_send_streams(MOST_CALLS);
+            builder.data_frame_budget(DATA_FRAME_BUDGET).initial_max_send_streams(MAX_CALLS);
             let (connection, driver) = builder.handshake(stream).await?;
             tokio::spawn(driver);
             connections.push(connection);
@@ -70,7 +71,7 @@ impl Client {
         Ok(Self { connections: connections.into(), next: Arc::default(), head })
     }
 
-    /// Returns the connection for the next call: they take turns.
+    /// Returns a connection for the next call. The connections take turns.
     pub(super) fn next(&self) -> Call {
         let number = self.next.fetch_add(1, Ordering::Relaxed) % self.connections.len();
         Call { connection: self.connections[number].clone(), head: self.head.clone() }
@@ -78,10 +79,10 @@ impl Client {
 }
 
 impl Call {
-    /// Puts, and waits until etcd says that it is done.
+    /// Sends a put, and waits for the answer.
     ///
     /// # Errors
-    /// If the connection is lost, or etcd refuses.
+    /// If the connection is lost, or etcd refuses the put.
     pub(super) async fn put(self, put: &Put) -> Result {
         let mut connection = self.connection.ready().await?;
         let (answer, mut body) = connection.send_request(self.head, false)?;
@@ -90,20 +91,20 @@ impl Call {
         while let Some(bytes) = body.data().await {
             body.flow_control().release_capacity(bytes?.len())?;
         }
-        // One that is refused has its trailers for a head.
+        // The answer to a refused call has no body. Its status is in the head.
         let trailers = body.trailers().await?.unwrap_or(head.headers);
-        accepted(&trailers)
+        check_status(&trailers)
     }
 }
 
-fn accepted(trailers: &HeaderMap) -> Result {
+fn check_status(trailers: &HeaderMap) -> Result {
     match trailers.get("grpc-status") {
         Some(status) if status == "0" => Ok(()),
-        _ => Err(format!("etcd refuses a put: {trailers:?}").into()),
+        _ => Err(format!("etcd refused a put: {trailers:?}").into()),
     }
 }
 
-/// Makes the body of a call.
+/// Returns the body of a call.
 fn message(put: &Put) -> Bytes {
     let (key, value) = put.0.split_at(KEY_BYTES);
     let length = 2 + key.len() + 2 + value.len();
@@ -122,7 +123,8 @@ fn message(put: &Put) -> Bytes {
 mod tests {
     use super::*;
 
-    /// Goal: what is sent is what Protocol Buffers call a `PutRequest`. Method: take it apart.
+    /// Goal: the body of a call is a valid `PutRequest` of Protocol Buffers.
+    /// Method: decode it by hand.
     #[test]
     fn message_is_a_put_request() {
         let put = Put::of(7);

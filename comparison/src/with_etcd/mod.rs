@@ -1,5 +1,5 @@
-//! etcd: a map that three processes replicate with Raft and keep on disk. We start the program that
-//! is on the path, as it is, and put by its interface, which is gRPC.
+//! etcd: a map that three processes replicate with Raft and store on disk. The program is taken
+//! from the `PATH`, unmodified, and puts are sent over its gRPC interface.
 
 use tokio::runtime;
 
@@ -13,7 +13,7 @@ use servers::Servers;
 
 pub use servers::on_path;
 
-/// Measures three processes of etcd, with the clients in this one.
+/// Measures three etcd processes, with the clients in this process.
 pub fn durable_remote(cell: &Cell) -> Result<Figures> {
     let servers = Servers::start(&cell.data)?;
     runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {

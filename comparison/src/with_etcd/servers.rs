@@ -1,5 +1,6 @@
-//! Three processes of etcd on this machine, as they come: each put is synced. Only heartbeats are
-//! as seldom as those of other peers, so that a busy machine changes no leader.
+//! Three etcd processes on this machine. They have their default configuration, in which each put
+//! is synced. Only the heartbeat interval is as long as that of the other peers, so that a busy
+//! machine causes no election.
 
 use std::{
     env, fs,
@@ -18,33 +19,34 @@ use tokio::{
 
 use crate::{Result, process::Process};
 
-/// How many there are.
+/// The number of processes.
 const SERVERS: usize = 3;
 
-/// How long a leader is waited for, and how long between two looks.
+/// The maximum time to wait for a leader, and the pause between two checks.
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// The processes, and what they keep on disk; both end with this.
+/// The processes and their data directory. Dropping this ends the processes and deletes the
+/// directory.
 pub(super) struct Servers {
     addresses: Vec<SocketAddr>,
     _processes: Vec<Process>,
     _directory: TempDir,
 }
 
-/// Finds the program on the path.
+/// Returns the path of `etcd`, if it is on the `PATH`.
 pub fn on_path() -> Option<PathBuf> {
     let path = env::var_os("PATH")?;
     env::split_paths(&path).map(|directory| directory.join("etcd")).find(|file| file.is_file())
 }
 
 impl Servers {
-    /// Starts the processes; they begin to look for each other.
+    /// Starts the processes. They then connect to each other.
     ///
     /// # Errors
-    /// If there is no etcd on the path, or it cannot be started.
+    /// If `etcd` is not on the `PATH`, or cannot be started.
     pub(super) fn start(data: &Path) -> Result<Self> {
-        let program = on_path().ok_or("there is no etcd on the path")?;
+        let program = on_path().ok_or("etcd was not found on the PATH")?;
         fs::create_dir_all(data)?;
         let directory = tempfile::Builder::new().prefix("comparison-").tempdir_in(data)?;
         let addresses = free_addresses(2 * SERVERS)?;
@@ -72,15 +74,15 @@ impl Servers {
         Ok(Self { addresses, _processes: processes, _directory: directory })
     }
 
-    /// Waits until one of them leads, and says where it listens.
+    /// Waits until one of the processes is the leader, and returns its address.
     ///
     /// # Errors
-    /// If none does for too long.
+    /// If there is no leader for too long.
     pub(super) async fn leader(&self) -> Result<SocketAddr> {
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {
             for &address in &self.addresses {
-                // One that does not answer has not begun to.
+                // A process that does not answer is still starting.
                 let metrics = metrics(address).await.unwrap_or_default();
                 if metrics.lines().any(|line| line == "etcd_server_is_leader 1") {
                     return Ok(address);
@@ -88,11 +90,11 @@ impl Servers {
             }
             sleep(PAUSE).await;
         }
-        Err("etcd has found no leader".into())
+        Err("etcd elected no leader in time".into())
     }
 }
 
-/// Asks a server for its metrics, which say whether it leads.
+/// Requests the metrics of a process. They show whether it is the leader.
 async fn metrics(address: SocketAddr) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
@@ -101,7 +103,7 @@ async fn metrics(address: SocketAddr) -> Result<String> {
     Ok(answer)
 }
 
-/// Finds addresses at which nobody listens, by listening there all at once.
+/// Returns free addresses. Listens on all of them at once, so that they are different.
 fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
     let listeners: Vec<_> = (0..count)
         .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))

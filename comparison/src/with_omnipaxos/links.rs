@@ -1,4 +1,4 @@
-//! Where the messages of a replica go: to the inboxes of others in this process, or over TCP.
+//! The links from a replica to the others: through their inboxes in the same process, or over TCP.
 
 use std::{collections::BTreeMap, io, mem, net::TcpStream as StdTcpStream};
 
@@ -15,7 +15,7 @@ use tokio::{
 use super::replica::Event;
 use crate::{
     Result,
-    durable::{Incoming, Seat, frame},
+    durable::{Incoming, ReplicaSetup, frame},
     put::Put,
 };
 
@@ -23,67 +23,72 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Links(BTreeMap<u64, Link>);
 
-/// A link, and what waits to be sent by it.
+/// A link, and the messages that wait to be sent.
 #[derive(Debug)]
 enum Link {
-    Near(mpsc::UnboundedSender<Event>, Vec<Message<Put>>),
-    Far(mpsc::UnboundedSender<Vec<u8>>, Vec<u8>),
+    InProcess(mpsc::UnboundedSender<Event>, Vec<Message<Put>>),
+    Tcp(mpsc::UnboundedSender<Vec<u8>>, Vec<u8>),
 }
 
 impl Links {
-    /// Makes links to replicas of this process, whose inboxes are in the order of their ids.
-    pub(super) fn near(inboxes: &[mpsc::UnboundedSender<Event>]) -> Self {
-        let link = |inbox: &mpsc::UnboundedSender<_>| Link::Near(inbox.clone(), Vec::new());
+    /// Creates links to replicas in this process. Their inboxes are in the order of their ids.
+    pub(super) fn in_process(inboxes: &[mpsc::UnboundedSender<Event>]) -> Self {
+        let link = |inbox: &mpsc::UnboundedSender<_>| Link::InProcess(inbox.clone(), Vec::new());
         Self((1..).zip(inboxes.iter().map(link)).collect())
     }
 
-    /// Connects to the others, and hands the inbox what they send.
+    /// Connects to the other replicas, and forwards the messages received from them to the inbox.
     ///
     /// # Errors
     /// If one of them does not listen.
-    pub(super) async fn far(seat: &Seat, inbox: &mpsc::UnboundedSender<Event>) -> Result<Self> {
+    pub(super) async fn tcp(
+        setup: &ReplicaSetup,
+        inbox: &mpsc::UnboundedSender<Event>,
+    ) -> Result<Self> {
         let mut links = BTreeMap::new();
-        for (id, address) in (1..).zip(&seat.addresses) {
-            if id != seat.id {
-                // They listen since before their addresses were told, whatever else they do.
+        for (id, address) in (1..).zip(&setup.addresses) {
+            if id != setup.id {
+                // Every replica listens before it reports its address, so this never waits for a
+                // replica to start.
                 let stream = StdTcpStream::connect(address)?;
                 stream.set_nonblocking(true)?;
                 stream.set_nodelay(true)?;
                 let (_, write) = TcpStream::from_std(stream)?.into_split();
                 let (sender, waiting) = mpsc::unbounded_channel();
                 tokio::spawn(send(write, waiting));
-                links.insert(id, Link::Far(sender, Vec::new()));
+                links.insert(id, Link::Tcp(sender, Vec::new()));
             }
         }
-        let listener = seat.listener.try_clone()?;
+        let listener = setup.listener.try_clone()?;
         listener.set_nonblocking(true)?;
         tokio::spawn(accept(TcpListener::from_std(listener)?, inbox.clone()));
         Ok(Self(links))
     }
 
-    /// Adds a message to those that wait.
+    /// Adds a message to those that wait to be sent.
     ///
     /// # Panics
-    /// If there is no such replica.
+    /// If there is no replica with the receiver's id.
     pub(super) fn push(&mut self, message: Message<Put>) {
-        match self.0.get_mut(&message.get_receiver()).expect("messages are for others of the three")
-        {
-            Link::Near(_, waiting) => waiting.push(message),
-            Link::Far(_, waiting) => frame(&message, waiting),
+        let link = self.0.get_mut(&message.get_receiver());
+        match link.expect("the receiver is one of the other replicas") {
+            Link::InProcess(_, waiting) => waiting.push(message),
+            Link::Tcp(_, waiting) => frame(&message, waiting),
         }
     }
 
-    /// Sends what waits, to each replica at once. What is for one that has ended is lost.
+    /// Sends all waiting messages, as one batch per replica. Messages to a replica that has ended
+    /// are lost.
     pub(super) fn flush(&mut self) {
         for link in self.0.values_mut() {
             let _ = match link {
-                Link::Near(inbox, waiting) if !waiting.is_empty() => {
+                Link::InProcess(inbox, waiting) if !waiting.is_empty() => {
                     inbox.send(Event::Messages(mem::take(waiting))).is_ok()
                 }
-                Link::Far(sender, waiting) if !waiting.is_empty() => {
+                Link::Tcp(sender, waiting) if !waiting.is_empty() => {
                     sender.send(mem::take(waiting)).is_ok()
                 }
-                Link::Near(..) | Link::Far(..) => true,
+                Link::InProcess(..) | Link::Tcp(..) => true,
             };
         }
     }
@@ -104,8 +109,8 @@ async fn accept(listener: TcpListener, inbox: mpsc::UnboundedSender<Event>) -> i
     }
 }
 
-/// Hands over what comes over a connection, for as long as it does. Its other half is kept: who
-/// sends would take it for lost.
+/// Forwards the messages received over a connection until it ends. Keeps the write half open,
+/// because the sender would otherwise treat the connection as lost.
 async fn receive(
     (read, _write): (OwnedReadHalf, OwnedWriteHalf),
     inbox: mpsc::UnboundedSender<Event>,

@@ -1,5 +1,5 @@
-//! The log of a replica, and what else it must remember: in memory, and, where it is to be durable,
-//! as a record of what changed, which whoever drives the replica takes and writes.
+//! The log and the Paxos state of a replica, in memory. If the log is durable, changes are also
+//! recorded, and the code that drives the replica writes the records to a file.
 
 use std::{
     mem,
@@ -18,7 +18,8 @@ impl Entry for Put {
     type Snapshot = NoSnapshot;
 }
 
-/// The log of a replica. Copies are the same log: the replica reads what it applies from its own.
+/// The log of a replica. Clones share the same log: the replica reads committed entries from its
+/// own clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Log(Arc<Mutex<State>>);
 
@@ -32,12 +33,12 @@ pub(super) struct State {
     stopsign: Option<StopSign>,
 }
 
-/// What changed since it was taken, in the encoding that is written.
+/// The encoded changes since the last record was taken.
 #[derive(Debug, Default)]
 struct Changes {
     bytes: Vec<u8>,
-    /// Whether something must be durable before others may know of it.
-    must: bool,
+    /// Whether a change must be durable before other replicas are told about it.
+    must_sync: bool,
 }
 
 /// One change.
@@ -51,23 +52,23 @@ enum Change<'a> {
 }
 
 impl Log {
-    /// Makes a log whose changes are to be taken.
+    /// Creates a log that records its changes.
     pub(super) fn recorded() -> Self {
         let changes = Some(Changes::default());
         Self(Arc::new(Mutex::new(State { changes, ..State::default() })))
     }
 
-    /// Returns what is in the log. It is never waited for: its users are of one task.
+    /// Locks the log. This never blocks, because all clones are used by the same task.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
-    /// Takes the record of what changed, if some of it must be durable. What is decided need not:
-    /// it is found out anew, and is written with what comes next.
+    /// Takes the record of the changes, if one of them must be durable. The decided index need not
+    /// be: it can be determined again, and is written with the next record.
     pub(super) fn take_record(&mut self) -> Option<Vec<u8>> {
-        let changes = self.changes.as_mut().filter(|changes| changes.must)?;
+        let changes = self.changes.as_mut().filter(|changes| changes.must_sync)?;
         Some(mem::take(changes).bytes)
     }
 
@@ -80,7 +81,7 @@ impl State {
     fn record(&mut self, change: &Change<'_>) {
         if let Some(changes) = &mut self.changes {
             durable::encode(change, &mut changes.bytes);
-            changes.must |= !matches!(change, Change::Decided(_));
+            changes.must_sync |= !matches!(change, Change::Decided(_));
         }
     }
 
@@ -105,7 +106,7 @@ impl State {
             StorageOp::SetAcceptedRound(round) => self.accepted_round = Some(round),
             StorageOp::SetStopsign(stopsign) => self.stopsign = stopsign,
             StorageOp::SetCompactedIdx(_) | StorageOp::Trim(_) | StorageOp::SetSnapshot(_) => {
-                return Err("nobody asks for logs to be compacted".into());
+                return Err("logs cannot be compacted".into());
             }
         }
         Ok(())
@@ -114,7 +115,7 @@ impl State {
 
 impl Storage<Put> for Log {
     fn write_atomically(&mut self, operations: Vec<StorageOp<Put>>) -> StorageResult<()> {
-        // They are part of one record, as all is that changed since the last one.
+        // All operations go into the same record, so they are written together.
         operations.into_iter().try_for_each(|operation| self.lock().perform(operation))
     }
 

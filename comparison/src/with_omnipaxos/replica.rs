@@ -1,4 +1,5 @@
-//! The loop that drives a replica: it takes all that waits, and then acts once for all of it.
+//! The loop that drives a replica. It takes all waiting events, and then proposes, writes, sends
+//! and applies once for all of them.
 
 use std::collections::VecDeque;
 
@@ -11,29 +12,29 @@ use omnipaxos::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::{LEADER, REPLICAS, TICKS_A_HEARTBEAT, links::Links, log::Log, syncs::Syncs};
+use super::{LEADER, REPLICAS, TICKS_PER_HEARTBEAT, links::Links, log::Log, syncs::Syncs};
 use crate::{
     Result,
     put::{Map, Put},
 };
 
-/// How many events are taken at once, at most: more than there are clients.
+/// The maximum number of events taken at once. It is larger than the number of clients.
 const EVENTS: usize = 8_192;
 
-/// What comes to a replica.
+/// An event for a replica.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A client's put, and where its answer is waited for.
+    /// A put of a client, and the channel for the answer.
     Put(Put, oneshot::Sender<()>),
-    /// What other replicas say.
+    /// Messages from another replica.
     Messages(Vec<Message<Put>>),
-    /// One more record is durable, with which the log has so many entries.
+    /// One more record is durable. It contains the log up to this number of entries.
     Synced(usize),
     /// Time has passed.
     Tick,
 }
 
-/// A replica: the automaton, its map, and who waits for it.
+/// A replica: the OmniPaxos instance, its map, and the clients that wait for answers.
 pub(super) struct Replica {
     id: u64,
     paxos: OmniPaxos<Put, Log>,
@@ -42,16 +43,16 @@ pub(super) struct Replica {
     applied: usize,
     inbox: mpsc::UnboundedReceiver<Event>,
     links: Links,
-    /// Where the log is durable.
+    /// The syncs of the log file, if the log is durable.
     syncs: Option<Syncs>,
     proposals: Vec<Put>,
-    /// Those whose puts are in the log and not applied, in the order of the log.
+    /// The answer channels of puts that are in the log but not applied, in the order of the log.
     answers: VecDeque<oneshot::Sender<()>>,
     outgoing: Vec<Message<Put>>,
 }
 
 impl Replica {
-    /// Makes a replica; the one that is to lead begins to campaign.
+    /// Creates a replica. The intended leader starts an election.
     pub(super) fn new(
         id: u64,
         inbox: mpsc::UnboundedReceiver<Event>,
@@ -65,17 +66,17 @@ impl Replica {
         };
         let server = ServerConfig {
             pid: id,
-            election_tick_timeout: TICKS_A_HEARTBEAT,
+            election_tick_timeout: TICKS_PER_HEARTBEAT,
             leader_priority: u32::from(id == LEADER),
             buffer_size: EVENTS,
-            // Each time all that waits is one batch, which need not be waited for.
+            // The loop already batches all waiting puts, so there is no need to wait for more.
             batch_size: 1,
             ..ServerConfig::default()
         };
         let log = if syncs.is_some() { Log::recorded() } else { Log::default() };
         let mut paxos = cluster
             .build_for_server(server, log.clone())
-            .map_err(|error| format!("omnipaxos refuses its configuration: {error:?}"))?;
+            .map_err(|error| format!("omnipaxos refused its configuration: {error:?}"))?;
         if id == LEADER {
             paxos.try_become_leader();
         }
@@ -94,7 +95,7 @@ impl Replica {
         })
     }
 
-    /// Runs for as long as anybody may send it something.
+    /// Runs until all senders of the inbox are dropped.
     pub(super) async fn run(mut self) {
         let mut events = Vec::with_capacity(EVENTS);
         while self.inbox.recv_many(&mut events, EVENTS).await > 0 {
@@ -116,9 +117,9 @@ impl Replica {
             }
             Event::Messages(messages) => self.handle(messages),
             Event::Synced(entries) => {
-                let syncs = self.syncs.as_mut().expect("who is told of syncs has them");
+                let syncs = self.syncs.as_mut().expect("only a durable log is synced");
                 syncs.synced(entries);
-                let early = syncs.early();
+                let early = syncs.take_early();
                 self.handle(early);
             }
             Event::Tick => self.paxos.tick(),
@@ -128,14 +129,14 @@ impl Replica {
     fn handle(&mut self, messages: Vec<Message<Put>>) {
         for mut message in messages {
             if let Some(syncs) = &mut self.syncs {
-                message = syncs.admit(message);
+                message = syncs.limit_to_durable(message);
             }
             self.paxos.handle_incoming(message);
         }
     }
 
-    /// Proposes all that waits as one batch. `append` takes one entry at a time; this is what a
-    /// replica does that hands the leader a batch.
+    /// Proposes all waiting puts as one batch. `append` takes only one entry at a time, so this
+    /// uses the message with which a follower forwards a batch to the leader.
     fn propose(&mut self) {
         if self.proposals.is_empty() {
             return;
@@ -149,7 +150,7 @@ impl Replica {
         }));
     }
 
-    /// Has written what changed, where the log is durable.
+    /// Submits the log's changes to the file, if the log is durable.
     fn write(&mut self) {
         let Some(syncs) = &mut self.syncs else { return };
         let mut log = self.log.lock();
@@ -158,11 +159,11 @@ impl Replica {
         }
     }
 
-    /// Sends what may go out.
+    /// Sends all messages that may be sent now.
     fn send(&mut self) {
         self.paxos.take_outgoing_messages(&mut self.outgoing);
         if let Some(syncs) = &mut self.syncs {
-            while let Some(message) = syncs.next_due() {
+            while let Some(message) = syncs.next_ready() {
                 self.links.push(message);
             }
             let free = self.outgoing.drain(..).filter_map(|message| syncs.hold(message));
@@ -173,14 +174,14 @@ impl Replica {
         self.links.flush();
     }
 
-    /// Applies what is decided, and answers those who wait for it.
+    /// Applies decided puts, and answers their clients.
     fn apply(&mut self) {
         let decided = self.paxos.get_decided_idx();
         let log = self.log.lock();
         for put in &log.entries[self.applied..decided] {
             self.map.apply(put);
             if let Some(answer) = self.answers.pop_front() {
-                // A client that is done does not wait for its last answer.
+                // A client that has finished does not wait for its last answer.
                 let _ = answer.send(());
             }
         }

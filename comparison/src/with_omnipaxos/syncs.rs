@@ -1,9 +1,10 @@
-//! What keeps a replica from telling others what is not durable yet. Syncs go on beside everything
-//! else: nothing waits for one but the messages that rest on it.
+//! Delays messages that depend on log entries which are not durable yet. Syncs run in the
+//! background: only these messages wait for them.
 //!
-//! A leader counts itself among those who have accepted an entry as soon as it has appended it. So
-//! it is not told that others have accepted one before it is durable here; then what it decides
-//! rests on nothing that may be lost, and entries may go out while they are written.
+//! A leader counts itself as having accepted an entry as soon as the entry is appended. Therefore
+//! `Accepted` messages from followers are passed to the leader only up to the entry that is durable
+//! here. Every decided entry is then durable on a quorum, and the leader can send entries to
+//! followers while it still writes them.
 
 use std::collections::VecDeque;
 
@@ -16,53 +17,55 @@ use tokio::sync::mpsc;
 use super::replica::Event;
 use crate::{durable::LogFile, put::Put};
 
-/// The syncs of a replica's log.
+/// The state of the syncs of a replica's log.
 #[derive(Debug)]
 pub(super) struct Syncs {
     file: LogFile,
     inbox: mpsc::UnboundedSender<Event>,
-    /// How many records were handed to the file, and how many of them are durable.
+    /// The number of records submitted to the file, and the number of durable ones.
     submitted: u64,
     synced: u64,
-    /// How many entries are durable.
+    /// The number of durable entries.
     entries: usize,
     /// Messages, each with the number of records that must be durable before it goes out.
     held: VecDeque<(u64, Message<Put>)>,
-    /// Messages that say that more was accepted than is durable here.
+    /// `Accepted` messages for entries that are not durable here yet.
     early: Vec<Message<Put>>,
 }
 
 impl Syncs {
-    /// Makes syncs of a file that hands its news to an inbox.
+    /// Creates the syncs of a file. The inbox receives an event for each sync.
     pub(super) fn new(file: LogFile, inbox: mpsc::UnboundedSender<Event>) -> Self {
         let (held, early) = (VecDeque::new(), Vec::new());
         Self { file, inbox, submitted: 0, synced: 0, entries: 0, held, early }
     }
 
-    /// Has a record written, with which the log has so many entries.
+    /// Submits a record, which brings the log to this number of entries.
     pub(super) fn submit(&mut self, record: Vec<u8>, entries: usize) {
         self.submitted += 1;
         let inbox = self.inbox.clone();
         self.file.append(record, move |done| {
             done.expect("the disk works while it is measured");
-            // A replica that has ended wants no news.
+            // The replica may have ended.
             let _ = inbox.send(Event::Synced(entries));
         });
     }
 
-    /// Notes that one more record is durable, with which the log has so many entries.
+    /// Records that one more record is durable, which brings the log to this number of entries.
     pub(super) fn synced(&mut self, entries: usize) {
         self.synced += 1;
         self.entries = entries;
     }
 
-    /// Takes the messages that came early. Those that still are can be given to `admit` again.
-    pub(super) fn early(&mut self) -> Vec<Message<Put>> {
+    /// Takes the `Accepted` messages that came early. Pass them to `limit_to_durable` again: it
+    /// keeps those that are still early.
+    pub(super) fn take_early(&mut self) -> Vec<Message<Put>> {
         std::mem::take(&mut self.early)
     }
 
-    /// Says what a replica may be told now of a message that came.
-    pub(super) fn admit(&mut self, message: Message<Put>) -> Message<Put> {
+    /// Returns a received message as the replica may handle it now. An `Accepted` message is
+    /// limited to the entries that are durable here.
+    pub(super) fn limit_to_durable(&mut self, message: Message<Put>) -> Message<Put> {
         let Message::SequencePaxos(PaxosMessage { from, to, msg: PaxosMsg::Accepted(accepted) }) =
             message
         else {
@@ -79,20 +82,20 @@ impl Syncs {
         make(now)
     }
 
-    /// Holds a message back that may not go out yet, or must not overtake one that may not;
-    /// otherwise returns it.
+    /// Keeps a message that must wait for a sync, or for an earlier message that waits. Returns any
+    /// other message.
     pub(super) fn hold(&mut self, message: Message<Put>) -> Option<Message<Put>> {
-        let free = self.synced == self.submitted || rests_on_nothing_new(&message);
+        let free = self.synced == self.submitted || needs_no_sync(&message);
         if self.held.is_empty() && free {
             return Some(message);
         }
-        let after = if rests_on_nothing_new(&message) { 0 } else { self.submitted };
+        let after = if needs_no_sync(&message) { 0 } else { self.submitted };
         self.held.push_back((after, message));
         None
     }
 
-    /// Returns the next message that was held back and may go out now.
-    pub(super) fn next_due(&mut self) -> Option<Message<Put>> {
+    /// Returns the next delayed message that may be sent now.
+    pub(super) fn next_ready(&mut self) -> Option<Message<Put>> {
         let (after, _) = self.held.front()?;
         if *after > self.synced {
             return None;
@@ -101,9 +104,9 @@ impl Syncs {
     }
 }
 
-/// Whether what a message says is true whatever is lost here: entries that are offered, what is
-/// decided, and heartbeats.
-fn rests_on_nothing_new(message: &Message<Put>) -> bool {
+/// Returns whether a message is valid even if this replica loses entries that are not durable. This
+/// holds for proposed entries, decided indices and heartbeats.
+fn needs_no_sync(message: &Message<Put>) -> bool {
     match message {
         Message::BLE(_) => true,
         Message::SequencePaxos(message) => {
@@ -135,70 +138,73 @@ mod tests {
         message(PaxosMsg::Decide(Decide { n, seq_num, decided_idx }))
     }
 
-    fn said(messages: impl IntoIterator<Item = Message<Put>>) -> Vec<usize> {
+    fn indices(messages: impl IntoIterator<Item = Message<Put>>) -> Vec<usize> {
         let index = |message| match message {
-            Message::SequencePaxos(PaxosMessage { msg: PaxosMsg::Accepted(said), .. }) => {
-                said.accepted_idx
+            Message::SequencePaxos(PaxosMessage { msg: PaxosMsg::Accepted(accepted), .. }) => {
+                accepted.accepted_idx
             }
-            Message::SequencePaxos(PaxosMessage { msg: PaxosMsg::Decide(said), .. }) => {
-                said.decided_idx
+            Message::SequencePaxos(PaxosMessage { msg: PaxosMsg::Decide(decide), .. }) => {
+                decide.decided_idx
             }
-            other => panic!("nobody said {other:?}"),
+            other => panic!("unexpected message {other:?}"),
         };
         messages.into_iter().map(index).collect()
     }
 
-    /// Goal: nobody hears of what is not durable, and nothing overtakes. Method: two records, with
-    /// a message after each; then tell of one sync after the other.
+    /// Goal: messages wait until the entries that they depend on are durable, and are sent in
+    /// order.
+    /// Method: submit two records, with a message after each, and then report one sync after the
+    /// other.
     #[test]
-    fn messages_wait_for_what_they_rest_on() {
+    fn messages_wait_for_the_entries_they_depend_on() {
         let directory = tempfile::tempdir().unwrap();
         let file = LogFile::create(&directory.path().join("log")).unwrap();
         let (sender, mut inbox) = mpsc::unbounded_channel();
         let mut syncs = Syncs::new(file, sender);
 
-        // With nothing to wait for, all goes out.
+        // If nothing is waiting, messages are sent at once.
         assert!(syncs.hold(accepted(0)).is_some());
         syncs.submit(vec![1], 10);
-        // What is decided is so whatever is lost here ..
+        // A decided index does not depend on entries that are not durable here.
         assert!(syncs.hold(decide(5)).is_some());
         assert!(syncs.hold(accepted(10)).is_none());
         syncs.submit(vec![2], 20);
         assert!(syncs.hold(accepted(20)).is_none());
-        // .. but must not overtake.
+        // It still must not overtake earlier messages.
         assert!(syncs.hold(decide(6)).is_none());
 
         for (entries, due) in [(10, vec![10]), (20, vec![20, 6])] {
             let Some(Event::Synced(durable)) = inbox.blocking_recv() else {
-                panic!("the file tells of syncs")
+                panic!("the file reports each sync")
             };
             assert_eq!(durable, entries);
             syncs.synced(durable);
-            assert_eq!(said(std::iter::from_fn(|| syncs.next_due())), due);
+            assert_eq!(indices(std::iter::from_fn(|| syncs.next_ready())), due);
         }
         assert!(syncs.hold(accepted(20)).is_some());
     }
 
-    /// Goal: a leader does not count itself for what it may lose. Method: followers have accepted
-    /// more than is durable here; then it becomes durable, bit by bit.
+    /// Goal: a leader does not count its own entries as accepted before they are durable.
+    /// Method: followers report more accepted entries than are durable here, and these then become
+    /// durable in two steps.
     #[test]
-    fn what_is_accepted_elsewhere_counts_once_it_is_durable_here() {
+    fn accepted_entries_count_once_they_are_durable_here() {
         let directory = tempfile::tempdir().unwrap();
         let file = LogFile::create(&directory.path().join("log")).unwrap();
         let (sender, _inbox) = mpsc::unbounded_channel();
         let mut syncs = Syncs::new(file, sender);
 
         syncs.submit(vec![1], 10);
-        assert_eq!(said([syncs.admit(accepted(30))]), [0]);
+        assert_eq!(indices([syncs.limit_to_durable(accepted(30))]), [0]);
         syncs.synced(10);
-        for message in syncs.early() {
-            assert_eq!(said([syncs.admit(message)]), [10]);
+        for message in syncs.take_early() {
+            assert_eq!(indices([syncs.limit_to_durable(message)]), [10]);
         }
         syncs.submit(vec![2], 30);
         syncs.synced(30);
-        for message in syncs.early() {
-            assert_eq!(said([syncs.admit(message)]), [30]);
+        for message in syncs.take_early() {
+            assert_eq!(indices([syncs.limit_to_durable(message)]), [30]);
         }
-        assert!(syncs.early().is_empty());
+        assert!(syncs.take_early().is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! The log of a replica and its vote: in memory, and, where they are to be durable, in a file.
+//! The log and the vote of a replica: in memory, and also in a file if they are durable.
 
 use std::{
     fmt::Debug,
@@ -17,21 +17,21 @@ use tokio::sync::oneshot;
 use super::types::{Entry, LogId, Types, Vote};
 use crate::durable::{LogFile, encode};
 
-/// The log of a replica; copies read the same log.
+/// The log of a replica. Clones share the same log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Log {
     state: Arc<Mutex<State>>,
     file: Option<LogFile>,
 }
 
-/// What is in the log. An entry's index is its place.
+/// The content of the log. An entry's index is its position.
 #[derive(Debug, Default)]
 struct State {
     entries: Vec<Entry>,
     vote: Option<Vote>,
 }
 
-/// What the file is told of.
+/// A change that is written to the file.
 #[derive(Serialize)]
 enum Change<'a> {
     Entries(&'a [Entry]),
@@ -40,7 +40,7 @@ enum Change<'a> {
 }
 
 impl Log {
-    /// Makes a log that is kept in a file, too.
+    /// Creates a log that is also written to a file.
     pub(super) fn durable(file: LogFile) -> Self {
         Self { state: Arc::default(), file: Some(file) }
     }
@@ -49,7 +49,7 @@ impl Log {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the record of a change, if there is a file to write it to.
+    /// Encodes a change, if there is a file to write it to.
     fn record(&self, change: &Change<'_>) -> Option<Vec<u8>> {
         self.file.as_ref()?;
         let mut record = Vec::new();
@@ -57,19 +57,23 @@ impl Log {
         Some(record)
     }
 
-    /// Has a record written, if there is one, and `told` called once it is durable.
-    fn write(&self, record: Option<Vec<u8>>, told: impl FnOnce(io::Result<()>) + Send + 'static) {
+    /// Writes a record, if there is one. Calls `callback` once the record is durable.
+    fn write(
+        &self,
+        record: Option<Vec<u8>>,
+        callback: impl FnOnce(io::Result<()>) + Send + 'static,
+    ) {
         match self.file.as_ref().zip(record) {
-            Some((file, record)) => file.append(record, told),
-            None => told(Ok(())),
+            Some((file, record)) => file.append(record, callback),
+            None => callback(Ok(())),
         }
     }
 
-    /// Waits until a change is durable.
-    async fn written(&self, change: &Change<'_>) -> io::Result<()> {
+    /// Writes a change, and waits until it is durable.
+    async fn write_durably(&self, change: &Change<'_>) -> io::Result<()> {
         let (sender, done) = oneshot::channel();
         self.write(self.record(change), |done| drop(sender.send(done)));
-        done.await.unwrap_or_else(|_| Err(io::Error::other("the file is gone")))
+        done.await.unwrap_or_else(|_| Err(io::Error::other("the thread of the log file has ended")))
     }
 }
 
@@ -117,7 +121,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.lock().vote = Some(*vote);
-        self.written(&Change::Vote(*vote)).await
+        self.write_durably(&Change::Vote(*vote)).await
     }
 
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<Types>) -> Result<(), io::Error>
@@ -135,10 +139,10 @@ impl RaftLogStorage<Types> for Log {
     async fn truncate_after(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
         let kept = last.map_or(0, |last| last.index + 1);
         self.lock().entries.truncate(kept as usize);
-        self.written(&Change::TruncateAfter(last)).await
+        self.write_durably(&Change::TruncateAfter(last)).await
     }
 
     async fn purge(&mut self, _: LogId) -> Result<(), io::Error> {
-        Err(io::Error::other("nobody asks for logs to be purged"))
+        Err(io::Error::other("logs cannot be purged"))
     }
 }

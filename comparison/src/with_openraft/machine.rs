@@ -1,4 +1,4 @@
-//! The state machine of a replica. Snapshots are never asked for.
+//! The state machine of a replica. It has no snapshots.
 
 use std::io;
 
@@ -11,7 +11,7 @@ use openraft::{
 use super::types::{LogId, Snapshot, SnapshotMeta, StoredMembership, Types};
 use crate::put::Map;
 
-/// The map of a replica, and what openraft wants to be kept with it.
+/// The map of a replica, with the metadata that openraft requires.
 #[derive(Debug, Default)]
 pub(super) struct Machine {
     map: Map,
@@ -19,7 +19,7 @@ pub(super) struct Machine {
     membership: StoredMembership,
 }
 
-/// Nobody, since the configuration asks for no snapshots.
+/// A snapshot builder that always fails. The configuration disables snapshots.
 #[derive(Debug)]
 pub(super) struct NoSnapshots;
 
@@ -74,5 +74,5 @@ impl RaftSnapshotBuilder<Types> for NoSnapshots {
 }
 
 fn no_snapshots() -> io::Error {
-    io::Error::other("nobody asks for snapshots")
+    io::Error::other("there are no snapshots")
 }

@@ -1,4 +1,5 @@
-//! openraft: Raft as a set of tasks for each replica; the store, the map and the links are ours.
+//! openraft: Raft with a set of tasks for each replica. The store, the map and the links are in
+//! this module.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
@@ -8,37 +9,37 @@ use tokio::{net::TcpListener, runtime::Builder};
 use crate::{
     Result,
     cell::Cell,
-    durable::{Cluster, Seat},
+    durable::{Cluster, ReplicaSetup},
     figures::Figures,
     put::Put,
 };
 
-mod far;
+mod in_process;
 mod log;
 mod machine;
-mod nearby;
+mod tcp;
 mod types;
 
-use far::Far;
+use in_process::LocalNetwork;
 use log::Log;
 use machine::Machine;
-use nearby::Nearby;
+use tcp::TcpNetwork;
 use types::Types;
 
 /// A replica.
 type Raft = openraft::Raft<Types, Machine>;
 
-/// How many replicas there are; they are called 1 to 3.
+/// The number of replicas. Their ids are 1 to 3.
 const REPLICAS: u64 = 3;
 
-/// How long a leader is waited for.
+/// The maximum time to wait for a leader.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// With how many clients, and all replicas in one process, two threads do more than one: with fewer
-/// they wait for each other, with more they wait for memory.
+/// The numbers of clients for which two threads are faster than one, with all replicas in one
+/// process. With fewer clients the threads wait for each other, with more they wait for memory.
 const CLIENTS_FOR_TWO_THREADS: Range<usize> = 256..4_096;
 
-/// Measures three replicas in this process, on as many threads as serve them best.
+/// Measures three replicas in this process, with the number of threads that is fastest.
 pub fn mem(cell: &Cell) -> Result<Figures> {
     let runtime = if CLIENTS_FOR_TWO_THREADS.contains(&cell.clients) {
         Builder::new_multi_thread().worker_threads(2).enable_time().build()?
@@ -46,52 +47,52 @@ pub fn mem(cell: &Cell) -> Result<Figures> {
         Builder::new_current_thread().enable_time().build()?
     };
     runtime.block_on(async {
-        let links = Nearby::default();
+        let links = LocalNetwork::default();
         let config = Arc::new(config()?);
         let mut replicas = Vec::new();
         for id in 1..=REPLICAS {
             let (log, machine) = (Log::default(), Machine::default());
             replicas.push(Raft::new(id, config.clone(), links.clone(), log, machine).await?);
         }
-        links.are(replicas.clone());
+        links.set_replicas(replicas.clone());
         let leader = replicas[0].clone();
-        lead(&leader).await?;
+        elect(&leader).await?;
         Ok(measure(cell, leader).await)
     })
 }
 
-/// Measures a replica in this process, and two in processes of their own. Each has one thread, and
-/// one for its file: with two, three processes get in each other's way on a machine of two cores,
-/// and do half as much.
+/// Measures one replica in this process and two in processes of their own. Each process has one
+/// thread, and one for its log file. With two threads each, the three processes are half as fast on
+/// a machine with two cores.
 pub fn durable(cell: &Cell) -> Result<Figures> {
-    let (_cluster, seat) = Cluster::start(cell)?;
+    let (_cluster, setup) = Cluster::start(cell)?;
     Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let leader = take(seat).await?;
-        lead(&leader).await?;
+        let leader = start_replica(setup).await?;
+        elect(&leader).await?;
         Ok(measure(cell, leader).await)
     })
 }
 
-/// Runs a follower for as long as this process lasts.
-pub fn member(seat: Seat) -> Result {
+/// Runs a follower until this process ends.
+pub fn member(setup: ReplicaSetup) -> Result {
     Builder::new_current_thread().enable_all().build()?.block_on(async {
-        take(seat).await?;
+        start_replica(setup).await?;
         std::future::pending().await
     })
 }
 
-/// Starts the replica of a seat.
-async fn take(seat: Seat) -> Result<Raft> {
-    let links = Far(seat.addresses);
-    let (log, machine) = (Log::durable(seat.log), Machine::default());
-    let raft = Raft::new(seat.id, Arc::new(config()?), links, log, machine).await?;
-    seat.listener.set_nonblocking(true)?;
-    tokio::spawn(far::serve(TcpListener::from_std(seat.listener)?, raft.clone()));
+/// Starts the replica with this id.
+async fn start_replica(setup: ReplicaSetup) -> Result<Raft> {
+    let links = TcpNetwork(setup.addresses);
+    let (log, machine) = (Log::durable(setup.log), Machine::default());
+    let raft = Raft::new(setup.id, Arc::new(config()?), links, log, machine).await?;
+    setup.listener.set_nonblocking(true)?;
+    tokio::spawn(tcp::serve(TcpListener::from_std(setup.listener)?, raft.clone()));
     Ok(raft)
 }
 
-/// The configuration of every replica: batches as large as they come, no snapshots, and heartbeats
-/// so seldom that a busy machine changes no leader.
+/// Returns the configuration of every replica: large batches, no snapshots, and long heartbeat
+/// intervals, so that a busy machine causes no election.
 fn config() -> Result<Config> {
     let config = Config {
         cluster_name: "comparison".to_owned(),
@@ -107,15 +108,15 @@ fn config() -> Result<Config> {
     Ok(config.validate()?)
 }
 
-/// Founds the cluster on this replica, and waits until it leads.
-async fn lead(leader: &Raft) -> Result {
+/// Creates the cluster from this replica, and waits until it is the leader.
+async fn elect(leader: &Raft) -> Result {
     leader.initialize((1..=REPLICAS).collect::<BTreeSet<_>>()).await?;
-    leader.wait(Some(PATIENCE)).leader_with_quorum_acked(None, "the first to lead").await?;
+    leader.wait(Some(PATIENCE)).leader_with_quorum_acked(None, "the first leader").await?;
     leader.client_write(Put::of(0)).await?;
     Ok(())
 }
 
-/// Lets clients put by way of the leader.
+/// Runs the clients, which send their puts to the leader.
 async fn measure(cell: &Cell, leader: Raft) -> Figures {
     cell.measure(move |put: Put| {
         let leader = leader.clone();

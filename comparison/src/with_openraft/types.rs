@@ -1,4 +1,4 @@
-//! What openraft is told of our types.
+//! The types that openraft is configured with.
 
 use openraft::{
     OptionalSend, RaftTypeConfig,
@@ -8,7 +8,7 @@ use openraft::{
 
 use crate::put::Put;
 
-/// Raft as in the paper, with answers by a channel that is used once.
+/// Standard Raft. Each answer is sent through a oneshot channel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Types;
 

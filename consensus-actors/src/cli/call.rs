@@ -1,4 +1,4 @@
-//! `call`: a command or a query of a group, by name.
+//! `call`: calls a command or a query of a group by its name.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -7,31 +7,35 @@ use serde_json::Value;
 
 use super::{
     http,
+    json::{items, plain_text},
     options::{self, Output},
     say, warn,
 };
 use crate::error::{Code, Error, Result};
 
-/// Calls a command or query; exits 0 with its reply, 1 if it was not applied or failed, 3 if nobody
-/// knows.
+/// Calls a command or query. Returns exit code 0 with the reply, 1 if the call failed or was not
+/// applied, and 3 if the outcome is unknown.
 pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
     let (addr, group, name) = (&options.target.address()?, &options.group, &options.name);
     let (status, interface) = http::get(addr, &http::path(&["v1", "groups", group]), &[])?;
     if status != 200 {
-        return Ok(refuse(&interface, options.target.output));
+        return Ok(print_error(&interface, options.target.output));
     }
-    let queries = interface.get("queries").and_then(Value::as_array).into_iter().flatten();
+    let queries = items(&interface, "queries");
     let named = |operation: &&Value| operation.get("name").and_then(Value::as_str) == Some(name);
-    // The node ends the call at the group's deadline; its answer takes a moment more.
+    // The node finishes the call at the group's deadline, and its answer arrives a little later.
     let deadline = interface.get("deadline_ms").and_then(Value::as_u64).unwrap_or_default();
     let patience = http::PATIENCE.max(Duration::from_millis(deadline) + http::PATIENCE / 3);
-    let path = |kind| http::path(&["v1", "groups", group, kind, name]);
-    // What is neither is asked for as a command: the node says what there is.
+    let path = |kind| match &options.key {
+        Some(key) => http::path(&["v1", "groups", group, "keys", key, kind, name]),
+        None => http::path(&["v1", "groups", group, kind, name]),
+    };
+    // An unknown name is sent as a command, and the node's error lists the known names.
     let level = options.level().map_err(|text| Error::new(Code::InvalidArgument, text))?;
-    let (status, body) = if queries.into_iter().find(named).is_some() {
+    let (status, body) = if queries.clone().find(named).is_some() {
         http::read(addr, &path("queries"), &options.arguments, level.as_deref(), patience)?
     } else if level.is_some() {
-        let message = format!("{name:?} is no query, and only queries are read at a level");
+        let message = format!("{name:?} is not a query, and --read applies to queries only");
         return Err(Error::new(Code::InvalidArgument, message));
     } else {
         http::command(
@@ -43,7 +47,7 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
         )?
     };
     if status != 200 {
-        return Ok(refuse(&body, options.target.output));
+        return Ok(print_error(&body, options.target.output));
     }
     match options.target.output {
         Output::Json => say(&body),
@@ -52,8 +56,8 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints a problem and turns its outcome into an exit code.
-pub(super) fn refuse(problem: &Value, output: Output) -> ExitCode {
+/// Prints an error and returns the exit code for its outcome.
+pub(super) fn print_error(problem: &Value, output: Output) -> ExitCode {
     let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default();
     match output {
         Output::Json => say(problem),
@@ -65,7 +69,7 @@ pub(super) fn refuse(problem: &Value, output: Output) -> ExitCode {
     if text("outcome") == "unknown" { ExitCode::from(3) } else { ExitCode::FAILURE }
 }
 
-/// Prints a reply for people: a list of lists as a table, a text bare, all else as JSON.
+/// Prints a reply: a list of lists as a table, a text without quotes, and all other values as JSON.
 fn print_reply(reply: &Value) {
     let rows: Option<Vec<&Vec<Value>>> = reply
         .as_array()
@@ -76,18 +80,10 @@ fn print_reply(reply: &Value) {
             let mut table = Table::new();
             table.load_style(presets::NOTHING);
             for row in rows {
-                table.add_row(row.iter().map(bare));
+                table.add_row(row.iter().map(plain_text));
             }
             say(table);
         }
-        (None, reply) => say(bare(reply)),
-    }
-}
-
-/// Returns a value for people: a text without quotes, all else as JSON.
-pub(super) fn bare(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
+        (None, reply) => say(plain_text(reply)),
     }
 }

@@ -1,7 +1,7 @@
-//! `add`, `promote`, `demote`, `remove` and `replace`: changing who takes part.
+//! `add`, `promote`, `demote`, `remove` and `replace`: membership changes.
 //!
-//! What a change would do to the quorum is told by the node that is asked, and nothing happens
-//! before that is agreed to. The change goes on without whoever asked for it: the same verb joins
+//! The called node describes the effect of a change on the quorum. The change starts only after the
+//! user has confirmed it. It continues even if this command ends. The same command then waits for
 //! it again.
 
 use std::{
@@ -15,27 +15,27 @@ use serde_json::Value;
 
 use super::{
     USAGE,
-    call::refuse,
-    http::{self, Answered},
+    call::print_error,
+    http::{self, Answer},
     members,
     options::{Add, Changing, Demote, Output, Promote, Remove, Replace},
     say, warn,
 };
 use crate::error::Result;
 
-/// How often a change that is waited for is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The interval at which a change in progress is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Exit code 3: it is not over, and nobody knows whether it will be.
+/// Exit code 3: the change has not ended, and it is unknown whether it will.
 const UNFINISHED: u8 = 3;
 
-/// A change as it is asked for over HTTP.
+/// A membership change as an HTTP request.
 struct Request {
     method: &'static str,
     path: String,
     arguments: Vec<(String, String)>,
-    /// The node that has to catch up.
-    newcomer: Option<u64>,
+    /// The new node, which has to catch up.
+    new_node: Option<u64>,
 }
 
 /// Adds a node.
@@ -45,57 +45,57 @@ pub(super) fn add(options: &Add) -> Result<ExitCode> {
         (_, true) => "witness",
         (false, false) => "voter",
     };
-    let mut arguments = newcomer(options.id, options.address.as_deref());
+    let mut arguments = new_node_arguments(options.id, options.address.as_deref());
     arguments.push(("as".to_owned(), part.to_owned()));
     let path = "/v1/members".to_owned();
-    let request = Request { method: "POST", path, arguments, newcomer: Some(options.id) };
+    let request = Request { method: "POST", path, arguments, new_node: Some(options.id) };
     change(request, &options.changing)
 }
 
-/// Lets a learner vote.
+/// Makes a learner a voter.
 pub(super) fn promote(options: &Promote) -> Result<ExitCode> {
     change_vote(options.id, "promote", &options.changing)
 }
 
-/// Lets a voter follow only.
+/// Makes a voter a learner.
 pub(super) fn demote(options: &Demote) -> Result<ExitCode> {
     change_vote(options.id, "demote", &options.changing)
 }
 
 fn change_vote(id: u64, verb: &str, changing: &Changing) -> Result<ExitCode> {
     let path = http::path(&["v1", "members", &id.to_string(), verb]);
-    let request = Request { method: "POST", path, arguments: Vec::new(), newcomer: None };
+    let request = Request { method: "POST", path, arguments: Vec::new(), new_node: None };
     change(request, changing)
 }
 
 /// Removes a member.
 pub(super) fn remove(options: &Remove) -> Result<ExitCode> {
     let path = http::path(&["v1", "members", &options.id.to_string()]);
-    let request = Request { method: "DELETE", path, arguments: Vec::new(), newcomer: None };
+    let request = Request { method: "DELETE", path, arguments: Vec::new(), new_node: None };
     change(request, &options.changing)
 }
 
-/// Puts a node in the place of a member.
+/// Replaces a member with a new node.
 pub(super) fn replace(options: &Replace) -> Result<ExitCode> {
     let path = http::path(&["v1", "members", &options.dead.to_string(), "replace"]);
-    let arguments = newcomer(options.new, options.address.as_deref());
-    let request = Request { method: "POST", path, arguments, newcomer: Some(options.new) };
+    let arguments = new_node_arguments(options.new, options.address.as_deref());
+    let request = Request { method: "POST", path, arguments, new_node: Some(options.new) };
     change(request, &options.changing)
 }
 
-fn newcomer(id: u64, address: Option<&str>) -> Vec<(String, String)> {
+fn new_node_arguments(id: u64, address: Option<&str>) -> Vec<(String, String)> {
     let address = address.map(|address| ("address".to_owned(), address.to_owned()));
     [("id".to_owned(), id.to_string())].into_iter().chain(address).collect()
 }
 
-/// Shows what a change would do, asks, asks for it, and waits until it is over.
+/// Shows the effect of a change, asks for confirmation, requests the change, and waits for its end.
 fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
     let (addr, output) = (&options.target.address()?, options.target.output);
     let group = options.group.iter().map(|group| ("group".to_owned(), group.clone()));
     request.arguments.extend(group);
     let (status, preview) = request.send(addr, true)?;
     if status >= 300 {
-        return Ok(refuse(&preview, output));
+        return Ok(print_error(&preview, output));
     }
     let effect = preview.get("effect").and_then(Value::as_str).unwrap_or_default();
     let is_done = preview.get("done") == Some(&Value::Bool(true));
@@ -103,7 +103,7 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
         if output == Output::Table {
             say(effect);
         }
-    } else if !is_agreed(effect)? {
+    } else if !is_confirmed(effect)? {
         return Ok(ExitCode::from(USAGE));
     }
 
@@ -112,7 +112,7 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
     loop {
         let (status, body) = request.send(addr, false)?;
         if status >= 300 {
-            return Ok(refuse(&body, output));
+            return Ok(print_error(&body, output));
         }
         let is_over = Instant::now() >= until;
         let is_done = body.get("done") == Some(&Value::Bool(true));
@@ -122,12 +122,12 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
         if output == Output::Table {
             show_progress(addr, &request, &mut shown)?;
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(CHECK_INTERVAL);
     }
 }
 
 impl Request {
-    fn send(&self, addr: &str, is_preview: bool) -> Result<Answered> {
+    fn send(&self, addr: &str, is_preview: bool) -> Result<Answer> {
         let mut arguments = self.arguments.clone();
         if is_preview {
             arguments.push(("preview".to_owned(), "true".to_owned()));
@@ -139,10 +139,10 @@ impl Request {
     }
 }
 
-/// Asks whether a change is to happen.
-fn is_agreed(effect: &str) -> Result<bool> {
+/// Asks the user to confirm a change.
+fn is_confirmed(effect: &str) -> Result<bool> {
     if !std::io::stdin().is_terminal() {
-        warn(format_args!("{effect}. Nothing was changed: repeat it with --yes to agree"));
+        warn(format_args!("{effect}. Nothing was changed; repeat it with --yes to confirm"));
         return Ok(false);
     }
     write!(std::io::stderr(), "{effect}. Continue? [y/N] ")?;
@@ -152,13 +152,13 @@ fn is_agreed(effect: &str) -> Result<bool> {
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
-/// Says how far the node that comes has caught up, as the node that is asked knows it.
+/// Prints how far the new node has caught up, as the called node knows it.
 fn show_progress(addr: &str, request: &Request, shown: &mut String) -> Result {
-    let Some(newcomer) = request.newcomer else { return Ok(()) };
-    let line = match members::behind(&members::ask(addr)?, newcomer) {
-        Some(0) => format!("n{newcomer} has caught up"),
-        Some(behind) => format!("n{newcomer} is catching up: {behind} entries behind"),
-        None => format!("n{newcomer} is catching up"),
+    let Some(new_node) = request.new_node else { return Ok(()) };
+    let line = match members::behind(&members::request_members(addr)?, new_node) {
+        Some(0) => format!("n{new_node} has caught up"),
+        Some(behind) => format!("n{new_node} is catching up: {behind} entries behind"),
+        None => format!("n{new_node} is catching up"),
     };
     if *shown != line {
         say(&line);
@@ -167,13 +167,13 @@ fn show_progress(addr: &str, request: &Request, shown: &mut String) -> Result {
     Ok(())
 }
 
-/// Says how it ended.
+/// Prints the result of a change.
 fn finish(body: &Value, is_done: bool, output: Output) -> ExitCode {
     match output {
         Output::Json => say(body),
         Output::Table if is_done => say("done"),
         Output::Table => {
-            say("it is not over, and goes on by itself; the same command waits for it again");
+            say("the change continues without this command; run it again to wait for the end");
         }
     }
     if is_done { ExitCode::SUCCESS } else { ExitCode::from(UNFINISHED) }

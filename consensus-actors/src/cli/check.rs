@@ -1,4 +1,4 @@
-//! `check`: whether recorded histories are linearizable.
+//! `check`: checks whether recorded histories are linearizable.
 
 use std::{
     path::Path,
@@ -15,18 +15,18 @@ use consensus_core::sim::{
 use serde_json::{Value as Json, json};
 
 use super::{
-    history::{self, History, Part},
+    history::{self, History, KeyHistory},
     options::{Check, Model, Output},
     say,
 };
 use crate::error::{Code, Error, Result};
 
-/// Checks each file; exits 0 only if all are linearizable.
+/// Checks each file. Returns exit code 0 only if all are linearizable.
 pub(super) fn check(options: &Check) -> Result<ExitCode> {
     let mut all = true;
     for file in &options.files {
         let history = history::read(options.model, file)?;
-        let report = judge(options, &history)
+        let report = check_history(options, &history)
             .map_err(|error| Error::new(Code::Config, format!("{}: {error}", file.display())))?;
         all &= report.verdict == "linearizable";
         match options.output {
@@ -37,19 +37,20 @@ pub(super) fn check(options: &Check) -> Result<ExitCode> {
     Ok(if all { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// What became of a file.
+/// The result for one file.
 struct Report {
     verdict: &'static str,
     operations: usize,
     keys: usize,
-    /// The key that is not linearizable, or was given up, and what to look at.
+    /// The key that is not linearizable, or whose check was given up. `window` and `context` are
+    /// its operations to look at.
     key: Option<String>,
     window: Vec<String>,
     context: Vec<String>,
     minimal: bool,
 }
 
-fn judge(options: &Check, history: &History) -> Result<Report, LevelError> {
+fn check_history(options: &Check, history: &History) -> Result<Report, LevelError> {
     let History { keys, lines } = history;
     let mut report = Report {
         verdict: "linearizable",
@@ -63,7 +64,7 @@ fn judge(options: &Check, history: &History) -> Result<Report, LevelError> {
     let limit = Limit { began: Instant::now(), time: options.time_limit, steps: options.steps_max };
     for (key, part) in keys {
         let verdict = match options.model {
-            // Lists only grow, which spares the search much.
+            // Lists only grow, which makes the search much faster.
             Model::Append => limit.check(&List, part)?,
             Model::Register | Model::Kv | Model::Counter => limit.check(&Cell, part)?,
         };
@@ -71,8 +72,9 @@ fn judge(options: &Check, history: &History) -> Result<Report, LevelError> {
             Verdict::Linearizable => {}
             Verdict::Unknown => (report.verdict, report.key) = ("unknown", Some(key.clone())),
             Verdict::NotLinearizable { window } => {
-                let shown = |places: &[usize]| {
-                    places.iter().filter_map(|place| describe(part, *place, lines)).collect()
+                let shown = |positions: &[usize]| {
+                    let described = |position: &usize| describe(part, *position, lines);
+                    positions.iter().filter_map(described).collect()
                 };
                 report.window = shown(&window.operations);
                 report.context = shown(&window.context);
@@ -85,18 +87,18 @@ fn judge(options: &Check, history: &History) -> Result<Report, LevelError> {
     Ok(report)
 }
 
-/// How long to search.
+/// The limits of the search.
 struct Limit {
     began: Instant,
-    /// For all keys of a file.
+    /// The time for all keys of a file.
     time: Duration,
-    /// For each key.
+    /// The number of steps for each key.
     steps: Option<u64>,
 }
 
 impl Limit {
     /// Checks the operations under one key.
-    fn check<M>(&self, model: &M, part: &Part) -> Result<Verdict, LevelError>
+    fn check<M>(&self, model: &M, part: &KeyHistory) -> Result<Verdict, LevelError>
     where
         M: linearizability::Model<Call = Call, Return = Value>,
     {
@@ -106,13 +108,13 @@ impl Limit {
     }
 }
 
-/// Describes an operation by its lines.
-fn describe(part: &Part, place: usize, lines: &[usize]) -> Option<String> {
+/// Describes an operation with its line numbers.
+fn describe(part: &KeyHistory, position: usize, lines: &[usize]) -> Option<String> {
     let line = |Moment(at): Moment| {
         let line = usize::try_from(at).ok().and_then(|at| lines.get(at));
         line.map_or_else(|| "?".to_owned(), ToString::to_string)
     };
-    let (operation, shown) = (part.operations.get(place)?, part.shown.get(place)?);
+    let (operation, shown) = (part.operations.get(position)?, part.shown.get(position)?);
     let (process, invoked) = (operation.process, line(operation.invoked));
     Some(match &operation.returned {
         Some((ended, value)) if operation.call == Call::Read => {
@@ -122,11 +124,11 @@ fn describe(part: &Part, place: usize, lines: &[usize]) -> Option<String> {
         Some((ended, _)) => {
             format!("lines {invoked} to {}: process {process} {shown}", line(*ended))
         }
-        None => format!("line {invoked} on: process {process} {shown}, of unknown outcome"),
+        None => format!("line {invoked} on: process {process} {shown}, with unknown outcome"),
     })
 }
 
-/// Returns a value as a history has it.
+/// Returns a value as it is written in a history.
 fn as_json(value: &Value) -> Json {
     match value {
         Value::Absent => Json::Null,
@@ -155,14 +157,16 @@ impl Report {
         say(format_args!("{}: {verdict} ({operations} operations, {keys} keys)", file.display()));
         match (&self.key, *verdict) {
             (Some(key), "unknown") => say(format_args!(
-                "  key {key:?}: given up, which counts as a failure; allow more with --time-limit"
+                "  key {key:?}: no result in time, which counts as a failure; raise --time-limit"
             )),
-            (Some(key), _) => say(format_args!("  key {key:?}: these cannot be ordered")),
+            (Some(key), _) => {
+                say(format_args!("  key {key:?}: no order explains these operations"));
+            }
             (None, _) => {}
         }
         self.window.iter().for_each(|line| say(format_args!("    {line}")));
         if !self.context.is_empty() {
-            say("  beside them");
+            say("  related operations");
             self.context.iter().for_each(|line| say(format_args!("    {line}")));
         }
     }

@@ -1,24 +1,24 @@
-//! `config`: what the settings are and where each comes from, and whether they can work.
+//! `config`: shows the settings and the source of each, or checks them.
 
 use std::process::ExitCode;
 
 use serde_json::Value;
 
 use super::{
-    USAGE, complain, flags, http,
+    USAGE, flags, http,
     options::{Config, ConfigVerb, Output, Show},
-    say, serve,
+    report_error, say, serve,
 };
 use crate::{
-    config::{Layers, enumerated, table::ID, toml_string},
+    config::{Layers, join_names, table::ID, toml_string},
     error::{Code, Error, Result},
 };
 
-/// Shows or checks the configuration; exits 2, with all that is wrong, if it cannot be read.
+/// Shows or checks the configuration. If it is invalid, prints all errors and returns exit code 2.
 pub(super) fn config(options: &Config) -> Result<ExitCode> {
     let problems = match &options.verb {
         ConfigVerb::Show(show @ Show { addr: Some(addr), .. }) => {
-            print(&ask(addr, &show.settings)?, show);
+            print(&request_settings(addr, &show.settings)?, show);
             Ok(())
         }
         ConfigVerb::Show(show) => show.settings.0.read().map(|layers| print(&layers.json(), show)),
@@ -27,14 +27,14 @@ pub(super) fn config(options: &Config) -> Result<ExitCode> {
     Ok(match problems {
         Ok(()) => ExitCode::SUCCESS,
         Err(problems) => {
-            problems.iter().for_each(complain);
+            problems.iter().for_each(report_error);
             ExitCode::from(USAGE)
         }
     })
 }
 
-/// Checks the settings of this node, or of every node that is named if nothing says which one this
-/// is.
+/// Checks the settings of this node. If the configuration does not say which node this is, checks
+/// all nodes that it names.
 fn verify(layers: &Layers) -> Result<(), Vec<Error>> {
     let mut ids = layers.nodes();
     ids.extend(layers.peers().iter().map(|(id, _)| *id));
@@ -59,23 +59,23 @@ fn verify(layers: &Layers) -> Result<(), Vec<Error>> {
         return Err(problems);
     }
     let ids: Vec<String> = ids.iter().map(u64::to_string).collect();
-    let of = layers.file().map(|file| format!("{file} ")).unwrap_or_default();
+    let file = layers.file().map_or("the configuration", |file| &**file);
     let nodes = if ids.len() == 1 { "node" } else { "nodes" };
-    say(format_args!("{of}can work, for {nodes} {}", enumerated(&ids)));
+    say(format_args!("{file} is valid for {nodes} {}", join_names(&ids)));
     Ok(())
 }
 
-/// Asks a node that runs what counts there.
-fn ask(addr: &str, settings: &flags::Settings) -> Result<Value> {
+/// Requests the effective settings from a running node.
+fn request_settings(addr: &str, settings: &flags::Settings) -> Result<Value> {
     if settings.0.file.is_some() || !settings.0.flags.is_empty() {
-        let message = "a node that runs has its settings; with --addr give no others";
+        let message = "--addr shows the settings of a running node; give no other settings with it";
         return Err(Error::new(Code::Config, message));
     }
     let (code, body) = http::get(addr, "/v1/config", &[])?;
     if code == 200 && body.get("settings").is_some_and(Value::is_array) {
         return Ok(body);
     }
-    let message = format!("what answers at {addr} is no node; check --addr");
+    let message = format!("the server at {addr} is not a node; check --addr");
     Err(Error::new(Code::Unreachable, message))
 }
 
@@ -89,7 +89,7 @@ fn print(settings: &Value, show: &Show) {
     }
 }
 
-/// Prints a file that says the same, and behind each value where it comes from.
+/// Prints the settings as a configuration file. With `origin`, the source follows each value.
 fn print_file(rows: &[Value], origin: bool) {
     let lines: Vec<String> = rows.iter().map(line).collect();
     let width = lines.iter().map(|line| line.chars().count()).max().unwrap_or_default();
@@ -117,7 +117,7 @@ fn line(row: &Value) -> String {
     }
 }
 
-/// Writes a name as a file has it: quoted where it must be.
+/// Returns a name as it is written in a file, with quotes if necessary.
 fn name(part: &str) -> String {
     let bare = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
     if !part.is_empty() && part.bytes().all(bare) { part.to_owned() } else { toml_string(part) }

@@ -7,22 +7,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Application, USAGE, complain, options::Dev, say};
+use super::{Application, USAGE, options::Dev, report_error, say};
 use crate::{
     config::{self, Flag, Sources, table::PROTOCOL},
     error::{Code, Error, Result},
 };
 
-/// How long a dead child stays down.
+/// The pause before a crashed child is restarted.
 const RESTART_AFTER: Duration = Duration::from_secs(2);
 
-/// How often children are looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The interval at which the children are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long children may take to end by themselves: longer than they allow themselves.
+/// How long children may take to end before they are killed. It is longer than a node's own limit.
 const GRACE: Duration = Duration::from_secs(6);
 
-/// The nodes of the cluster, and how to start each.
+/// The nodes of the cluster, and the options for starting them.
 struct Cluster {
     application: Application,
     options: Dev,
@@ -35,25 +35,25 @@ struct Node {
     child: State,
 }
 
-/// How a node stands.
+/// The state of a node.
 enum State {
     Running(Child),
-    /// It died, and is started again at this moment.
+    /// The node has crashed, and is restarted at this time.
     Waiting(Instant),
-    /// It died, and stays down.
+    /// The node has crashed, and is not restarted.
     Down,
 }
 
 /// Runs a cluster until Ctrl-C.
 pub(super) fn dev(application: Application, options: Dev) -> Result<ExitCode> {
-    // What the nodes would refuse one by one is refused here.
-    let protocol = options.protocol.iter().map(|name| Flag::Of(&PROTOCOL.key, name.clone()));
+    // The configuration is checked here. Otherwise each node would refuse it separately.
+    let protocol = options.protocol.iter().map(|name| Flag::ForKey(&PROTOCOL.key, name.clone()));
     let sources = Sources { file: options.configured.config.clone(), flags: protocol.collect() };
-    sources.read().map_err(config::first)?;
+    sources.read().map_err(config::first_error)?;
     let temporary = options.data.is_none();
     let data = match &options.data {
         Some(data) => data.clone(),
-        None => fresh_directory(application.name)?,
+        None => create_temporary_directory(application.name)?,
     };
     let mut cluster = Cluster { application, options, data, nodes: Vec::new() };
     let ran = actix_rt::System::new().block_on(cluster.run());
@@ -64,10 +64,10 @@ pub(super) fn dev(application: Application, options: Dev) -> Result<ExitCode> {
     ran.map(|()| ExitCode::SUCCESS)
 }
 
-/// Makes a directory that nobody had before, nor can guess.
-fn fresh_directory(name: &str) -> Result<PathBuf> {
-    let drawn = getrandom::u64().map_err(Error::application)?;
-    let directory = std::env::temp_dir().join(format!("{name}-dev-{drawn:016x}"));
+/// Creates a new directory with a name that cannot be guessed.
+fn create_temporary_directory(name: &str) -> Result<PathBuf> {
+    let random = getrandom::u64().map_err(Error::application)?;
+    let directory = std::env::temp_dir().join(format!("{name}-dev-{random:016x}"));
     fs::create_dir(&directory)?;
     Ok(directory)
 }
@@ -82,18 +82,18 @@ impl Cluster {
         );
         fs::create_dir_all(&self.data)?;
         for id in 1..=self.options.nodes {
-            self.refuse_used_ports(id)?;
+            self.check_ports(id)?;
             let child = State::Running(self.start(id)?);
             self.nodes.push(Node { id, child });
         }
-        self.introduce();
+        self.print_introduction();
         loop {
             tokio::select! {
                 biased;
                 _ = interrupt.recv() => return Ok(()),
                 _ = terminate.recv() => return Ok(()),
                 _ = hangup.recv() => return Ok(()),
-                () = tokio::time::sleep(LOOK_EVERY) => self.look()?,
+                () = tokio::time::sleep(CHECK_INTERVAL) => self.check_nodes()?,
             }
         }
     }
@@ -106,13 +106,13 @@ impl Cluster {
         format!("127.0.0.1:{}", self.options.base_port + 100 + id)
     }
 
-    /// Says at once what a child would only say in its log.
-    fn refuse_used_ports(&self, id: u16) -> Result {
+    /// Returns an error if a port is in use. Otherwise only the child's log would show the error.
+    fn check_ports(&self, id: u16) -> Result {
         for address in [self.http(id), self.peer(id)] {
             if let Err(error) = std::net::TcpListener::bind(&address) {
                 let message = format!(
-                    "cannot listen on {address}: {error}; another process has it: stop that, or \
-                     move this cluster with --base-port"
+                    "cannot listen on {address}: {error}; stop the process that uses this address, \
+                     or choose other ports with --base-port"
                 );
                 return Err(Error::new(Code::AddressInUse, message));
             }
@@ -136,13 +136,13 @@ impl Cluster {
             .args(["--http", &self.http(id), "--cluster", "dev"])
             .arg("--data")
             .arg(self.data.join(format!("node-{id}")))
-            // The pipe that tells the child that this process is gone; it must stay open.
+            // The child ends when this pipe closes, so the pipe must stay open.
             .stdin(Stdio::piped())
             .spawn()?;
         Ok(child)
     }
 
-    fn introduce(&self) {
+    fn print_introduction(&self) {
         let name = self.application.name;
         for node in &self.nodes {
             if let State::Running(child) = &node.child {
@@ -155,39 +155,40 @@ impl Cluster {
             if self.options.base_port == 4700 { String::new() } else { format!(" --addr {addr}") };
         say(format_args!(
             "data in {}\n\ntry:  {name} status{addr}\n      curl http://{first}/v1/groups\n      \
-             kill -9 a node's pid: the others go on, and it comes back{}\n\n{}\n\nCtrl-C ends \
-             all of them.",
+             kill -9 PID     (the other nodes continue, and the node {})\n\n{}\n\nCtrl-C stops all \
+             nodes.",
             self.data.display(),
-            if self.options.no_restart { " only when you start it" } else { " after two seconds" },
-            self.how_to_grow(&addr),
+            if self.options.no_restart { "stays down" } else { "restarts in two seconds" },
+            self.commands_to_add_a_node(&addr),
         ));
     }
 
-    /// Says how one more node joins, which is started by hand and ends by itself.
-    fn how_to_grow(&self, addr: &str) -> String {
-        let (name, spare) = (self.application.name, self.options.nodes + 1);
-        let (join, listen, http) = (self.peer(1), self.peer(spare), self.http(spare));
-        let data = self.data.join(format!("node-{spare}"));
+    /// Returns the commands that add one more node. The user starts that node, and it does not end
+    /// with this process.
+    fn commands_to_add_a_node(&self, addr: &str) -> String {
+        let (name, next) = (self.application.name, self.options.nodes + 1);
+        let (join, listen, http) = (self.peer(1), self.peer(next), self.http(next));
+        let data = self.data.join(format!("node-{next}"));
         let given = |flag: &str, value: String| format!(" --{flag} {value}");
         let Dev { configured, protocol, .. } = &self.options;
         let config = configured.config.as_ref().map(|file| file.display().to_string());
         let config = config.map(|file| given("config", file)).unwrap_or_default();
         let protocol = protocol.clone().map(|name| given("protocol", name)).unwrap_or_default();
         format!(
-            "grow: {name} serve --id {spare} --join {join} --listen {listen} --http {http} \
-             --cluster dev{config}{protocol} --data {}\n      {name} add {spare}{addr}",
+            "add:  {name} serve --id {next} --join {join} --listen {listen} --http {http} \
+             --cluster dev{config}{protocol} --data {}\n      {name} add {next}{addr}",
             data.display()
         )
     }
 
-    /// Reports children that died, and starts those whose time has come.
-    fn look(&mut self) -> Result {
+    /// Reports crashed children, and restarts those whose pause is over.
+    fn check_nodes(&mut self) -> Result {
         for position in 0..self.nodes.len() {
             let Some(node) = self.nodes.get_mut(position) else { continue };
             let id = node.id;
             let next = match &mut node.child {
                 State::Running(child) => match child.try_wait() {
-                    Ok(Some(status)) => self.on_death(id, status)?,
+                    Ok(Some(status)) => self.on_exit(id, status)?,
                     Ok(None) | Err(_) => continue,
                 },
                 State::Waiting(at) if Instant::now() >= *at => match self.start(id) {
@@ -196,7 +197,7 @@ impl Cluster {
                         State::Running(child)
                     }
                     Err(error) => {
-                        complain(&error);
+                        report_error(&error);
                         State::Waiting(Instant::now() + RESTART_AFTER)
                     }
                 },
@@ -209,19 +210,21 @@ impl Cluster {
         Ok(())
     }
 
-    /// Reports a death and tells what comes next; an error if starting again would not help.
-    fn on_death(&self, id: u16, status: ExitStatus) -> Result<State> {
+    /// Reports a crash and returns the next state of the node. Returns an error if a restart would
+    /// not help.
+    fn on_exit(&self, id: u16, status: ExitStatus) -> Result<State> {
         if status.code() == Some(i32::from(USAGE)) {
-            let message = format!("node {id} refuses its configuration, as it says above");
+            let message = format!("node {id} has rejected its configuration; see its error above");
             return Err(Error::new(Code::Config, message));
         }
         let restart = !self.options.no_restart;
-        let then = if restart { "starts again in two seconds" } else { "stays down" };
+        let then = if restart { "restarts in two seconds" } else { "stays down" };
         say(format_args!("node {id} died ({status}); it {then}"));
         Ok(if restart { State::Waiting(Instant::now() + RESTART_AFTER) } else { State::Down })
     }
 
-    /// Ends all children: closing their standard input asks, and after a grace they are killed.
+    /// Ends all children. Closing their standard input requests a shutdown. Children that have not
+    /// ended after [`GRACE`] are killed.
     fn end(&mut self) {
         let running = self.nodes.drain(..).filter_map(|node| match node.child {
             State::Running(child) => Some(child),
@@ -229,9 +232,9 @@ impl Cluster {
         });
         let mut children: Vec<Child> = running.collect();
         children.iter_mut().for_each(|child| drop(child.stdin.take()));
-        let patience = Instant::now() + GRACE;
+        let deadline = Instant::now() + GRACE;
         for child in &mut children {
-            while matches!(child.try_wait(), Ok(None)) && Instant::now() < patience {
+            while matches!(child.try_wait(), Ok(None)) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(10));
             }
             child.kill().ok();

@@ -1,4 +1,4 @@
-//! Flags from the table of settings.
+//! Command-line options for the settings in the table.
 
 use std::{path::PathBuf, sync::LazyLock};
 
@@ -6,7 +6,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, parser::Va
 
 use crate::config::{Flag, Key, Sources, table::TABLE};
 
-/// The flag of a setting; flags are made of texts that live as long as the program.
+/// The command-line option of a setting. clap needs texts that live as long as the program.
 struct SettingFlag {
     key: &'static Key,
     name: String,
@@ -15,7 +15,7 @@ struct SettingFlag {
 }
 
 static FLAGS: LazyLock<Vec<SettingFlag>> = LazyLock::new(|| {
-    let of_nodes = TABLE.iter().filter(|key| key.is_of_nodes());
+    let of_nodes = TABLE.iter().filter(|key| key.is_for_nodes());
     let flag = |key: &&'static Key| {
         let default = key.default.map(|text| format!(" [default: {text}]")).unwrap_or_default();
         let summary = format!("{}{default}", key.summary());
@@ -24,19 +24,21 @@ static FLAGS: LazyLock<Vec<SettingFlag>> = LazyLock::new(|| {
     of_nodes.map(flag).collect()
 });
 
-const AFTER_HELP: &str = "Each flag but --set is also a variable, as CONSENSUS_HEARTBEAT, and a \
-    key of consensus.toml, as heartbeat.\nFlags go first, then variables, then the file.";
+const AFTER_HELP: &str = "Each option except --set can also be set by an environment variable, \
+                          such as CONSENSUS_HEARTBEAT, or in consensus.toml, such as \
+                          heartbeat.\nOptions take precedence over variables, and variables over \
+                          the file.";
 
-/// The file to read, and a flag for each setting of nodes and groups.
+/// The configuration file, and an option for each setting of nodes and groups.
 #[derive(Debug, Default)]
 pub(super) struct Settings(pub(super) Sources);
 
-/// The file to read.
+/// The configuration file.
 #[derive(Debug, Args)]
 pub(super) struct Configured {
-    /// The configuration to read.
+    /// The configuration file to read.
     ///
-    /// If not given, the one of CONSENSUS_CONFIG, then consensus.toml if there is one.
+    /// Default: the file in CONSENSUS_CONFIG, then consensus.toml if it exists.
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
 }
@@ -48,7 +50,8 @@ impl Args for Settings {
             Arg::new(flag.key.name)
                 .long(flag.name.as_str())
                 .value_name(flag.key.kind.placeholder())
-                // What is no value of it is refused as in every other layer.
+                // An invalid value must be refused with the same error as in the environment or the
+                // file.
                 .allow_negative_numbers(true)
                 .help(flag.summary.as_str())
                 .long_help(flag.doc.as_str())
@@ -57,7 +60,7 @@ impl Args for Settings {
             .long("set")
             .value_name("KEY=VALUE")
             .action(ArgAction::Append)
-            .help("Sets any key as the file names it: group.hits.deadline=2s");
+            .help("Sets any key by its name in the file, such as group.hits.deadline=2s");
         command.args(FLAGS.iter().map(flag)).arg(set).after_help(AFTER_HELP)
     }
 
@@ -75,12 +78,12 @@ impl FromArgMatches for Settings {
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         self.0.file = Configured::from_arg_matches(matches)?.config;
-        // Whatever has a flag of its own goes before what --set says of it.
+        // The option of a setting takes precedence over --set.
         for SettingFlag { key, .. } in FLAGS.iter() {
             if matches.value_source(key.name) == Some(ValueSource::CommandLine)
                 && let Some(text) = matches.get_one::<String>(key.name)
             {
-                self.0.flags.push(Flag::Of(key, text.clone()));
+                self.0.flags.push(Flag::ForKey(key, text.clone()));
             }
         }
         for text in matches.get_many::<String>("set").into_iter().flatten() {

@@ -31,7 +31,7 @@ struct Line {
     #[serde(default)]
     time: Option<f64>,
     #[serde(default)]
-    level: Option<Promise>,
+    level: Option<ReadLevel>,
     #[serde(default)]
     bound: Option<f64>,
 }
@@ -45,43 +45,43 @@ enum Kind {
     Info,
 }
 
-/// What a read was promised.
+/// The consistency that a read was promised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Promise {
+enum ReadLevel {
     Linearizable,
     Session,
     Stale,
 }
 
-/// A history, key by key.
+/// A history, separated by key.
 pub(super) struct History {
-    pub(super) keys: BTreeMap<String, Part>,
-    /// The line of each event.
+    pub(super) keys: BTreeMap<String, KeyHistory>,
+    /// The line number of each event.
     pub(super) lines: Vec<usize>,
 }
 
 /// The operations under one key.
 #[derive(Default)]
-pub(super) struct Part {
+pub(super) struct KeyHistory {
     pub(super) operations: Vec<Operation<Call, Value>>,
-    /// What each is held to.
+    /// The consistency level of each operation.
     pub(super) levels: Vec<Level>,
-    /// Each as it stands in the file.
+    /// Each operation as it is written in the file.
     pub(super) shown: Vec<String>,
 }
 
-/// What is called, before the keys are sorted out.
-struct Called {
+/// A call, before the operations are separated by key.
+struct RecordedCall {
     key: String,
     call: Call,
     level: Level,
     shown: String,
 }
 
-/// Reads a file, key by key.
+/// Reads a history from a file and separates it by key.
 pub(super) fn read(model: Model, file: &Path) -> Result<History> {
-    let wrong = |line: usize, reason: String| {
+    let line_error = |line: usize, reason: String| {
         let message = format!("{}, line {line}: {reason}", file.display());
         Error::new(Code::Config, message)
     };
@@ -90,10 +90,11 @@ pub(super) fn read(model: Model, file: &Path) -> Result<History> {
     })?;
     let mut events = Vec::new();
     for (number, text) in (1..).zip(BufReader::new(opened).lines()) {
-        let text = text.map_err(|error| wrong(number, error.to_string()))?;
+        let text = text.map_err(|error| line_error(number, error.to_string()))?;
         if !text.trim().is_empty() {
-            let line: Line = serde_json::from_str(&text)
-                .map_err(|error| wrong(number, format!("{error}; see the form of a history")))?;
+            let line: Line = serde_json::from_str(&text).map_err(|error| {
+                line_error(number, format!("{error}; see docs/histories.md for the format"))
+            })?;
             events.push((number, line));
         }
     }
@@ -108,21 +109,22 @@ pub(super) fn read(model: Model, file: &Path) -> Result<History> {
     let mut recorder = Recorder::default();
     let mut lines = Vec::with_capacity(events.len());
     for (number, line) in events {
-        let reads = recorder.calling(line.process).is_some_and(Called::is_read);
+        let reads = recorder.calling(line.process).is_some_and(RecordedCall::is_read);
         let event = match line.r#type {
-            Kind::Invoke => called(model, &line, &times).map(Event::Invoke),
+            Kind::Invoke => recorded_call(model, &line, &times).map(Event::Invoke),
             Kind::Ok if reads => value(model, &line.value).map(Event::Ok),
             Kind::Ok => Ok(Event::Ok(Value::Absent)),
             Kind::Fail => Ok(Event::Fail),
             Kind::Info => Ok(Event::Info),
         };
-        let event = event.map_err(|reason| wrong(number, reason))?;
-        recorder.record(line.process, event).map_err(|error| wrong(number, error.to_string()))?;
+        let event = event.map_err(|reason| line_error(number, reason))?;
+        let recorded = recorder.record(line.process, event);
+        recorded.map_err(|error| line_error(number, error.to_string()))?;
         lines.push(number);
     }
-    let mut keys = BTreeMap::<_, Part>::new();
+    let mut keys = BTreeMap::<_, KeyHistory>::new();
     for Operation { process, call, invoked, returned } in recorder.finish() {
-        let Called { key, call, level, shown } = call;
+        let RecordedCall { key, call, level, shown } = call;
         let part = keys.entry(key).or_default();
         part.operations.push(Operation { process, call, invoked, returned });
         part.levels.push(level);
@@ -131,41 +133,45 @@ pub(super) fn read(model: Model, file: &Path) -> Result<History> {
     Ok(History { keys, lines })
 }
 
-impl Called {
+impl RecordedCall {
     fn is_read(&self) -> bool {
         self.call == Call::Read
     }
 }
 
-/// Reads what is called, and what it was promised; `times` are those of all events, in order.
-fn called(model: Model, line: &Line, times: &[f64]) -> Result<Called, String> {
+/// Parses a call and the consistency that it was promised. `times` are the times of all events, in
+/// ascending order.
+fn recorded_call(model: Model, line: &Line, times: &[f64]) -> Result<RecordedCall, String> {
     let call = call(model, line)?;
     let since = match (line.bound, line.time) {
         (None, _) => None,
-        (Some(_), _) if line.level != Some(Promise::Stale) => {
-            return Err("a bound is for reads of the level \"stale\"".to_owned());
+        (Some(_), _) if line.level != Some(ReadLevel::Stale) => {
+            return Err("`bound` is only for reads with the level \"stale\"".to_owned());
         }
         (Some(bound), Some(time)) if bound >= 0.0 && !times.is_empty() => {
-            // The first event that is not before the bound: what ended earlier must be seen.
+            // The first event that is not older than the bound. The read must see everything that
+            // ended before it.
             let since = times.partition_point(|at| *at < time - bound);
             Some(Moment(since as u64))
         }
         (Some(_), _) => {
-            return Err("a bound is not negative, and needs a time in every event".to_owned());
+            return Err("`bound` must not be negative, and every event needs a `time`".to_owned());
         }
     };
     let level = match line.level {
-        None | Some(Promise::Linearizable) => Level::Linearizable,
-        Some(_) if call != Call::Read => return Err(format!("{} has no level", line.op)),
-        Some(Promise::Session) => Level::Session,
-        Some(Promise::Stale) => Level::Stale { since },
+        None | Some(ReadLevel::Linearizable) => Level::Linearizable,
+        Some(_) if call != Call::Read => {
+            return Err(format!("`level` is only for reads, not for {}", line.op));
+        }
+        Some(ReadLevel::Session) => Level::Session,
+        Some(ReadLevel::Stale) => Level::Stale { since },
     };
     let op = &line.op;
     let shown = if line.value.is_null() { op.clone() } else { format!("{op} {}", line.value) };
-    Ok(Called { key: line.key.clone().unwrap_or_default(), call, level, shown })
+    Ok(RecordedCall { key: line.key.clone().unwrap_or_default(), call, level, shown })
 }
 
-/// Reads what is called.
+/// Parses a call.
 fn call(model: Model, line: &Line) -> Result<Call, String> {
     let text = || text(&line.value).ok_or_else(|| format!("{} takes a value", line.op));
     match (model, line.op.as_str()) {
@@ -187,31 +193,36 @@ fn call(model: Model, line: &Line) -> Result<Call, String> {
             Ok(Call::Add(by))
         }
         (Model::Append, "append") => Ok(Call::Append(text()?)),
-        (Model::Register, op) => Err(format!("{op:?} is none of: read, write, cas")),
-        (Model::Kv, op) => Err(format!("{op:?} is none of: get, put, append, delete")),
-        (Model::Counter, op) => Err(format!("{op:?} is none of: add, get")),
-        (Model::Append, op) => Err(format!("{op:?} is none of: append, read")),
+        (Model::Register, op) => Err(unknown_operation(op, "read, write or cas")),
+        (Model::Kv, op) => Err(unknown_operation(op, "get, put, append or delete")),
+        (Model::Counter, op) => Err(unknown_operation(op, "add or get")),
+        (Model::Append, op) => Err(unknown_operation(op, "append or read")),
     }
 }
 
-/// Reads what a read returned.
+fn unknown_operation(name: &str, known: &str) -> String {
+    format!("{name:?} is not an operation of this model; use {known}")
+}
+
+/// Parses the value that a read returned.
 fn value(model: Model, json: &Json) -> Result<Value, String> {
     match (model, json) {
         (_, Json::Null) => Ok(Value::Absent),
         (Model::Register | Model::Kv, json) => {
-            text(json).map(Value::Text).ok_or_else(|| format!("{json} is no value"))
+            text(json).map(Value::Text).ok_or_else(|| format!("{json} is not a value"))
         }
         (Model::Counter, json) => {
-            json.as_i64().map(Value::Number).ok_or_else(|| format!("{json} is no whole number"))
+            json.as_i64().map(Value::Number).ok_or_else(|| format!("{json} is not a whole number"))
         }
         (Model::Append, json) => {
             let items = json.as_array().map(|items| items.iter().map(text).collect());
-            items.flatten().map(Value::List).ok_or_else(|| format!("{json} is no list of values"))
+            let no_list = || format!("{json} is not a list of values");
+            items.flatten().map(Value::List).ok_or_else(no_list)
         }
     }
 }
 
-/// Returns a value as a text; `None` for null.
+/// Returns a value as text, or `None` for null.
 fn text(json: &Json) -> Option<String> {
     match json {
         Json::Null => None,

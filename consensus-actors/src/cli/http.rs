@@ -1,4 +1,4 @@
-//! Asking a node over HTTP.
+//! HTTP requests to a node.
 
 use std::time::Duration;
 
@@ -8,42 +8,42 @@ use serde_json::Value;
 
 use crate::error::{Code, Error, Result};
 
-/// How long a node may take to answer: longer than it gives a call itself.
+/// How long a node may take to answer. It is longer than the node's own limit for a call.
 pub(super) const PATIENCE: Duration = Duration::from_secs(15);
 
 /// A node's answer: its HTTP status and the JSON body.
-pub(super) type Answered = (u16, Value);
+pub(super) type Answer = (u16, Value);
 
 fn agent(patience: Duration) -> ureq::Agent {
     ureq::Agent::config_builder()
         .http_status_as_error(false)
         .timeout_global(Some(patience))
-        // A proxy for the world outside must not stand between a node and its operator.
+        // A proxy for external traffic must not be used between an operator and a node.
         .proxy(None)
         .build()
         .into()
 }
 
-/// Makes a path of these segments, whatever characters they have.
+/// Returns the URL path of these segments. Special characters are encoded.
 pub(super) fn path(segments: &[&str]) -> String {
     const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
     segments.iter().map(|segment| format!("/{}", utf8_percent_encode(segment, &ENCODED))).collect()
 }
 
-/// Words an error that came before the node can have seen the request; `None` if it may have.
-fn unsent(addr: &str, error: &ureq::Error) -> Option<Error> {
+/// Returns the error if the node cannot have received the request, or `None` if it may have.
+fn error_before_sending(addr: &str, error: &ureq::Error) -> Option<Error> {
     use std::io::ErrorKind;
     let message = match error {
         ureq::Error::Http(_) | ureq::Error::BadUri(_) => {
-            format!("the request cannot be made: {error}; check --addr and --idempotency-key")
+            format!("the request is invalid: {error}; check --addr and --idempotency-key")
         }
-        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => no_node(addr, error),
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => no_node_message(addr, error),
         ureq::Error::Io(io) => match io.kind() {
             ErrorKind::ConnectionRefused
             | ErrorKind::HostUnreachable
             | ErrorKind::NetworkUnreachable
             | ErrorKind::AddrNotAvailable
-            | ErrorKind::InvalidInput => no_node(addr, error),
+            | ErrorKind::InvalidInput => no_node_message(addr, error),
             _ => return None,
         },
         _ => return None,
@@ -51,15 +51,16 @@ fn unsent(addr: &str, error: &ureq::Error) -> Option<Error> {
     Some(Error::new(Code::Unreachable, message))
 }
 
-fn no_node(addr: &str, error: &ureq::Error) -> String {
+fn no_node_message(addr: &str, error: &ureq::Error) -> String {
     format!(
-        "no node answers at {addr}: {error}; start one, or name another with --addr or \
+        "no node answers at {addr}: {error}; start it, or set another address with --addr or \
          CONSENSUS_ADDR"
     )
 }
 
-/// Takes an answer that is JSON, as all answers of a node are, with the commit token that it has.
-fn taken(mut response: ureq::http::Response<ureq::Body>) -> Result<Answered, ureq::Error> {
+/// Reads a JSON response, as all responses of a node are. Adds the commit token of the header, if
+/// there is one.
+fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::Error> {
     let status = response.status().as_u16();
     let mut body: Value = response.body_mut().read_json()?;
     let token = response.headers().get("Commit-Token").and_then(|token| token.to_str().ok());
@@ -69,19 +70,19 @@ fn taken(mut response: ureq::http::Response<ureq::Body>) -> Result<Answered, ure
     Ok((status, body))
 }
 
-/// Gets a path of the node at `addr`.
-pub(super) fn get(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answered> {
+/// Sends a GET request to the node at `addr`.
+pub(super) fn get(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answer> {
     read(addr, path, query, None, PATIENCE)
 }
 
-/// Gets a path of the node at `addr` that is read at a level.
+/// Sends a GET request to the node at `addr`, with the level for a query.
 pub(super) fn read(
     addr: &str,
     path: &str,
     query: &[(String, String)],
     level: Option<&str>,
     patience: Duration,
-) -> Result<Answered> {
+) -> Result<Answer> {
     let request = agent(patience).get(format!("http://{addr}{path}"));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
     let request = match level {
@@ -89,60 +90,74 @@ pub(super) fn read(
         None => request,
     };
     let response = request.call().map_err(|error| {
-        let lost = || Error::new(Code::Unreachable, no_node(addr, &error));
-        unsent(addr, &error).unwrap_or_else(lost)
+        let unreachable = || Error::new(Code::Unreachable, no_node_message(addr, &error));
+        error_before_sending(addr, &error).unwrap_or_else(unreachable)
     })?;
-    taken(response).map_err(|error| {
-        let message = format!("what answers at {addr} is no node: {error}; check --addr");
+    read_answer(response).map_err(|error| {
+        let message = format!("the server at {addr} is not a node: {error}; check --addr");
         Error::new(Code::Unreachable, message)
     })
 }
 
-/// Deletes at a path of the node at `addr`, with the arguments in the URL.
-pub(super) fn delete(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answered> {
+/// Sends a DELETE request to the node at `addr`, with the arguments in the URL.
+pub(super) fn delete(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answer> {
     let request = agent(PATIENCE).delete(format!("http://{addr}{path}"));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    request.call().and_then(taken).map_err(|error| lost(addr, &error, MAY_BE_REPEATED))
+    let answer = request.call().and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
 }
 
-/// Posts what an operator asks for to a path of the node at `addr`, with the arguments in the URL.
-pub(super) fn post(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answered> {
+/// Sends an operator's POST request to the node at `addr`, with the arguments in the URL.
+pub(super) fn post(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answer> {
     let request = agent(PATIENCE).post(format!("http://{addr}{path}"));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    request.send_empty().and_then(taken).map_err(|error| lost(addr, &error, MAY_BE_REPEATED))
+    let answer = request.send_empty().and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
 }
 
-/// Puts a value at a path of the node at `addr`.
-pub(super) fn put(addr: &str, path: &str, value: &Value) -> Result<Answered> {
+/// Sends a PUT request with a value to the node at `addr`.
+pub(super) fn put(addr: &str, path: &str, value: &Value) -> Result<Answer> {
     let request = agent(PATIENCE).put(format!("http://{addr}{path}"));
-    request.send_json(value).and_then(taken).map_err(|error| lost(addr, &error, MAY_BE_REPEATED))
+    let answer = request.send_json(value).and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
 }
 
-/// Posts a command of a group, which is applied once for `key` if there is one.
+/// Sends a POST request with a JSON body. With a `key`, it takes effect only once.
+pub(super) fn post_json(addr: &str, path: &str, body: &Value, key: Option<&str>) -> Result<Answer> {
+    let request = agent(PATIENCE).post(format!("http://{addr}{path}"));
+    let answer = with_key(request, key).send_json(body).and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
+}
+
+/// Sends a command to a group. With a `key`, the command is applied only once.
 pub(super) fn command(
     addr: &str,
     path: &str,
     query: &[(String, String)],
     key: Option<&str>,
     patience: Duration,
-) -> Result<Answered> {
+) -> Result<Answer> {
     let request = agent(patience).post(format!("http://{addr}{path}"));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    let request = match key {
-        Some(key) => request.header("Idempotency-Key", key),
-        None => request,
-    };
-    request.send_empty().and_then(taken).map_err(|error| lost(addr, &error, NOT_TO_BE_REPEATED))
+    let answer = with_key(request, key).send_empty().and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
 }
 
-/// What operators ask for is done once, however often they do.
-const MAY_BE_REPEATED: &str = "repeat the command to see what became of it";
+fn with_key<B>(request: ureq::RequestBuilder<B>, key: Option<&str>) -> ureq::RequestBuilder<B> {
+    match key {
+        Some(key) => request.header("Idempotency-Key", key),
+        None => request,
+    }
+}
 
-const NOT_TO_BE_REPEATED: &str = "the command may be applied or not: read the state before you \
-                                  repeat it, or repeat it with the --idempotency-key that it had";
+/// An operator's request may be repeated, because it takes effect only once.
+const REPEAT_ADVICE: &str = "repeat the command to see the result";
 
-fn lost(addr: &str, error: &ureq::Error, advice: &str) -> Error {
-    unsent(addr, error).unwrap_or_else(|| {
+const COMMAND_ADVICE: &str = "the command may have been applied: check the state before you repeat \
+                              it, or repeat it with the same --idempotency-key";
+
+fn lost_answer(addr: &str, error: &ureq::Error, advice: &str) -> Error {
+    error_before_sending(addr, error).unwrap_or_else(|| {
         let message = format!("the answer of the node at {addr} was lost: {error}; {advice}");
         Error::new(Code::Unreachable, message).with_outcome(Outcome::Unknown)
     })

@@ -1,4 +1,4 @@
-//! `members`: who takes part in the cluster, as the node that is asked sees it.
+//! `members`: the members of the cluster, as the called node sees them.
 
 use std::process::ExitCode;
 
@@ -7,14 +7,15 @@ use serde_json::Value;
 
 use super::{
     http,
+    json::items,
     options::{self, Output},
     say,
 };
 use crate::error::{Code, Error, Result};
 
-/// Shows who takes part.
+/// Shows the members.
 pub(super) fn members(options: &options::Members) -> Result<ExitCode> {
-    let body = ask(&options.target.address()?)?;
+    let body = request_members(&options.target.address()?)?;
     match options.target.output {
         Output::Json => say(&body),
         Output::Table => print(&body, options.group.as_deref()),
@@ -22,18 +23,14 @@ pub(super) fn members(options: &options::Members) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Gets the members from a node.
-pub(super) fn ask(addr: &str) -> Result<Value> {
+/// Requests the list of members from a node.
+pub(super) fn request_members(addr: &str) -> Result<Value> {
     let (code, body) = http::get(addr, "/v1/members", &[])?;
     if code == 200 && body.get("members").is_some_and(Value::is_array) {
         return Ok(body);
     }
-    let message = format!("what answers at {addr} is no node; check --addr");
+    let message = format!("the server at {addr} is not a node; check --addr");
     Err(Error::new(Code::Unreachable, message))
-}
-
-fn list<'a>(value: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> + Clone {
-    value.get(name).and_then(Value::as_array).into_iter().flatten()
 }
 
 fn text<'a>(value: &'a Value, name: &str) -> &'a str {
@@ -45,8 +42,8 @@ fn print(body: &Value, group: Option<&str>) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["NODE", "ADDRESS", "ROLE", "LEADS", "BEHIND", "HEARD"]);
-    for member in list(body, "members") {
-        let parts = list(member, "groups");
+    for member in items(body, "members") {
+        let parts = items(member, "groups");
         let parts = parts.filter(|part| group.is_none_or(|group| text(part, "group") == group));
         if parts.clone().next().is_none() {
             continue;
@@ -64,23 +61,24 @@ fn print(body: &Value, group: Option<&str>) {
         ]);
     }
     say(table);
-    for node in list(body, "waiting") {
+    for node in items(body, "waiting") {
         let (id, address) = (&node["id"], text(node, "address"));
         say(format_args!("n{id} waits to be added: `add {id} {address}`"));
     }
-    let removed: Vec<String> = list(body, "removed").map(|id| format!("n{id}")).collect();
+    let removed: Vec<String> = items(body, "removed").map(|id| format!("n{id}")).collect();
     if !removed.is_empty() {
-        say(format_args!("removed, never to be used again: {}", removed.join(", ")));
+        say(format_args!("removed ids, which cannot be used again: {}", removed.join(", ")));
     }
 }
 
-/// Returns how many log entries a member lacks at most, where the node that was asked leads.
+/// Returns how many log entries a member lacks, in the group where it lacks most. Only groups that
+/// the called node leads are included.
 pub(super) fn behind(body: &Value, node: u64) -> Option<u64> {
-    let member = list(body, "members").find(|member| member["id"] == node)?;
-    list(member, "groups").filter_map(|part| part["behind"].as_u64()).max()
+    let member = items(body, "members").find(|member| member["id"] == node)?;
+    items(member, "groups").filter_map(|part| part["behind"].as_u64()).max()
 }
 
-/// Says what a member is: in one word where it is the same to all groups.
+/// Returns the role of a member: one word if it is the same in all groups.
 fn roles<'a>(parts: impl Iterator<Item = &'a Value>) -> String {
     let mut counts: Vec<(String, usize)> = Vec::new();
     for part in parts {
@@ -104,7 +102,7 @@ fn roles<'a>(parts: impl Iterator<Item = &'a Value>) -> String {
     }
 }
 
-/// Says when the node that was asked heard of a member last.
+/// Returns when the called node last received a message from a member.
 fn heard(member: &Value) -> String {
     if member["answers_here"] == true {
         return "answers".to_owned();

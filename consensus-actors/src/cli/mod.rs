@@ -10,9 +10,14 @@ mod dev;
 mod flags;
 mod history;
 mod http;
+mod json;
 mod members;
 #[cfg_attr(not(feature = "mutants"), path = "no_mutants.rs")]
 mod mutants;
+// Tests are built with the feature.
+#[cfg(all(test, feature = "mutants"))]
+#[expect(dead_code, reason = "one function is enough to test the error")]
+mod no_mutants;
 mod options;
 mod progress;
 mod protocol;
@@ -23,6 +28,7 @@ mod snapshot;
 mod status;
 mod tally;
 mod target;
+mod tx;
 
 use std::process::ExitCode;
 
@@ -34,18 +40,18 @@ use crate::{
     node::Node,
 };
 
-/// What an application is called, for help texts and defaults.
+/// The name and version of an application, for help texts and defaults.
 #[derive(Clone, Copy, Debug)]
 struct Application {
     name: &'static str,
     version: &'static str,
 }
 
-/// Exit code 2: the command line or the configuration is wrong, as clap has it too.
+/// Exit code 2: the command line or the configuration is invalid. clap uses the same code.
 const USAGE: u8 = 2;
 
-/// Runs the application `name`: parses the command line, and calls `run` with a node where one is
-/// to run.
+/// Runs the application `name`: parses the command line, and calls `run` with the node if the
+/// command starts one.
 pub fn main<F, Fut>(name: &'static str, version: &'static str, run: F) -> ExitCode
 where
     F: FnOnce(Node) -> Fut + Send + 'static,
@@ -62,7 +68,7 @@ where
         }
     };
     let done = match options.verb {
-        None => serve::alone(application, options.configured, run),
+        None => serve::run_single(application, options.configured, run),
         Some(Verb::Serve(serve)) => serve::serve(application, serve, run),
         Some(Verb::Dev(dev)) => dev::dev(application, dev),
         Some(Verb::Status(status)) => status::status(&status),
@@ -75,6 +81,7 @@ where
         Some(Verb::Call(call)) => call::call(&call),
         Some(Verb::Decide(decide)) => decide::decide(&decide),
         Some(Verb::Saga(options)) => saga::saga(&options),
+        Some(Verb::Tx(options)) => tx::tx(&options),
         Some(Verb::TransferLeader(transfer)) => admin::transfer_leader(&transfer),
         Some(Verb::PassOver(options)) => admin::pass_over(&options),
         Some(Verb::Snapshot(options)) => snapshot::snapshot(&options),
@@ -98,6 +105,7 @@ pub fn tools() -> ExitCode {
         Tool::Call(call) => call::call(&call),
         Tool::Decide(decide) => decide::decide(&decide),
         Tool::Saga(options) => saga::saga(&options),
+        Tool::Tx(options) => tx::tx(&options),
         Tool::TransferLeader(transfer) => admin::transfer_leader(&transfer),
         Tool::PassOver(options) => admin::pass_over(&options),
         Tool::Snapshot(options) => snapshot::snapshot(&options),
@@ -106,15 +114,15 @@ pub fn tools() -> ExitCode {
     finish(done)
 }
 
-/// Turns what a verb came to into an exit code.
+/// Returns the exit code for the result of a command. Prints the error, if any.
 fn finish(done: Result<ExitCode>) -> ExitCode {
     done.unwrap_or_else(|error| {
-        complain(&error);
+        report_error(&error);
         ExitCode::from(exit_code(&error))
     })
 }
 
-/// 2 for a configuration that cannot work, 3 where the outcome is unknown, 1 for all else.
+/// Returns 2 for an invalid configuration, 3 if the outcome is unknown, and 1 for all other errors.
 fn exit_code(error: &Error) -> u8 {
     match (error.code(), error.outcome()) {
         (crate::Code::Config, _) => USAGE,
@@ -123,21 +131,21 @@ fn exit_code(error: &Error) -> u8 {
     }
 }
 
-/// Prints an error for people.
-fn complain(error: &Error) {
+/// Prints an error to standard error.
+fn report_error(error: &Error) {
     warn(format_args!("error: {error}"));
 }
 
-/// Prints a line for people beside a command's result.
+/// Prints a message to standard error.
 fn warn(line: impl std::fmt::Display) {
     use std::io::Write;
-    // A standard error that is closed or full is no reason to end in another way.
+    // A closed or full standard error does not change how the command ends.
     writeln!(std::io::stderr(), "{line}").ok();
 }
 
-/// Prints a line of a command's result.
+/// Prints a line of the command's result to standard output.
 fn say(line: impl std::fmt::Display) {
     use std::io::Write;
-    // A reader that went away (`| head`) is no error of ours.
+    // It is not an error if the reader has closed the pipe, as in `| head`.
     writeln!(std::io::stdout(), "{line}").ok();
 }

@@ -1,24 +1,38 @@
-//! What stands in for `mutants` in a build without them.
+//! Replacement for `mutants` in a build without the feature `mutants`.
 
 use std::process::ExitCode;
 
 use consensus_core::sim::Builder;
 
-use super::{options::Sim, protocol::Protocol};
+use super::{options::Sim, protocol::Simulated};
 use crate::error::{Code, Error, Result};
 
-/// Says how to build the hunt.
-pub(super) fn hunt(_: &Sim) -> Result<ExitCode> {
+/// Returns an error that says how to build with known bugs.
+pub(super) fn run_mutants(_: &Sim) -> Result<ExitCode> {
     Err(no_mutants())
 }
 
-/// Says how to build what can put a bug back.
-pub(super) fn put_back(_: Builder, _: &str, _: Protocol) -> Result<Builder> {
+/// Returns an error that says how to build with known bugs.
+pub(super) fn add_bug(_: Builder, _: &str, _: Simulated) -> Result<Builder> {
     Err(no_mutants())
 }
 
 fn no_mutants() -> Error {
-    let message = "this build cannot put bugs back; build one that can: cargo run --release -p \
+    let message = "this build does not contain known bugs; use another one: cargo run --release -p \
                    consensus-actors --features mutants --bin consensus -- sim --mutants raft";
     Error::new(Code::Config, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: a build without known bugs says how to build one with them.
+    #[test]
+    fn mutants_need_their_feature() {
+        let plan = consensus_core::sim::Plan::builder();
+        let error = add_bug(plan, "votes-twice", Simulated::Saga).unwrap_err();
+        assert_eq!(error.code(), Code::Config);
+        assert!(error.message().contains("--features mutants --bin consensus"), "{error}");
+    }
 }

@@ -1,4 +1,4 @@
-//! The verbs and flags.
+//! The subcommands and options of the command line. The doc comments are the help texts.
 
 mod membership;
 
@@ -10,11 +10,12 @@ use clap::{
 };
 use consensus_core::sim::Profile;
 
-use super::{flags, protocol::Protocol};
+use super::{flags, protocol::Simulated};
 use crate::client::IntoDuration;
+use crate::group::protocols::Protocol;
 pub(super) use membership::{Add, Changing, Demote, Promote, Remove, Replace};
 
-/// A replicated application. Without a verb it runs a single node that needs no configuration.
+/// A replicated application. Without a command, it runs a single node that needs no configuration.
 #[derive(Debug, Parser)]
 #[command(disable_help_subcommand = true, args_conflicts_with_subcommands = true)]
 pub(super) struct Options {
@@ -26,41 +27,46 @@ pub(super) struct Options {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Verb {
-    /// Starts a cluster on this machine, to try things out.
+    /// Starts a cluster on this machine, for development and tests.
     Dev(Dev),
     /// Runs one node of a cluster.
     Serve(Serve),
-    /// Shows how a cluster's nodes and groups stand.
+    /// Shows the state of the groups on a node.
     Status(Status),
-    /// Shows who takes part in a cluster.
+    /// Shows the members of a cluster.
     Members(Members),
-    /// Adds a node to a cluster: it follows at first, and votes when it has caught up.
+    /// Adds a node to a cluster. By default it becomes a voter once it has caught up.
     Add(Add),
-    /// Lets a learner vote.
+    /// Makes a learner a voter.
     Promote(Promote),
-    /// Lets a voter follow only.
+    /// Makes a voter a learner.
     Demote(Demote),
-    /// Removes a node from a cluster, for good.
+    /// Permanently removes a node from a cluster.
     Remove(Remove),
-    /// Puts a new node in the place of one, lost or not, in one step.
+    /// Replaces a member with a new node in one step, even if the member is lost.
     Replace(Replace),
     /// Calls a command or a query of a group.
     Call(Call),
-    /// Has the cluster decide on a value, once and for all, or tells what was decided.
+    /// Decides on a value, once for the whole cluster, or shows the decided value.
     Decide(Decide),
-    /// Lists and shows sagas, and does what operators ask of one.
+    /// Lists and shows sagas, and retries, skips, cancels or abandons them.
     Saga(super::saga::Options),
-    /// Hands the lead of a group over to another node.
+    /// Runs transactions, and shows or resolves unfinished ones.
+    Tx(super::tx::Options),
+    /// Transfers the leadership of a group to another node.
     TransferLeader(TransferLeader),
-    /// Has a group pass over a log entry that no release can read, and at which it has stopped.
+    /// Skips a log entry that no release can read, and at which a group has stopped.
+    ///
+    /// This command can also be written `skip-entry`.
+    #[command(visible_alias = "skip-entry")]
     PassOver(PassOver),
-    /// Takes a snapshot of a group on a node, or lists those that are there.
+    /// Takes a snapshot of a group on a node, or lists the node's snapshots.
     Snapshot(Snapshot),
-    /// Shows and checks the configuration.
+    /// Shows or checks the configuration.
     Config(Config),
 }
 
-/// The tools that need no application of their own.
+/// Tools for running clusters, simulations and recorded histories.
 #[derive(Debug, Parser)]
 #[command(name = "consensus", version, disable_help_subcommand = true)]
 pub(super) struct Tools {
@@ -72,54 +78,61 @@ pub(super) struct Tools {
 pub(super) enum Tool {
     /// Checks whether recorded histories are linearizable.
     Check(Check),
-    /// Runs simulated clusters under faults, a seed each, and checks what their callers see.
+    /// Simulates clusters with faults, one run for each seed, and checks what their callers see.
     Sim(Sim),
-    /// Shows how a cluster's nodes and groups stand.
+    /// Shows the state of the groups on a node.
     Status(Status),
-    /// Shows who takes part in a cluster.
+    /// Shows the members of a cluster.
     Members(Members),
-    /// Adds a node to a cluster: it follows at first, and votes when it has caught up.
+    /// Adds a node to a cluster. By default it becomes a voter once it has caught up.
     Add(Add),
-    /// Lets a learner vote.
+    /// Makes a learner a voter.
     Promote(Promote),
-    /// Lets a voter follow only.
+    /// Makes a voter a learner.
     Demote(Demote),
-    /// Removes a node from a cluster, for good.
+    /// Permanently removes a node from a cluster.
     Remove(Remove),
-    /// Puts a new node in the place of one, lost or not, in one step.
+    /// Replaces a member with a new node in one step, even if the member is lost.
     Replace(Replace),
     /// Calls a command or a query of a group.
     Call(Call),
-    /// Has the cluster decide on a value, once and for all, or tells what was decided.
+    /// Decides on a value, once for the whole cluster, or shows the decided value.
     Decide(Decide),
-    /// Lists and shows sagas, and does what operators ask of one.
+    /// Lists and shows sagas, and retries, skips, cancels or abandons them.
     Saga(super::saga::Options),
-    /// Hands the lead of a group over to another node.
+    /// Runs transactions, and shows or resolves unfinished ones.
+    Tx(super::tx::Options),
+    /// Transfers the leadership of a group to another node.
     TransferLeader(TransferLeader),
-    /// Has a group pass over a log entry that no release can read, and at which it has stopped.
+    /// Skips a log entry that no release can read, and at which a group has stopped.
+    ///
+    /// This command can also be written `skip-entry`.
+    #[command(visible_alias = "skip-entry")]
     PassOver(PassOver),
-    /// Takes a snapshot of a group on a node, or lists those that are there.
+    /// Takes a snapshot of a group on a node, or lists the node's snapshots.
     Snapshot(Snapshot),
-    /// Shows and checks the configuration.
+    /// Shows or checks the configuration.
     Config(Config),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Check {
-    /// What the histories are about.
+    /// The type of data in the histories, which determines their operations.
     #[arg(long, value_enum)]
     pub(super) model: Model,
-    /// Histories, one event a line:
+    /// The histories, with one event per line:
     /// {"process":3,"type":"invoke|ok|fail|info","op":"put","key":"x","value":"1","time":123}
     #[arg(required = true)]
     pub(super) files: Vec<PathBuf>,
-    /// About how long to search a file before its verdict is "unknown", which counts as a failure.
+    /// The approximate time limit for each file. Beyond it, the verdict is "unknown", which counts
+    /// as a failure.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = duration)]
     pub(super) time_limit: Duration,
-    /// How many steps to search a key at most, for a verdict that is the same on every machine.
+    /// The maximum number of search steps for each key. Unlike a time limit, it gives the same
+    /// verdict on every machine.
     #[arg(long, value_name = "STEPS")]
     pub(super) steps_max: Option<u64>,
-    /// How to print.
+    /// The output format.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Output::Table)]
     pub(super) output: Output,
 }
@@ -138,69 +151,69 @@ pub(super) enum Model {
 
 #[derive(Debug, Args)]
 pub(super) struct Sim {
-    /// The protocol.
-    #[arg(long, value_enum, default_value_t = Protocol::Raft)]
-    pub(super) protocol: Protocol,
-    /// How many nodes, 1 to 9; 5 if not given, and 3 and 5 by turns for mutants.
+    /// The protocol to simulate.
+    #[arg(long, value_enum, default_value_t = Simulated::Log(Protocol::Raft))]
+    pub(super) protocol: Simulated,
+    /// The number of nodes, 1 to 9. Default: 5, or alternately 3 and 5 with --mutants or --mutant.
     #[arg(long, value_name = "COUNT")]
     pub(super) nodes: Option<u64>,
-    /// How many seeds to run; 1,000 if not given, 1 with --seed. Of mutants: how many at most until
-    /// one is caught, 5,000 if not given.
+    /// The number of seeds to run. Default: 1,000, or 1 with --seed. With --mutants, or --mutant
+    /// without --seed: the maximum number until a bug is caught, by default 5,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) seeds: Option<u64>,
-    /// The first seed, and the only one without --seeds; seeds count from 0 if not given.
+    /// The first seed, by default 0. Without --seeds, it is the only one.
     #[arg(long, value_name = "SEED")]
     pub(super) seed: Option<u64>,
-    /// Which faults there are.
+    /// The faults that occur.
     #[arg(long, default_value = "all", value_parser = profiles())]
     pub(super) profile: Profile,
-    /// How many operations the callers of a run ask for; 2,000 if not given, 400 for mutants.
+    /// The number of operations in each run. Default: 2,000, or 400 with --mutants or --mutant.
     #[arg(long, value_name = "COUNT")]
     pub(super) ops: Option<usize>,
-    /// How long faults and operations go on, in seconds of virtual time; 60 if not given, 20 for
-    /// mutants.
+    /// The duration of faults and operations, in seconds of virtual time. Default: 60, or 20 with
+    /// --mutants or --mutant.
     #[arg(long, value_name = "SECONDS")]
     pub(super) seconds: Option<u64>,
-    /// How many threads run seeds; one a core if not given. What is found does not depend on it.
+    /// The number of threads. Default: one for each core. The results do not depend on it.
     #[arg(long, value_name = "COUNT")]
     pub(super) threads: Option<NonZeroUsize>,
-    /// Writes what the callers of each run saw to DIR/seed-N.jsonl, for `check --model kv`.
+    /// Writes the history of each run to DIR/seed-N.jsonl, for `check --model kv`.
     #[arg(long, value_name = "DIR")]
     pub(super) history: Option<PathBuf>,
-    /// Writes the events of the first seed that fails, shrunk, or of the only one: JSON, one a
-    /// line.
+    /// Writes the events of one run to a file, one JSON object per line. The run is the first
+    /// failing seed, shrunk, or the only seed.
     #[arg(long, value_name = "FILE")]
     pub(super) trace: Option<PathBuf>,
-    /// Writes a page with the timeline of that run.
+    /// Writes an HTML page with the timeline of the same run.
     #[arg(long, value_name = "FILE")]
     pub(super) html: Option<PathBuf>,
-    /// Ends with one line for programs: a JSON object.
+    /// Prints the results as a JSON object in the last line.
     #[arg(long)]
     pub(super) json: bool,
-    /// Puts each known bug back in turn and runs seeds until it is caught; needs a build with
-    /// --features mutants.
+    /// Puts each known bug of a protocol back, one at a time, and runs seeds until it is caught.
+    /// Needs a build with --features mutants.
     #[arg(
         long,
         value_name = "PROTOCOL",
         conflicts_with_all = ["mutant", "seed", "history", "trace", "html"]
     )]
-    pub(super) mutants: Option<Protocol>,
-    /// Hunts a part of the known bugs: 1/3, 2/3 and 3/3 together hunt all.
+    pub(super) mutants: Option<Simulated>,
+    /// Tests only a part of the known bugs: 1/3, 2/3 and 3/3 together test all.
     #[arg(long, value_name = "PART", requires = "mutants", value_parser = part)]
     pub(super) part: Option<(usize, usize)>,
-    /// Puts one known bug back and runs seeds until it is caught, or, with --seed, those seeds;
-    /// needs a build with --features mutants.
+    /// Puts one known bug back and runs seeds until it is caught. With --seed, runs exactly those
+    /// seeds. Needs a build with --features mutants.
     #[arg(long, value_name = "NAME")]
     pub(super) mutant: Option<String>,
 }
 
-/// Reads a part, like `2/3`.
+/// Parses a part, such as `2/3`.
 fn part(text: &str) -> Result<(usize, usize), String> {
     let part = text.split_once('/').and_then(|(part, parts)| {
         let (part, parts) = (part.parse().ok()?, parts.parse().ok()?);
         (1..=parts).contains(&part).then_some((part, parts))
     });
-    part.ok_or_else(|| "write the second of three parts as 2/3".to_owned())
+    part.ok_or_else(|| "write a part as 2/3, which is the second of three".to_owned())
 }
 
 fn profiles() -> impl TypedValueParser<Value = Profile> {
@@ -210,7 +223,7 @@ fn profiles() -> impl TypedValueParser<Value = Profile> {
 
 #[derive(Debug, Args)]
 pub(super) struct Dev {
-    /// How many nodes.
+    /// The number of nodes.
     #[arg(
         long,
         value_name = "COUNT",
@@ -218,7 +231,8 @@ pub(super) struct Dev {
         value_parser = clap::value_parser!(u16).range(1..=9)
     )]
     pub(super) nodes: u16,
-    /// HTTP of node i is at this port plus i, its peer port at this plus 100 plus i.
+    /// The base for port numbers. Node i serves HTTP at this port plus i, and peers at this port
+    /// plus 100 plus i.
     #[arg(
         long,
         value_name = "PORT",
@@ -226,15 +240,16 @@ pub(super) struct Dev {
         value_parser = clap::value_parser!(u16).range(1..=65_000)
     )]
     pub(super) base_port: u16,
-    /// Where the nodes keep their data; a fresh temporary directory if not given.
+    /// The directory for the nodes' data. Default: a temporary directory, which is removed at the
+    /// end.
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<PathBuf>,
     /// The protocol of all groups: raft or multi_paxos.
     ///
-    /// If not given, what the configuration says, then what the application does.
+    /// Default: the protocol in the configuration, then the one that the application sets.
     #[arg(long, value_name = "NAME")]
     pub(super) protocol: Option<String>,
-    /// Leaves a node that died down.
+    /// Does not restart a node that has crashed.
     #[arg(long)]
     pub(super) no_restart: bool,
     #[command(flatten)]
@@ -245,10 +260,11 @@ pub(super) struct Dev {
 pub(super) struct Serve {
     #[command(flatten)]
     pub(super) settings: flags::Settings,
-    /// Ends the node when its standard input ends: a child of `dev` does not outlive its parent.
+    /// Ends the node when its standard input is closed, so that a child of `dev` does not outlive
+    /// its parent.
     #[arg(long, hide = true)]
     pub(super) end_with_stdin: bool,
-    /// Takes the defaults of `dev`.
+    /// Uses the default settings of `dev`.
     #[arg(long, hide = true)]
     pub(super) dev_defaults: bool,
 }
@@ -261,21 +277,21 @@ pub(super) struct Config {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigVerb {
-    /// Prints the settings that count, as a configuration file.
+    /// Prints the effective settings as a configuration file.
     Show(Show),
-    /// Says whether the settings can work, without starting anything.
+    /// Checks whether the settings are valid, without starting a node.
     Check(CheckConfig),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Show {
-    /// Asks the node that serves HTTP here what counts there.
+    /// Shows the settings of the running node that serves HTTP at this address.
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) addr: Option<String>,
-    /// Says behind each value where it comes from.
+    /// Shows the source of each value.
     #[arg(long)]
     pub(super) origin: bool,
-    /// How to print.
+    /// The output format.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Output::Table)]
     pub(super) output: Output,
     #[command(flatten)]
@@ -296,7 +312,7 @@ pub(super) struct Status {
 
 #[derive(Debug, Args)]
 pub(super) struct Members {
-    /// Shows only who takes part in this group.
+    /// Shows only the members of this group.
     #[arg(long, value_name = "GROUP")]
     pub(super) group: Option<String>,
     #[command(flatten)]
@@ -309,19 +325,22 @@ pub(super) struct Call {
     pub(super) group: String,
     /// The command or query.
     pub(super) name: String,
-    /// Its arguments, as by=1.
+    /// The arguments, such as by=1.
     #[arg(value_name = "NAME=VALUE", value_parser = argument)]
     pub(super) arguments: Vec<(String, String)>,
-    /// Applies the command once, however often it is repeated under this key.
+    /// The key of the state, if the group is a family with a state for each key.
+    #[arg(long, value_name = "KEY")]
+    pub(super) key: Option<String>,
+    /// Applies the command only once, even if it is repeated with this key.
     #[arg(long, value_name = "KEY")]
     pub(super) idempotency_key: Option<String>,
-    /// How fresh the answer to a query must be, in place of what the query declares.
+    /// The freshness that a query requires. It overrides the level that the query declares.
     #[arg(long, value_enum, value_name = "LEVEL")]
     pub(super) read: Option<Read>,
-    /// How old the state may be that is read at the level stale, as 250ms.
+    /// The maximum age of the state for --read stale, such as 250ms.
     #[arg(long, value_name = "DURATION", required_if_eq("read", "stale"))]
     pub(super) max_lag: Option<String>,
-    /// The commit token that is read after, as --output json shows it with a reply.
+    /// The commit token for --read after. With --output json, each reply shows its token.
     #[arg(long, value_name = "TOKEN", required_if_eq("read", "after"))]
     pub(super) token: Option<String>,
     #[command(flatten)]
@@ -330,32 +349,32 @@ pub(super) struct Call {
 
 #[derive(Debug, Args)]
 pub(super) struct Decide {
-    /// What the decision is called.
+    /// The name of the decision.
     pub(super) name: String,
-    /// The value, as JSON or as a text; if not given, nothing is decided, and what was is told.
+    /// The value to decide on, as JSON or text. Without a value, the decided one is shown.
     pub(super) value: Option<String>,
     #[command(flatten)]
     pub(super) target: Target,
 }
 
-/// A level of reading.
+/// The level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Read {
-    /// All that was answered before.
+    /// Sees everything that was answered before the call.
     Linearizable,
-    /// As linearizable, while clocks keep what the group declares.
+    /// Like linearizable, as long as clocks differ by no more than the setting clock_drift.
     Lease,
-    /// A state that is at most so old.
+    /// Sees a state that is at most --max-lag old.
     Stale,
-    /// What a command did whose token it is.
+    /// Sees the effect of the command that returned --token.
     After,
 }
 
 impl Call {
-    /// Returns what the header says of the level, if one is asked for.
+    /// Returns the value of the HTTP header for the level, if a level is set.
     ///
     /// # Errors
-    /// If a bound stands without the level that it belongs to.
+    /// If `--max-lag` or `--token` is given without the level that it belongs to.
     pub(super) fn level(&self) -> Result<Option<String>, String> {
         match (self.read, &self.max_lag, &self.token) {
             (None, None, None) => Ok(None),
@@ -363,7 +382,7 @@ impl Call {
             (Some(Read::Lease), None, None) => Ok(Some("lease".to_owned())),
             (Some(Read::Stale), Some(max_lag), None) => Ok(Some(format!("stale {max_lag}"))),
             (Some(Read::After), None, Some(token)) => Ok(Some(format!("after {token}"))),
-            _ => Err("--max-lag belongs to --read stale, and --token to --read after".to_owned()),
+            _ => Err("--max-lag needs --read stale, and --token needs --read after".to_owned()),
         }
     }
 }
@@ -372,7 +391,7 @@ impl Call {
 pub(super) struct TransferLeader {
     /// The group.
     pub(super) group: String,
-    /// The id of the node that is to lead; whichever is fit best if not given.
+    /// The id of the new leader. Default: the most suitable node.
     pub(super) to: Option<u64>,
     #[command(flatten)]
     pub(super) target: Target,
@@ -382,7 +401,7 @@ pub(super) struct TransferLeader {
 pub(super) struct PassOver {
     /// The group.
     pub(super) group: String,
-    /// The index of the entry, as `status` says it.
+    /// The index of the entry, as shown by `status`.
     pub(super) index: u64,
     #[command(flatten)]
     pub(super) target: Target,
@@ -390,10 +409,10 @@ pub(super) struct PassOver {
 
 #[derive(Debug, Args)]
 pub(super) struct Snapshot {
-    /// What to do.
+    /// The action.
     #[arg(value_enum)]
     pub(super) action: SnapshotAction,
-    /// The group; a list without one has the snapshots of all groups.
+    /// The group. Without a group, `list` shows the snapshots of all groups.
     #[arg(required_if_eq("action", "save"))]
     pub(super) group: Option<String>,
     #[command(flatten)]
@@ -402,9 +421,9 @@ pub(super) struct Snapshot {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum SnapshotAction {
-    /// Takes one of what the node has applied, and waits until it is durable.
+    /// Takes a snapshot of the state that the node has applied, and waits until it is durable.
     Save,
-    /// Lists those that the node has, oldest first.
+    /// Lists the node's snapshots, oldest first.
     List,
 }
 
@@ -412,29 +431,29 @@ pub(super) enum SnapshotAction {
 pub(super) struct Target {
     /// The HTTP address of any node of the cluster.
     ///
-    /// If not given, the one of CONSENSUS_ADDR, then the one in the configuration, then
+    /// Default: the address in CONSENSUS_ADDR, then the one in the configuration, then
     /// 127.0.0.1:4701.
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) addr: Option<String>,
     #[command(flatten)]
     pub(super) configured: flags::Configured,
-    /// How to print.
+    /// The output format.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Output::Table)]
     pub(super) output: Output,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Output {
-    /// For people.
+    /// Text for people.
     Table,
-    /// For programs.
+    /// JSON for programs.
     Json,
 }
 
-fn argument(text: &str) -> Result<(String, String), String> {
+pub(super) fn argument(text: &str) -> Result<(String, String), String> {
     let parsed = text.split_once('=');
     let parsed = parsed.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    parsed.ok_or_else(|| "write each argument as NAME=VALUE, as by=1".to_owned())
+    parsed.ok_or_else(|| "write each argument as NAME=VALUE, such as by=1".to_owned())
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

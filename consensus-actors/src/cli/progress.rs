@@ -1,4 +1,4 @@
-//! How far a long command is, on stderr.
+//! The progress of a long command, on standard error.
 
 use std::{
     fmt::Display,
@@ -6,13 +6,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How often a line is rewritten on a terminal, where rewriting more often shows nothing.
+/// The interval of updates on a terminal. More frequent updates would not be visible.
 const REWRITE_EVERY: Duration = Duration::from_millis(100);
 
-/// How often a line is added where lines stay, as in the log of a build.
+/// The interval of updates where each one adds a line, such as in the log of a build.
 const ADD_EVERY: Duration = Duration::from_secs(5);
 
-/// Shows a line that changes.
+/// A progress line that is updated.
 pub(super) struct Progress {
     began: Instant,
     shown: Instant,
@@ -25,12 +25,12 @@ impl Progress {
         Self { began: now, shown: now, rewrites: io::stderr().is_terminal() }
     }
 
-    /// Returns how long it goes on.
+    /// Returns the time since the start.
     pub(super) fn elapsed(&self) -> Duration {
         self.began.elapsed()
     }
 
-    /// Shows `line`, unless the last one is young.
+    /// Shows `line`, unless the last update was too recent.
     pub(super) fn show(&mut self, line: impl FnOnce() -> String) {
         let every = if self.rewrites { REWRITE_EVERY } else { ADD_EVERY };
         if self.shown.elapsed() < every {
@@ -45,13 +45,13 @@ impl Progress {
         }
     }
 
-    /// Prints what is to stay on stderr.
+    /// Prints a permanent line to standard error.
     pub(super) fn print(&self, text: impl Display) {
         self.clear();
         writeln!(io::stderr(), "{text}").ok();
     }
 
-    /// Takes the line away.
+    /// Removes the progress line.
     pub(super) fn clear(&self) {
         if self.rewrites {
             write!(io::stderr(), "\r\x1b[2K").ok();

@@ -1,41 +1,143 @@
-//! The protocols that can be simulated.
+//! The protocols that `sim` can simulate: those that replicate groups, those for decisions,
+//! transactions and sagas.
 
-use clap::ValueEnum;
+use std::sync::LazyLock;
 
-/// What can be simulated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Protocol {
-    /// Raft: a replicated log.
-    Raft,
-    /// Basic Paxos: decisions of one value each, one after the other.
+use clap::{ValueEnum, builder::PossibleValue};
+use consensus_core::{
+    LogProtocol, fast_paxos, paxos,
+    sim::{
+        DECISION_FAULTS, Faults, Plan, Profile, Report, SAGA_FAULTS, Shrunk, Store, StoreWorkload,
+        TRANSACTION_FAULTS,
+    },
+};
+
+use crate::{
+    group::protocols::{Protocol, with_protocol},
+    simulation,
+};
+
+/// A protocol that can be simulated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Simulated {
+    /// A protocol that replicates a log.
+    Log(Protocol),
+    /// Decisions of one value each, by Basic Paxos.
     Paxos,
-    /// Multi-Paxos: a replicated log of such decisions.
-    #[value(name = "multi_paxos", alias = "multi-paxos")]
-    MultiPaxos,
-    /// Fast Paxos: decisions of one value each, by acceptors that proposers ask themselves.
-    #[value(name = "fast_paxos", alias = "fast-paxos")]
+    /// Decisions of one value each, by Fast Paxos.
     FastPaxos,
-    /// Sagas: transactions that are carried out or undone.
+    /// Sagas.
     Saga,
+    /// Transactions across groups.
+    Transaction,
 }
 
-impl Protocol {
-    /// Tells whether it keeps no log of commands that callers have the history of.
-    pub(super) fn decides(self) -> bool {
+static ALL: LazyLock<Vec<Simulated>> = LazyLock::new(|| {
+    let others = [Simulated::Paxos, Simulated::FastPaxos, Simulated::Saga, Simulated::Transaction];
+    Protocol::ALL.map(Simulated::Log).into_iter().chain(others).collect()
+});
+
+impl ValueEnum for Simulated {
+    fn value_variants<'a>() -> &'a [Self] {
+        &ALL
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        let what = match self {
+            Self::Log(protocol) => protocol.description().trim_end_matches('.'),
+            Self::Paxos => "Basic Paxos: decisions of one value each, one after the other",
+            Self::FastPaxos => {
+                "Fast Paxos: decisions of one value each, sent directly to the acceptors"
+            }
+            Self::Saga => "Sagas: transactions that are carried out or undone",
+            Self::Transaction => "Transactions across groups, by two-phase commit",
+        };
+        let value = PossibleValue::new(self.name()).help(what);
+        Some(if self.name().contains('_') {
+            value.alias(self.name().replace('_', "-"))
+        } else {
+            value
+        })
+    }
+}
+
+impl Simulated {
+    /// Returns the name on the command line.
+    pub(super) fn name(self) -> &'static str {
         match self {
-            Self::Raft | Self::MultiPaxos => false,
-            Self::Paxos | Self::FastPaxos | Self::Saga => true,
+            Self::Log(protocol) => protocol.name(),
+            Self::Paxos => "paxos",
+            Self::FastPaxos => "fast_paxos",
+            Self::Saga => "saga",
+            Self::Transaction => "transaction",
         }
     }
 
-    /// Returns its name on the command line.
-    pub(super) fn name(self) -> &'static str {
+    /// Returns whether runs produce a history of commands, which `check` can read.
+    pub(super) fn has_history(self) -> bool {
+        matches!(self, Self::Log(_))
+    }
+
+    /// Returns the faults of a profile that can occur with this protocol.
+    pub(super) fn faults(self, profile: Profile) -> Faults {
+        let all = profile.faults();
         match self {
-            Self::Raft => "raft",
-            Self::Paxos => "paxos",
-            Self::MultiPaxos => "multi_paxos",
-            Self::FastPaxos => "fast_paxos",
-            Self::Saga => "saga",
+            Self::Log(protocol) => with_protocol!(protocol, P => all.within(P::faults())),
+            Self::Paxos | Self::FastPaxos => all.within(DECISION_FAULTS.into_iter().collect()),
+            Self::Saga => all.within(SAGA_FAULTS.into_iter().collect()),
+            Self::Transaction => all.within(TRANSACTION_FAULTS.into_iter().collect()),
         }
+    }
+
+    /// Runs one seed of a plan.
+    ///
+    /// # Errors
+    /// A message for the user if no operation can be generated.
+    pub(super) fn run(self, plan: &Plan) -> Result<Report, String> {
+        match self {
+            Self::Log(protocol) => {
+                with_protocol!(protocol, P => simulation::run::<P, Store>(plan, &StoreWorkload))
+            }
+            Self::Paxos => Ok(simulation::decide::<paxos::Role>(plan)),
+            Self::FastPaxos => Ok(simulation::decide::<fast_paxos::Role>(plan)),
+            Self::Saga => Ok(simulation::sagas(plan)),
+            Self::Transaction => Ok(simulation::transactions(plan)),
+        }
+    }
+
+    /// Shrinks the run of a failing seed.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    pub(super) fn shrink(self, plan: &Plan) -> Result<Option<Shrunk>, String> {
+        match self {
+            Self::Log(protocol) => {
+                with_protocol!(protocol, P => simulation::shrink::<P, Store>(plan, &StoreWorkload))
+            }
+            Self::Paxos => Ok(simulation::shrink_decisions::<paxos::Role>(plan)),
+            Self::FastPaxos => Ok(simulation::shrink_decisions::<fast_paxos::Role>(plan)),
+            Self::Saga => Ok(simulation::shrink_sagas(plan)),
+            Self::Transaction => Ok(simulation::shrink_transactions(plan)),
+        }
+    }
+
+    /// Returns the known bugs that runs of this protocol can show.
+    #[cfg(feature = "mutants")]
+    pub(super) fn bugs(self) -> Vec<consensus_core::mutants::Bug> {
+        use consensus_core::mutants::Bug;
+
+        match self {
+            Self::Log(protocol) => with_protocol!(protocol, P => P::bugs()),
+            Self::Paxos => Bug::of_paxos().collect(),
+            Self::FastPaxos => Bug::of_fast_paxos().collect(),
+            Self::Saga => Bug::of_sagas().collect(),
+            Self::Transaction => Bug::of_transactions().collect(),
+        }
+    }
+
+    /// Returns the first protocol whose runs can show a known bug, if there is one.
+    #[cfg(feature = "mutants")]
+    pub(super) fn showing(bug: consensus_core::mutants::Bug) -> Option<Self> {
+        ALL.iter().copied().find(|simulated| simulated.bugs().contains(&bug))
     }
 }

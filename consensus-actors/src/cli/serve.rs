@@ -1,4 +1,4 @@
-//! `serve`, and the application alone: one node in this process.
+//! `serve`, and the application without a command: one node in this process.
 
 use std::{
     io::{IsTerminal, Read},
@@ -19,8 +19,8 @@ use crate::{
     node::Node,
 };
 
-/// Runs a single node that needs nothing configured.
-pub(super) fn alone<F, Fut>(
+/// Runs a single node that needs no configuration.
+pub(super) fn run_single<F, Fut>(
     application: Application,
     configured: Configured,
     run: F,
@@ -31,11 +31,11 @@ where
 {
     let name = application.name;
     let sources = Sources { file: configured.config, flags: Vec::new() };
-    let mut layers = sources.read().map_err(config::first)?;
+    let mut layers = sources.read().map_err(config::first_error)?;
     if !layers.peers().is_empty() {
         let message = format!(
-            "`{name}` alone runs a single node, and the configuration names peers; say which of \
-             them this is: `{name} serve --id ID`"
+            "`{name}` without a command runs a single node, but the configuration names peers; \
+             start one of them with `{name} serve --id ID`"
         );
         return Err(Error::new(Code::Config, message));
     }
@@ -59,18 +59,18 @@ where
     F: FnOnce(Node) -> Fut,
     Fut: Future<Output = Result>,
 {
-    let mut layers = options.settings.0.read().map_err(config::first)?;
+    let mut layers = options.settings.0.read().map_err(config::first_error)?;
     if options.dev_defaults {
-        layers.set_defaults_of_dev();
+        layers.set_dev_defaults();
     }
     run_node(complete(layers)?, options.end_with_stdin, run)
 }
 
-/// Makes the settings of a node for which everything that is required was given.
+/// Returns the settings of a node, or an error if a required setting is missing.
 pub(super) fn complete(layers: Layers) -> Result<Settings> {
     let missing = layers.missing();
     if !missing.is_empty() {
-        return Err(config::missing(&missing, layers.id()));
+        return Err(config::missing_error(&missing, layers.id()));
     }
     Settings::new(layers)
 }
@@ -90,21 +90,21 @@ where
     done.map(|()| ExitCode::SUCCESS)
 }
 
-/// Sends events that a filter lets through to standard error.
+/// Prints log events that pass the filter to standard error.
 fn trace(filter: &str) {
     let set = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
-        // A standard error that is closed or full must not end the process.
+        // A closed or full standard error must not end the process.
         .log_internal_errors(false)
         .try_init();
-    // A `main` that has set its own subscriber keeps it.
+    // If `main` has set its own subscriber, that one is kept.
     set.ok();
 }
 
-/// The parent holds the other end of the pipe: however it dies, the pipe closes, and this process
-/// ends as if it were asked to.
+/// Shuts this process down when its parent has ended. The parent holds the other end of the pipe,
+/// so the pipe closes however the parent ends.
 fn end_with_stdin(node: Node) {
     std::thread::spawn(move || {
         let mut rest = Vec::new();

@@ -1,6 +1,7 @@
-//! `sim`: simulated clusters under faults, many seeds on all cores.
+//! `sim`: simulates clusters with faults, for many seeds on all cores.
 //!
-//! What is found, and the digest, depend on the seeds alone; neither on threads nor on the machine.
+//! The results and the digest depend on the seeds only, not on the number of threads or the
+//! machine.
 
 use std::{
     fmt::Write as _,
@@ -14,50 +15,47 @@ use std::{
 };
 
 use consensus_core::{
-    Time, fast_paxos, paxos,
-    raft::Raft,
-    sim::{
-        Builder, DECISION_FAULTS, Failure, Fault, Faults, Incident, Plan, PlanError, Profile,
-        Report, SAGA_FAULTS, Served, Shrunk, Simulated, Store, StoreWorkload,
-    },
+    Time,
+    sim::{Builder, Failure, Fault, Faults, Incident, Plan, PlanError, Report, Served, Shrunk},
 };
 
 use super::{
     mutants,
     options::Sim,
     progress::Progress,
-    protocol::Protocol,
+    protocol::Simulated,
     say,
     tally::{Outcome, Pace, Tally},
     warn,
 };
 use crate::{
     error::{Code, Error, Result},
-    multi_paxos::MultiPaxos,
     simulation::{self, About},
 };
 
-/// How many seeds are run if nobody says.
+/// The default number of seeds.
 const SEEDS: u64 = 1_000;
 
-/// How many failing seeds are shrunk, each of which takes as long as some hundred seeds.
+/// The maximum number of failing seeds that are shrunk. Shrinking one takes as long as some hundred
+/// runs.
 const SHRUNK_MAX: u64 = 3;
 
-/// Runs seeds; exits 0 only if none fails and what the profile promises happened.
+/// Runs seeds. Returns exit code 0 only if none fails and the faults of the profile occurred often
+/// enough.
 pub(super) fn sim(options: &Sim) -> Result<ExitCode> {
     if options.mutants.is_some() || (options.mutant.is_some() && options.seed.is_none()) {
-        return mutants::hunt(options);
+        return mutants::run_mutants(options);
     }
     let mut builder = builder(options);
     if let Some(name) = &options.mutant {
-        builder = mutants::put_back(builder, name, options.protocol)?;
+        builder = mutants::add_bug(builder, name, options.protocol)?;
     }
     let plan = plan(builder)?;
     let count = if options.seed.is_some() { 1 } else { SEEDS };
     let seeds = seeds(options, count)?;
-    if options.history.is_some() && options.protocol.decides() {
-        let message = "--history is for `check`, which knows logs of commands only; leave it out, since \
-                       each run judges what its callers are told";
+    if options.history.is_some() && !options.protocol.has_history() {
+        let message = "--history is for `check`, which cannot check this protocol; leave it out, \
+                       because each run checks its own results";
         return Err(Error::new(Code::Config, message));
     }
     if let Some(directory) = &options.history {
@@ -68,52 +66,40 @@ pub(super) fn sim(options: &Sim) -> Result<ExitCode> {
     campaign.run()
 }
 
-/// Starts the plan of the command line.
+/// Creates the builder of the plan from the command line.
 pub(super) fn builder(options: &Sim) -> Builder {
     let (operations, seconds) = size(options);
     Plan::builder()
         .operations(operations)
         .duration(Duration::from_secs(seconds))
-        .faults(faults(protocol(options), options.profile))
+        .faults(protocol(options).faults(options.profile))
 }
 
-/// Returns the faults of a profile that a protocol's runs can have.
-pub(super) fn faults(protocol: Protocol, profile: Profile) -> Faults {
-    let all = profile.faults();
-    match protocol {
-        Protocol::Raft => all,
-        Protocol::Paxos | Protocol::FastPaxos => {
-            DECISION_FAULTS.into_iter().filter(|fault| all.has(*fault)).collect()
-        }
-        Protocol::MultiPaxos => all.within(MultiPaxos::faults()),
-        Protocol::Saga => all.within(SAGA_FAULTS.into_iter().collect()),
-    }
-}
-
-/// Returns the protocol whose runs a command line is about.
-pub(super) fn protocol(options: &Sim) -> Protocol {
+/// Returns the protocol to simulate.
+pub(super) fn protocol(options: &Sim) -> Simulated {
     options.mutants.unwrap_or(options.protocol)
 }
 
-/// Finishes a plan.
+/// Builds a plan.
 pub(super) fn plan(builder: Builder) -> Result<Plan> {
-    builder.build().map_err(no_plan)
+    builder.build().map_err(invalid_plan)
 }
 
 /// Returns the plan of a seed.
-pub(super) fn planned(options: &Sim, plan: &Plan, seed: u64) -> Result<Plan> {
-    let plan = plan.with_seed(seed).with_nodes(nodes(options, seed)).map_err(no_plan)?;
-    // Releases, old disks and wrong clocks show some bugs, and keep others from showing.
+pub(super) fn plan_of_seed(options: &Sim, plan: &Plan, seed: u64) -> Result<Plan> {
+    let plan = plan.with_seed(seed).with_nodes(nodes(options, seed)).map_err(invalid_plan)?;
+    // Incidents (other releases, old disks and wrong clocks) show some bugs and hide others. So
+    // with a bug put back, half of the seeds run without them.
     let is_plain = is_mutated(options) && seed / 2 % 2 == 1;
     let plain = Incident::ALL.iter().copied().fold(plan.faults(), Faults::without_incident);
     Ok(if is_plain { plan.with_faults(plain) } else { plan })
 }
 
-fn no_plan(error: PlanError) -> Error {
+fn invalid_plan(error: PlanError) -> Error {
     Error::new(Code::Config, error.to_string())
 }
 
-/// Returns how many nodes a seed has. Some bugs show sooner with few nodes, and some with more.
+/// Returns the number of nodes for a seed. Some bugs show sooner with few nodes, others with more.
 fn nodes(options: &Sim, seed: u64) -> u64 {
     let usual = if is_mutated(options) { 3 + seed % 2 * 2 } else { 5 };
     options.nodes.unwrap_or(usual)
@@ -123,26 +109,27 @@ fn is_mutated(options: &Sim) -> bool {
     options.mutants.is_some() || options.mutant.is_some()
 }
 
-/// Returns the seeds of the command line; `count` of them if it does not say how many.
+/// Returns the seeds from the command line. `count` is the default for their number.
 pub(super) fn seeds(options: &Sim, count: u64) -> Result<Range<u64>> {
     let (first, count) = (options.seed.unwrap_or(0), options.seeds.unwrap_or(count));
     let end = first.checked_add(count).ok_or_else(|| {
-        let message = format!("{count} seeds from {first} on end beyond the last; choose others");
+        let message = format!("{count} seeds from {first} exceed the largest seed; choose others");
         Error::new(Code::Config, message)
     })?;
     Ok(first..end)
 }
 
-/// Returns how many threads are to run seeds.
+/// Returns the number of threads.
 pub(super) fn threads(options: &Sim) -> NonZeroUsize {
     let cores = || thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
     options.threads.unwrap_or_else(cores)
 }
 
-/// How many operations, and seconds of virtual time, a run has if nobody says.
+/// The default size of a run: the number of operations, and the seconds of virtual time.
 const SIZE: (usize, u64) = (2_000, 60);
 
-/// The same where a bug is put back: many short runs find it sooner than few long ones.
+/// The default size of a run with a bug put back. Many short runs find a bug sooner than a few long
+/// ones.
 const SIZE_OF_MUTANTS: (usize, u64) = (400, 20);
 
 fn size(options: &Sim) -> (usize, u64) {
@@ -151,34 +138,20 @@ fn size(options: &Sim) -> (usize, u64) {
 }
 
 /// Runs one seed of a plan.
-pub(super) fn run(protocol: Protocol, plan: &Plan) -> Result<Report> {
-    let report = match protocol {
-        Protocol::Raft => simulation::run::<Raft, Store>(plan, &StoreWorkload),
-        Protocol::Paxos => Ok(simulation::decide::<paxos::Role>(plan)),
-        Protocol::MultiPaxos => simulation::run::<MultiPaxos, Store>(plan, &StoreWorkload),
-        Protocol::FastPaxos => Ok(simulation::decide::<fast_paxos::Role>(plan)),
-        Protocol::Saga => Ok(simulation::sagas(plan)),
-    };
-    report.map_err(Error::application)
+pub(super) fn run(protocol: Simulated, plan: &Plan) -> Result<Report> {
+    protocol.run(plan).map_err(Error::application)
 }
 
-/// Makes one failing seed of a plan small.
-fn shrink(protocol: Protocol, plan: &Plan) -> Result<Option<Shrunk>> {
-    let shrunk = match protocol {
-        Protocol::Raft => simulation::shrink::<Raft, Store>(plan, &StoreWorkload),
-        Protocol::Paxos => Ok(simulation::shrink_decisions::<paxos::Role>(plan)),
-        Protocol::MultiPaxos => simulation::shrink::<MultiPaxos, Store>(plan, &StoreWorkload),
-        Protocol::FastPaxos => Ok(simulation::shrink_decisions::<fast_paxos::Role>(plan)),
-        Protocol::Saga => Ok(simulation::shrink_sagas(plan)),
-    };
-    shrunk.map_err(Error::application)
+/// Shrinks the run of a failing seed.
+fn shrink(protocol: Simulated, plan: &Plan) -> Result<Option<Shrunk>> {
+    protocol.shrink(plan).map_err(Error::application)
 }
 
 fn cannot_write(path: &Path, error: &std::io::Error) -> Error {
     Error::new(Code::Config, format!("cannot write {}: {error}", path.display()))
 }
 
-/// The seeds of a command line.
+/// The seeds to run, and how to run them.
 struct Campaign<'a> {
     options: &'a Sim,
     plan: Plan,
@@ -186,10 +159,10 @@ struct Campaign<'a> {
     threads: NonZeroUsize,
 }
 
-/// A run that can be looked at.
-struct Shown {
+/// A run that can be written as a trace or a timeline.
+struct ShownRun {
     report: Report,
-    /// What was left out of it, if it was shrunk.
+    /// A description of how the run was shrunk, if it was.
     shrunk: Option<String>,
 }
 
@@ -207,15 +180,16 @@ impl Campaign<'_> {
         let mut missing: Vec<_> = faults.into_iter().map(Fault::name).collect();
         let incidents = tally.counts.missing_incidents(self.plan.faults(), tally.seeds);
         missing.extend(incidents.into_iter().map(Incident::name));
-        // Without faults callers read as queries declare; and of a decision at one level only.
-        let has_levels = !self.options.protocol.decides();
+        // Without faults, queries use only the levels that they declare. Decisions have only one
+        // level.
+        let has_levels = self.options.protocol.has_history();
         if has_levels && self.plan.faults() != Faults::NONE {
             missing.extend(tally.reads.missing(tally.seeds).into_iter().map(Served::name));
         }
         if !missing.is_empty() {
             progress.print(format_args!(
-                "too rare to have been tested, fewer than one for ten seeds, or of an incident for \
-                 twenty: {}; run more nodes, longer or with more operations",
+                "too rare to count as tested, less than once in ten seeds, or once in twenty for \
+                 incidents: {}; raise --nodes, --seconds or --ops",
                 missing.join(", ")
             ));
         }
@@ -227,8 +201,8 @@ impl Campaign<'_> {
         Ok(if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// Runs all seeds and tells of those that fail; returns the run if it is the only one.
-    fn run_all(&self, progress: &mut Progress) -> Result<(Tally, Option<Shown>)> {
+    /// Runs all seeds and reports those that fail. Returns the run if there is only one seed.
+    fn run_all(&self, progress: &mut Progress) -> Result<(Tally, Option<ShownRun>)> {
         let count = self.seeds.end - self.seeds.start;
         let mut tally = Tally::default();
         let mut only = None;
@@ -243,11 +217,11 @@ impl Campaign<'_> {
                 }
             };
             tally.add(seed, &outcome);
-            only = report.map(|report| Shown { report, shrunk: None });
+            only = report.map(|report| ShownRun { report, shrunk: None });
             if let Some(failure) = &outcome.failure {
-                let told = told(failure);
+                let description = describe_failure(failure);
                 let again = command(self.options, seed);
-                progress.print(format_args!("seed {seed}: {told}\n  again: {again}"));
+                progress.print(format_args!("seed {seed}: {description}\n  run again: {again}"));
             }
             let pace = self.pace(progress);
             progress.show(|| tally.progress(count, pace));
@@ -260,11 +234,11 @@ impl Campaign<'_> {
         Pace { took: progress.elapsed(), threads: self.threads.get() }
     }
 
-    /// Runs one seed; returns its whole report only if it is the only one.
+    /// Runs one seed. Returns the whole report only if there is only one seed.
     fn run_one(&self, seed: u64) -> Result<(Outcome, Option<Report>)> {
         let is_only = self.seeds.end - self.seeds.start == 1;
         let shows = self.options.trace.is_some() || self.options.html.is_some();
-        let plan = planned(self.options, &self.plan, seed)?.recording(is_only && shows);
+        let plan = plan_of_seed(self.options, &self.plan, seed)?.recording(is_only && shows);
         let report = run(self.options.protocol, &plan)?;
         if let Some(directory) = &self.options.history {
             let path = directory.join(format!("seed-{seed}.jsonl"));
@@ -274,15 +248,15 @@ impl Campaign<'_> {
         Ok((Outcome::of(&report), is_only.then_some(report)))
     }
 
-    /// Shrinks the first of the seeds that failed, and tells of them; returns the first.
-    fn shrink_first(&self, failed: &[u64], progress: &Progress) -> Result<Option<Shown>> {
+    /// Shrinks the first failing seeds and reports them. Returns the first one.
+    fn shrink_first(&self, failed: &[u64], progress: &Progress) -> Result<Option<ShownRun>> {
         let count = SHRUNK_MAX.min(failed.len() as u64);
         let failed = |place: u64| {
             let place = usize::try_from(place).expect("it is one of few");
             failed.get(place).copied().expect("as many failed")
         };
         let shrink = |place| {
-            let plan = planned(self.options, &self.plan, failed(place))?;
+            let plan = plan_of_seed(self.options, &self.plan, failed(place))?;
             shrink(self.options.protocol, &plan)
         };
         let mut first = None;
@@ -295,12 +269,13 @@ impl Campaign<'_> {
                     "seed {seed} did not fail again: the run is not deterministic"
                 )),
                 Ok(Some(shrunk)) => {
-                    let told = shrunk.report.failure.as_ref().map(told).unwrap_or_default();
+                    let failure = shrunk.report.failure.as_ref();
+                    let description = failure.map(describe_failure).unwrap_or_default();
                     let (changes, runs) = (changes(&shrunk), shrunk.runs);
                     progress.print(format_args!(
-                        "seed {seed}, shrunk in {runs} runs, {changes}: {told}"
+                        "seed {seed}, shrunk in {runs} runs, {changes}: {description}"
                     ));
-                    let shown = Shown { report: shrunk.report, shrunk: Some(changes) };
+                    let shown = ShownRun { report: shrunk.report, shrunk: Some(changes) };
                     first.get_or_insert(shown);
                 }
             }
@@ -309,14 +284,14 @@ impl Campaign<'_> {
         ended.map(|()| first)
     }
 
-    /// Writes what shows a run, where it was asked for.
-    fn write(&self, shown: Option<&Shown>) -> Result {
+    /// Writes the trace and the timeline of a run, if requested.
+    fn write(&self, shown: Option<&ShownRun>) -> Result {
         let (trace, html) = (&self.options.trace, &self.options.html);
         if trace.is_none() && html.is_none() {
             return Ok(());
         }
-        let Some(Shown { report, shrunk }) = shown else {
-            warn("no seed failed, so --trace and --html show none; choose one with --seed N");
+        let Some(ShownRun { report, shrunk }) = shown else {
+            warn("no seed failed, so --trace and --html write nothing; choose a run with --seed N");
             return Ok(());
         };
         if let Some(path) = trace {
@@ -325,10 +300,10 @@ impl Campaign<'_> {
         }
         if let Some(path) = html {
             let seed = report.seed;
-            let came = if report.failure.is_some() { "" } else { ", green" };
+            let passed = if report.failure.is_some() { "" } else { ", passed" };
             let left = shrunk.as_ref().map_or_else(String::new, |shrunk| format!(", {shrunk}"));
             let about = About {
-                title: format!("{} with seed {seed}{left}{came}", self.options.protocol.name()),
+                title: format!("{} with seed {seed}{left}{passed}", self.options.protocol.name()),
                 command: command(self.options, seed),
                 nodes: nodes(self.options, seed),
             };
@@ -339,7 +314,7 @@ impl Campaign<'_> {
     }
 }
 
-/// Returns the command line that runs a seed again.
+/// Returns the command that runs a seed again.
 fn command(options: &Sim, seed: u64) -> String {
     let Sim { protocol, profile, .. } = options;
     let nodes = nodes(options, seed);
@@ -356,17 +331,17 @@ fn command(options: &Sim, seed: u64) -> String {
     )
 }
 
-/// Tells of a failure: what, when, and the evidence, a line each.
-fn told(failure: &Failure) -> String {
+/// Returns the description of a failure, with its time and the evidence on separate lines.
+fn describe_failure(failure: &Failure) -> String {
     let at = failure.at.since(Time::ZERO).as_secs_f64();
-    let mut told = format!("{failure}\n  at {at:.3} s");
+    let mut description = format!("{failure}\n  at {at:.3} s");
     for line in &failure.evidence {
-        write!(told, "\n  {line}").expect("a string takes text");
+        write!(description, "\n  {line}").expect("a string takes text");
     }
-    told
+    description
 }
 
-/// Tells what shrinking left.
+/// Describes how much shrinking removed.
 fn changes(shrunk: &Shrunk) -> String {
     let Shrunk { faults, operations, .. } = shrunk;
     format!("faults {} -> {}, operations {} -> {}", faults.0, faults.1, operations.0, operations.1)

@@ -10,14 +10,15 @@ use comfy_table::{Table, presets};
 use serde_json::{Value, json};
 
 use super::{
-    call::refuse,
+    call::print_error,
     http,
+    json::items,
     options::{Output, Snapshot, SnapshotAction},
     say,
 };
 use crate::error::Result;
 
-/// Takes one, or lists them.
+/// Takes a snapshot, or lists the existing ones.
 pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
     let (addr, output) = (options.target.address()?, options.target.output);
     let Some(group) = &options.group else { return list_all(&addr, output) };
@@ -27,7 +28,7 @@ pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
         SnapshotAction::List => http::get(&addr, &path, &[])?,
     };
     if status != 200 {
-        return Ok(refuse(&body, output));
+        return Ok(print_error(&body, output));
     }
     match (output, options.action) {
         (Output::Json, _) => say(&body),
@@ -36,7 +37,7 @@ pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
         }
         (Output::Table, SnapshotAction::List) => {
             let mut table = table(&COLUMNS);
-            for snapshot in snapshots(&body) {
+            for snapshot in items(&body, "snapshots") {
                 table.add_row(row(snapshot));
             }
             say(table);
@@ -49,14 +50,14 @@ pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
 fn list_all(addr: &str, output: Output) -> Result<ExitCode> {
     let (status, body) = http::get(addr, &http::path(&["v1", "groups"]), &[])?;
     if status != 200 {
-        return Ok(refuse(&body, output));
+        return Ok(print_error(&body, output));
     }
-    let names = body.get("groups").and_then(Value::as_array).into_iter().flatten();
+    let names = items(&body, "groups");
     let mut groups = BTreeMap::new();
     for name in names.filter_map(Value::as_str) {
         let (status, body) = http::get(addr, &path_of(name), &[])?;
         if status != 200 {
-            return Ok(refuse(&body, output));
+            return Ok(print_error(&body, output));
         }
         groups.insert(name, body);
     }
@@ -66,7 +67,7 @@ fn list_all(addr: &str, output: Output) -> Result<ExitCode> {
     }
     let mut table = table(&["GROUP"].iter().chain(&COLUMNS).copied().collect::<Vec<_>>());
     for (name, body) in &groups {
-        for snapshot in snapshots(body) {
+        for snapshot in items(body, "snapshots") {
             table.add_row(std::iter::once((*name).to_owned()).chain(row(snapshot)));
         }
     }
@@ -87,16 +88,12 @@ fn table(columns: &[&str]) -> Table {
     table
 }
 
-fn snapshots(body: &Value) -> impl Iterator<Item = &Value> {
-    body.get("snapshots").and_then(Value::as_array).into_iter().flatten()
-}
-
 fn row(snapshot: &Value) -> [String; 4] {
     let [index, term, bytes] = ["index", "term", "bytes"].map(|name| number(snapshot, name));
     [index, term, bytes, age(snapshot["time"].as_u64(), SystemTime::now())]
 }
 
-/// Says how long before `now` the moment is, which is in milliseconds since 1970.
+/// Returns the time between `moment` and `now`. `moment` is in milliseconds since 1970.
 fn age(moment: Option<u64>, now: SystemTime) -> String {
     let Some(moment) = moment else { return "-".to_owned() };
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -117,8 +114,8 @@ fn number(value: &Value, name: &str) -> String {
 mod tests {
     use super::*;
 
-    // Goal: an operator reads at a glance how old a snapshot's state is; a clock that is behind
-    // makes it new.
+    // Goal: the age of a snapshot's state is printed in a suitable unit; if the clock is behind,
+    // the snapshot counts as new.
     #[test]
     fn age_is_said_in_its_own_unit() {
         let now = UNIX_EPOCH + Duration::from_secs(1_000_000);

@@ -1,4 +1,4 @@
-//! `status`: one line a group, as the node that is asked sees it.
+//! `status`: one line for each group, as the called node sees it.
 
 use std::process::ExitCode;
 
@@ -12,13 +12,13 @@ use super::{
 };
 use crate::error::{Code, Error, Result};
 
-/// Shows how the groups stand; exits 0 if each has a leader, 1 if one has none.
+/// Shows the state of the groups. Returns exit code 0 if each has a leader, else 1.
 pub(super) fn status(options: &options::Status) -> Result<ExitCode> {
     let addr = &options.target.address()?;
     let (code, body) = http::get(addr, "/v1/status", &[])?;
     let groups = body.get("groups").and_then(Value::as_array).filter(|_| code == 200);
     let groups = groups.ok_or_else(|| {
-        Error::new(Code::Unreachable, format!("what answers at {addr} is no node; check --addr"))
+        Error::new(Code::Unreachable, format!("the server at {addr} is not a node; check --addr"))
     })?;
     match options.target.output {
         Output::Json => say(&body),
@@ -76,7 +76,7 @@ fn print_table(body: &Value, groups: &[Value]) {
     for group in groups {
         if let Some(reason) = group.get("stopped").and_then(Value::as_str) {
             let name = text(group, "name");
-            say(format_args!("\nnothing more is applied to {name} on this node: {reason}"));
+            say(format_args!("\nthis node has stopped applying commands to {name}: {reason}"));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What simulated runs came to, all in all.
+//! The combined results of simulated runs.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use serde_json::{Map, Value as Json, json};
 
 use super::say;
 
-/// What came of one run; all but what is large.
+/// The result of one run, without its large parts.
 pub(super) struct Outcome {
     digest: u64,
     counts: Counts,
@@ -36,7 +36,7 @@ impl Outcome {
     }
 }
 
-/// The sum of many runs.
+/// The combined results of many runs.
 #[derive(Default)]
 pub(super) struct Tally {
     pub(super) seeds: u64,
@@ -49,7 +49,7 @@ pub(super) struct Tally {
     digest: u64,
 }
 
-/// How fast they were run.
+/// The time that the runs took, and the number of threads.
 #[derive(Clone, Copy)]
 pub(super) struct Pace {
     pub(super) took: Duration,
@@ -57,7 +57,7 @@ pub(super) struct Pace {
 }
 
 impl Tally {
-    /// Adds a run; the digest is of the runs in this order.
+    /// Adds a run. The digest depends on the order in which runs are added.
     pub(super) fn add(&mut self, seed: u64, outcome: &Outcome) {
         self.seeds += 1;
         if outcome.failure.is_some() {
@@ -80,14 +80,15 @@ impl Tally {
         self.simulated.as_secs_f64() / pace.took.as_secs_f64().max(1e-9)
     }
 
-    /// Returns what is shown while runs go on.
+    /// Returns the progress line.
     pub(super) fn progress(&self, of: u64, pace: Pace) -> String {
         let (seeds, failures) = (self.seeds, self.failed.len());
-        let a_minute = self.seeds_per_minute_per_core(pace) * pace.threads as f64;
-        format!("{seeds} of {of} seeds, {failures} failures, {a_minute:.0} seeds a minute")
+        let per_minute = self.seeds_per_minute_per_core(pace) * pace.threads as f64;
+        format!("{seeds} of {of} seeds, {failures} failures, {per_minute:.0} seeds per minute")
     }
 
-    /// Prints all for people; of faults those that were promised, and those that there were.
+    /// Prints the results as tables. The faults are those that the profile promises and those that
+    /// occurred.
     pub(super) fn print(&self, first: u64, promised: Faults, pace: Pace) {
         let Self { seeds, operations, answered, .. } = self;
         let Pace { took, threads } = pace;
@@ -98,10 +99,11 @@ impl Tally {
         let times = self.speedup(pace);
         let mut table = Table::new();
         table.load_style(presets::NOTHING);
-        table.add_row(["SEEDS", &format!("{seeds}, from {first} on")]);
+        table.add_row(["SEEDS", &format!("{seeds}, starting at {first}")]);
         table.add_row(["FAILURES", &self.failed.len().to_string()]);
-        table.add_row(["OPERATIONS", &format!("{operations}, {shared:.1} % ended ok")]);
-        table.add_row(["SPEED", &format!("{speed:.1} seeds a minute and core, {threads} threads")]);
+        table.add_row(["OPERATIONS", &format!("{operations}, {shared:.1} % succeeded")]);
+        let speed = format!("{speed:.1} seeds per minute and core, {threads} threads");
+        table.add_row(["SPEED", &speed]);
         let time = format!("{simulated:.0} s simulated in {took:.1} s, {times:.0} times as fast");
         table.add_row(["TIME", &time]);
         table.add_row(["DIGEST", &self.hexadecimal()]);
@@ -110,7 +112,7 @@ impl Tally {
         let shown = |fault: &Fault| promised.has(*fault) || self.counts.of(*fault) > 0;
         let mut table = Table::new();
         table.load_style(presets::NOTHING);
-        table.set_header(["FAULT", "TIMES", "A SEED"]);
+        table.set_header(["FAULT", "TIMES", "PER SEED"]);
         for column in table.column_iter_mut().skip(1) {
             column.set_cell_alignment(CellAlignment::Right);
         }
@@ -137,7 +139,7 @@ impl Tally {
         }
     }
 
-    /// Returns all for programs.
+    /// Returns the results as JSON.
     pub(super) fn json(&self, pace: Pace) -> Json {
         let faults = Fault::ALL.into_iter();
         let faults: Map<String, Json> =
@@ -159,7 +161,7 @@ impl Tally {
             "reads": reads,
             "seeds_per_minute_per_core": self.seeds_per_minute_per_core(pace),
             "speedup": self.speedup(pace),
-            // As a text: most readers of JSON have no whole numbers of 64 bits.
+            // A string, because many JSON parsers cannot read all 64-bit integers.
             "digest": self.hexadecimal(),
         })
     }

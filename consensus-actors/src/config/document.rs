@@ -1,4 +1,5 @@
-//! `docs/configuration.md` says what the table says, and its examples work.
+//! Tests that `docs/configuration.md` matches the table of settings, and that its examples are
+//! valid.
 
 use std::{fmt::Write, fs, path::Path};
 
@@ -9,33 +10,33 @@ use super::{
     table::{ID, TABLE},
 };
 
-/// The settings stand between these lines.
+/// The lines before and after the list of settings.
 const MARKS: [&str; 2] = ["<!-- settings -->\n", "<!-- end of settings -->\n"];
 
-/// Writes an entry for readers.
+/// Returns the text of a setting for the page.
 fn entry(key: &Key) -> String {
     let mut text = format!("### `{}`\n\n{}\n\n", key.name, key.doc());
-    let (of, flag) = match key.scope {
-        Scope::Tool => ("the tools", "--addr"),
-        Scope::Node => ("a node", ""),
-        Scope::Group => ("a group", ""),
+    let (scope, flag) = match key.scope {
+        Scope::Tool => ("commands that call a node", "--addr"),
+        Scope::Node => ("nodes", ""),
+        Scope::Group => ("groups", ""),
     };
     let flag = if flag.is_empty() { format!("--{}", key.flag()) } else { flag.to_owned() };
     let default = match (key.default, key.dev) {
         (Some(default), Some(dev)) => format!("; default `{default}`, in `dev` `{dev}`"),
         (Some(default), None) => format!("; default `{default}`"),
-        (None, _) if key.required => "; `serve` needs it".to_owned(),
+        (None, _) if key.required => "; required by `serve`".to_owned(),
         (None, _) => String::new(),
     };
     let (variable, value) = (key.variable(), key.kind.placeholder());
-    writeln!(text, "Of {of}: `{flag} {value}`, `{variable}`{default}.").expect("a text grows");
+    writeln!(text, "For {scope}: `{flag} {value}`, `{variable}`{default}.").expect("a text grows");
     text
 }
 
-// Goal: the page lists every setting as it is.
-// Method: write the list anew and compare; UPDATE_GOLDENFILES=1 puts it into the page.
+// Goal: the page lists every setting with its current description.
+// Method: generate the list and compare it. UPDATE_GOLDENFILES=1 writes it to the page.
 #[test]
-fn the_page_lists_the_settings() {
+fn page_lists_all_settings() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/configuration.md");
     let page = fs::read_to_string(&path).expect("the page can be read");
     let (before, rest) = page.split_once(MARKS[0]).expect("the list begins");
@@ -49,15 +50,15 @@ fn the_page_lists_the_settings() {
     }
     assert!(
         listed == list,
-        "docs/configuration.md is not what the table says; write it anew with \
+        "docs/configuration.md does not match the table of settings; update it with \
          UPDATE_GOLDENFILES=1 cargo test -p consensus-actors config"
     );
 }
 
-// Goal: the page's files are files that work.
-// Method: read each block of TOML, for each node that it names.
+// Goal: the example files on the page are valid.
+// Method: read each TOML block, for each node that it names.
 #[test]
-fn the_page_shows_files_that_work() {
+fn example_files_of_the_page_are_valid() {
     let page = include_str!("../../../docs/configuration.md");
     let blocks: Vec<&str> =
         page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();

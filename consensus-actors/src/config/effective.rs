@@ -1,9 +1,9 @@
-//! The values that count, as they are shown: in the order and the sections of a file.
+//! The effective settings, in the order and the sections of a configuration file.
 
 use super::{
     key::{Key, Scope},
     kind::{Kind, Value},
-    layers::{At, Layers, Sourced},
+    layers::{Layers, Selector, Sourced},
     table::{PEERS, TABLE},
 };
 
@@ -12,17 +12,17 @@ use serde_json::{Value as Json, json};
 /// A setting as it is shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Row {
-    /// The section's parts, as `["group", "hits"]`; none at the top.
+    /// The parts of the section's name, such as `["group", "hits"]`. Empty at the top level.
     section: Vec<String>,
     name: String,
-    /// The value that counts, if anything gives one.
-    found: Option<Sourced>,
+    /// The effective value, if there is one.
+    value: Option<Sourced>,
 }
 
 impl Row {
-    /// Returns the setting for programs.
+    /// Returns the setting as JSON.
     fn json(&self) -> Json {
-        let Self { section, name, found } = self;
+        let Self { section, name, value: found } = self;
         let key = [&section[..], std::slice::from_ref(name)].concat().join(".");
         let value = found.as_ref().map(|found| match &found.value {
             Value::Count(count) => json!(count),
@@ -39,52 +39,59 @@ impl Row {
 }
 
 impl Layers {
-    /// Returns what counts, for programs: `{"file": .., "settings": [{"key": .., ..}, ..]}`.
+    /// Returns the effective settings as JSON: `{"file": .., "settings": [{"key": .., ..}, ..]}`.
     pub(crate) fn json(&self) -> Json {
         let settings: Vec<Json> = self.effective().iter().map(Row::json).collect();
         json!({ "file": self.file().map(|file| &**file), "settings": settings })
     }
 
-    /// Returns what counts for all, then for nodes and groups where it differs. If it is known
-    /// which node this is, what is said of that one counts for all, and other nodes are left out.
+    /// Returns the effective values for all nodes and groups, then those of single nodes and groups
+    /// that differ. If this node's id is known, its own values are listed as the values for all,
+    /// and other nodes are left out.
     fn effective(&self) -> Vec<Row> {
         let node = self.id();
-        let here = At { node, group: None };
+        let base = Selector { node, group: None };
         let (top, below): (Vec<&Key>, Vec<&Key>) =
             TABLE.iter().copied().partition(|key| !key.name.contains('.'));
         let plain = |key: &&Key| key.kind != Kind::Peers;
-        let row = |key: &Key| self.row(&[], key, here);
+        let row = |key: &Key| self.row(&[], key, base);
         let mut rows: Vec<Row> = top.into_iter().filter(plain).map(row).collect();
         rows.extend(self.peers().into_iter().map(|(id, peer)| Row {
             section: vec![PEERS.key.name.to_owned()],
             name: id.to_string(),
-            found: Some(Sourced { value: Value::Text(peer.value), origin: peer.origin }),
+            value: Some(Sourced { value: Value::Text(peer.value), origin: peer.origin }),
         }));
         rows.extend(below.into_iter().map(row));
         let others = if node.is_some() { Vec::new() } else { self.nodes() };
         for id in others {
-            let at = At { node: Some(id), group: None };
-            self.differences(&["node", &id.to_string()], here, at, &mut rows);
+            let selector = Selector { node: Some(id), group: None };
+            self.add_differences(&["node", &id.to_string()], base, selector, &mut rows);
         }
         for name in self.groups() {
-            let at = At { node, group: Some(&name) };
-            self.differences(&["group", &name], here, at, &mut rows);
+            let selector = Selector { node, group: Some(&name) };
+            self.add_differences(&["group", &name], base, selector, &mut rows);
         }
         rows
     }
 
-    fn differences(&self, section: &[&str], here: At<'_>, there: At<'_>, rows: &mut Vec<Row>) {
+    fn add_differences(
+        &self,
+        section: &[&str],
+        base: Selector<'_>,
+        other: Selector<'_>,
+        rows: &mut Vec<Row>,
+    ) {
         let may_differ = |key: &&&Key| match key.scope {
             Scope::Tool => false,
-            Scope::Node => there.group.is_none(),
+            Scope::Node => other.group.is_none(),
             Scope::Group => true,
         };
-        let differs = |key: &&&Key| self.find(key, here) != self.find(key, there);
+        let differs = |key: &&&Key| self.find(key, base) != self.find(key, other);
         let differing = TABLE.iter().filter(may_differ).filter(differs);
-        rows.extend(differing.map(|key| self.row(section, key, there)));
+        rows.extend(differing.map(|key| self.row(section, key, other)));
     }
 
-    fn row(&self, section: &[&str], key: &Key, at: At<'_>) -> Row {
+    fn row(&self, section: &[&str], key: &Key, selector: Selector<'_>) -> Row {
         let mut section: Vec<String> = section.iter().map(|part| (*part).to_owned()).collect();
         let name = match key.name.split_once('.') {
             Some((below, name)) => {
@@ -93,6 +100,6 @@ impl Layers {
             }
             None => key.name,
         };
-        Row { section, name: name.to_owned(), found: self.find(key, at) }
+        Row { section, name: name.to_owned(), value: self.find(key, selector) }
     }
 }

@@ -1,36 +1,36 @@
-//! Settings of the environment: `CONSENSUS_HEARTBEAT`, `CONSENSUS_GROUP__HITS__DEADLINE`.
+//! Settings from environment variables: `CONSENSUS_HEARTBEAT`, `CONSENSUS_GROUP__HITS__DEADLINE`.
 
 use std::ffi::OsString;
 
 use super::{
     layers::{Layers, Origin},
-    place::{Place, Spelling},
+    setting_name::{SettingName, Spelling},
 };
 use crate::error::{Code, Error};
 
-/// What the names of all variables begin with.
+/// The prefix of all variables.
 pub(crate) const PREFIX: &str = "CONSENSUS_";
 
-/// Where `consensus.toml` is.
+/// The variable with the path of the configuration file.
 pub(super) const CONFIG: &str = "CONSENSUS_CONFIG";
 
-/// Variables that are no settings: where the file is, and what the tests of `#[simulate]` read.
+/// Variables that are not settings: the path of the file, and the seed for tests of `#[simulate]`.
 pub(crate) const ADDITIONAL: [&str; 2] = [CONFIG, "CONSENSUS_SEED"];
 
-/// Spells a name as it stands within a variable.
-pub(super) fn spelled(name: &str) -> String {
+/// Returns a name as it is written in a variable.
+pub(super) fn to_variable_case(name: &str) -> String {
     let in_sections = name.replace('.', "__");
     let spell = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_uppercase() } else { '_' };
     in_sections.chars().map(spell).collect()
 }
 
-/// Returns the variable of a name in these sections.
+/// Returns the variable for a name in these sections.
 pub(crate) fn variable(parts: &[&str]) -> String {
-    let parts: Vec<String> = parts.iter().map(|part| spelled(part)).collect();
+    let parts: Vec<String> = parts.iter().map(|part| to_variable_case(part)).collect();
     format!("{PREFIX}{}", parts.join("__"))
 }
 
-/// Reads all variables that are ours.
+/// Reads all variables with the prefix.
 pub(super) fn read(
     variables: impl IntoIterator<Item = (OsString, OsString)>,
     layers: &mut Layers,
@@ -45,19 +45,21 @@ pub(super) fn read(
     for (name, value) in variables {
         let origin = Origin::Environment(name.clone());
         let Ok(value) = value.into_string() else {
-            problems.push(Error::new(Code::Config, format!("{name} is no UTF-8; write it anew")));
+            let message = format!("the value of {name} is not valid UTF-8; set it again");
+            problems.push(Error::new(Code::Config, message));
             continue;
         };
         let small = name[PREFIX.len()..].to_ascii_lowercase();
         let parts: Vec<&str> = small.split("__").collect();
-        match Place::parse(&parts, Spelling::Environment) {
-            Ok(place) => {
-                layers.read(&place, &value, &origin).unwrap_or_else(|error| problems.push(error));
+        match SettingName::parse(&parts, Spelling::Environment) {
+            Ok(setting) => {
+                let added = layers.add_text(&setting, &value, &origin);
+                added.unwrap_or_else(|error| problems.push(error));
             }
             Err(reason) => {
                 let message = format!(
-                    "{name}: {reason}; whatever begins with {PREFIX} is read as a setting, so \
-                     unset it if it is none"
+                    "{name}: {reason}; all variables that begin with {PREFIX} are read as \
+                     settings, so unset it if it is not one"
                 );
                 problems.push(Error::new(Code::Config, message));
             }

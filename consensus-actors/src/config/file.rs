@@ -1,4 +1,4 @@
-//! Settings of a file: TOML, with the line of each value.
+//! Settings from a TOML file, with the line of each value.
 
 use std::sync::Arc;
 
@@ -9,23 +9,23 @@ use toml::{
 
 use super::{
     kind::Kind,
-    layers::{Layers, Origin, refuse},
-    place::{self, Place, Spelling},
+    layers::{Layers, Origin, invalid_value},
+    setting_name::{self, SettingName, Spelling},
 };
 use crate::error::{Code, Error};
 
-/// The longest part of a file that a refusal repeats, in characters.
+/// The maximum number of characters of the file that an error message quotes.
 const SHOWN_MAX: usize = 40;
 
 /// Reads the text of the file at `path`.
 pub(super) fn read(path: &Arc<str>, text: &str, layers: &mut Layers, problems: &mut Vec<Error>) {
     let mut reader = Reader { path, text, layers, problems };
     match DeTable::parse(text) {
-        Ok(table) => reader.table(table.get_ref(), &[]),
+        Ok(table) => reader.read_table(table.get_ref(), &[]),
         Err(error) => {
             let at = error.span().map_or(0, |span| span.start);
             let reason = error.message().replace('\n', ", ");
-            reader.problem(at, &format!("this is no TOML: {reason}"));
+            reader.report(at, &format!("this is not valid TOML: {reason}"));
         }
     }
     layers.set_file(Arc::clone(path));
@@ -39,22 +39,24 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn table(&mut self, table: &DeTable<'_>, above: &[&str]) {
+    fn read_table(&mut self, table: &DeTable<'_>, above: &[&str]) {
         for (name, value) in table {
             let parts = [above, &[&**name.get_ref()]].concat();
             match value.get_ref() {
-                DeValue::Table(below) if place::is_section(&parts) => self.table(below, &parts),
-                _ => match Place::parse(&parts, Spelling::File) {
-                    Ok(place) => self.value(&place, value),
-                    Err(reason) => self.problem(name.span().start, &reason),
+                DeValue::Table(below) if setting_name::is_section(&parts) => {
+                    self.read_table(below, &parts);
+                }
+                _ => match SettingName::parse(&parts, Spelling::File) {
+                    Ok(setting) => self.read_value(&setting, value),
+                    Err(reason) => self.report(name.span().start, &reason),
                 },
             }
         }
     }
 
-    fn value(&mut self, place: &Place, value: &Spanned<DeValue<'_>>) {
-        let origin = self.origin(value.span().start);
-        let kind = if place.peer.is_some() { Kind::Address } else { place.key.kind };
+    fn read_value(&mut self, setting: &SettingName, value: &Spanned<DeValue<'_>>) {
+        let origin = self.origin_of(value.span().start);
+        let kind = if setting.peer.is_some() { Kind::Address } else { setting.key.kind };
         let text = match (value.get_ref(), kind) {
             (DeValue::Boolean(on), Kind::Switch) => Some(on.to_string()),
             (DeValue::Integer(number), Kind::Count | Kind::Size) => {
@@ -69,26 +71,26 @@ impl Reader<'_> {
             }
             _ => None,
         };
-        let given = match text {
-            Some(text) => self.layers.read(place, &text, &origin),
+        let added = match text {
+            Some(text) => self.layers.add_text(setting, &text, &origin),
             None => {
                 let raw = self.text.get(value.span()).unwrap_or_default();
                 let line = raw.lines().next().unwrap_or_default();
                 let shown: String = line.chars().take(SHOWN_MAX).collect();
-                Err(refuse(&origin, &place.name(), &shown, kind.refusal()))
+                Err(invalid_value(&origin, &setting.full_name(), &shown, kind.error_text()))
             }
         };
-        given.unwrap_or_else(|error| self.problems.push(error));
+        added.unwrap_or_else(|error| self.problems.push(error));
     }
 
-    fn origin(&self, at: usize) -> Origin {
+    fn origin_of(&self, at: usize) -> Origin {
         let before = self.text.as_bytes().get(..at).unwrap_or_default();
         let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
         Origin::File { path: Arc::clone(self.path), line }
     }
 
-    fn problem(&mut self, at: usize, reason: &str) {
-        let message = format!("{}: {reason}", self.origin(at));
+    fn report(&mut self, at: usize, reason: &str) {
+        let message = format!("{}: {reason}", self.origin_of(at));
         self.problems.push(Error::new(Code::Config, message));
     }
 }

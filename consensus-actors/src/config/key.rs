@@ -7,34 +7,34 @@ use super::kind::{Kind, Typed, Value};
 /// What a setting applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// The tools that ask a node.
+    /// Commands that call a node.
     Tool,
     /// A node.
     Node,
-    /// A group; said of a node or of all, it is the default of all groups.
+    /// A group. If it is set for a node or for all nodes, it is the default for their groups.
     Group,
 }
 
-/// A setting: its name, and everything that can be said of it without a value.
+/// The definition of a setting, without its value.
 #[derive(Debug)]
 pub(crate) struct Key {
-    /// As in a file: in small letters, with a dot behind a section's name.
+    /// The name as in a file: lower case, with a dot after the name of a section.
     pub(crate) name: &'static str,
     pub(crate) scope: Scope,
     pub(crate) kind: Kind,
-    /// Its value where nothing gives one, as a flag has it.
+    /// The default value, as it is written on the command line.
     pub(crate) default: Option<&'static str>,
-    /// Its default for the nodes of `dev`.
+    /// The default value for the nodes of `dev`.
     pub(crate) dev: Option<&'static str>,
-    /// Whether nothing gives it in `serve` is an error.
+    /// Whether `serve` fails if no value is set.
     pub(crate) required: bool,
-    /// Says what is wrong with a value of the right kind.
+    /// Returns an error if a value of the right kind is invalid.
     pub(super) check: fn(&Value) -> Result<(), String>,
     doc: &'static str,
 }
 
 impl Key {
-    /// Starts the entry of a setting that the tools take.
+    /// Begins the definition of a setting for commands that call a node.
     pub(super) const fn tool(name: &'static str) -> Self {
         Self {
             name,
@@ -48,12 +48,12 @@ impl Key {
         }
     }
 
-    /// Starts the entry of a setting that nodes have.
+    /// Begins the definition of a setting for nodes.
     pub(super) const fn node(name: &'static str) -> Self {
         Self { scope: Scope::Node, ..Self::tool(name) }
     }
 
-    /// Starts the entry of a setting that groups have.
+    /// Begins the definition of a setting for groups.
     pub(super) const fn group(name: &'static str) -> Self {
         Self { scope: Scope::Group, ..Self::tool(name) }
     }
@@ -74,35 +74,35 @@ impl Key {
         Self { check, ..self }
     }
 
-    /// Finishes the entry with its doc comment.
-    pub(super) const fn of<T: Typed>(self, doc: &'static str) -> Setting<T> {
+    /// Completes the definition with its doc comment.
+    pub(super) const fn with_doc<T: Typed>(self, doc: &'static str) -> Setting<T> {
         Setting { key: Self { kind: T::KIND, doc, ..self }, values: PhantomData }
     }
 
-    /// Returns what it means, in the lines in which it was written.
+    /// Returns the description, with its original line breaks.
     pub(crate) fn doc(&self) -> String {
         let lines: Vec<&str> = self.doc.lines().map(str::trim).collect();
         lines.join("\n").trim().to_owned()
     }
 
-    /// Returns what it means in short: the first sentence.
+    /// Returns the first sentence of the description.
     pub(crate) fn summary(&self) -> String {
         let doc = self.doc().replace('\n', " ");
         let end = doc.find(". ").unwrap_or(doc.len());
         doc[..end].trim_end_matches('.').to_owned()
     }
 
-    /// Tells whether nodes have it, for themselves or their groups.
-    pub(crate) fn is_of_nodes(&self) -> bool {
+    /// Returns whether the setting is for nodes or their groups.
+    pub(crate) fn is_for_nodes(&self) -> bool {
         self.scope != Scope::Tool
     }
 
-    /// Returns its flag without the dashes.
+    /// Returns the command-line option without the dashes.
     pub(crate) fn flag(&self) -> String {
         self.name.replace(['_', '.'], "-")
     }
 
-    /// Returns its variable of the environment.
+    /// Returns the name of the environment variable.
     pub(crate) fn variable(&self) -> String {
         super::environment::variable(&[self.name])
     }
@@ -116,7 +116,7 @@ impl PartialEq for Key {
 
 impl Eq for Key {}
 
-/// An entry together with the type of its values.
+/// The definition of a setting, with the type of its values.
 #[derive(Debug)]
 pub(crate) struct Setting<T> {
     pub(crate) key: Key,

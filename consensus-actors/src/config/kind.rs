@@ -1,10 +1,12 @@
-//! How values are written: as texts in flags and variables, and as TOML in a file.
+//! How values are written: as text in options and variables, and as TOML in a file.
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use crate::{DecisionProtocol, Placement, Protocol, client::IntoDuration};
+use crate::{
+    DecisionProtocol, Placement, Protocol, client::IntoDuration, transaction::HeuristicDecision,
+};
 
-/// What a setting's value is.
+/// The kind of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// `250ms`, `2s`, `1m`.
@@ -17,18 +19,18 @@ pub(crate) enum Kind {
     Switch,
     /// Any text.
     Text,
-    /// A path, from the directory that the process works in.
+    /// A path. Relative paths start at the working directory of the process.
     Path,
     /// `HOST:PORT`.
     Address,
-    /// Several of them, with commas.
+    /// Several addresses, separated by commas.
     Addresses,
-    /// Addresses by the ids of their nodes.
+    /// The ids of nodes with their addresses.
     Peers,
 }
 
 impl Kind {
-    /// Returns what stands for a value in a usage line.
+    /// Returns the placeholder for a value in help texts.
     pub(crate) fn placeholder(self) -> &'static str {
         match self {
             Self::Duration => "TIME",
@@ -43,40 +45,41 @@ impl Kind {
         }
     }
 
-    /// Says what a text that is none is not, and how to write one.
-    pub(super) fn refusal(self) -> &'static str {
+    /// Returns the end of the error message for an invalid text. It says how to write a valid one.
+    pub(super) fn error_text(self) -> &'static str {
         match self {
-            Self::Duration => "is no duration; write it as \"250ms\", \"2s\" or \"1m\"",
-            Self::Size => "is no size; write it as \"64MiB\", \"16KiB\" or a number of bytes",
-            Self::Count => "is no whole number; write it as 1000",
+            Self::Duration => "is not a duration; write it as \"250ms\", \"2s\" or \"1m\"",
+            Self::Size => "is not a size; write it as \"64MiB\", \"16KiB\" or a number of bytes",
+            Self::Count => "is not a whole number; write it as 1000",
             Self::Switch => "is neither true nor false",
-            Self::Text => "is no text; write it as \"name\"",
-            Self::Path => "is no path; write it as \"data\"",
-            Self::Address => "is no address; write HOST:PORT, as \"127.0.0.1:4801\"",
+            Self::Text => "is not a string; write it as \"name\"",
+            Self::Path => "is not a path; write it as \"data\"",
+            Self::Address => "is not an address; write HOST:PORT, such as \"127.0.0.1:4801\"",
             Self::Addresses => {
-                "is no list of addresses; write HOST:PORT, as \"127.0.0.1:4801,127.0.0.1:4802\""
+                "is not a list of addresses; write HOST:PORT, such as \
+                 \"127.0.0.1:4801,127.0.0.1:4802\""
             }
-            Self::Peers => "names no peers; write each as ID=HOST:PORT, as 1=127.0.0.1:4801",
+            Self::Peers => "is not a list of peers; write each as 1=127.0.0.1:4801",
         }
     }
 
-    /// Reads a text as flags and variables have it.
-    pub(super) fn read(self, text: &str) -> Option<Value> {
+    /// Parses a text from an option or a variable.
+    pub(super) fn parse(self, text: &str) -> Option<Value> {
         match self {
             Self::Duration => text.into_duration().ok().map(Value::Duration),
-            Self::Size => size(text).map(Value::Size),
+            Self::Size => parse_size(text).map(Value::Size),
             Self::Count => text.parse().ok().map(Value::Count),
             Self::Switch => text.parse().ok().map(Value::Switch),
             Self::Text | Self::Path | Self::Address | Self::Addresses => {
                 Some(Value::Text(text.to_owned()))
             }
-            // Peers are read one by one.
+            // Each peer is parsed separately.
             Self::Peers => None,
         }
     }
 }
 
-/// A value as it was given.
+/// The value of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Duration(Duration),
@@ -87,7 +90,7 @@ pub(crate) enum Value {
 }
 
 impl Value {
-    /// Tells whether the value stands bare in a file, without quotes.
+    /// Returns whether the value is written without quotes in a file.
     pub(crate) fn is_bare(&self) -> bool {
         match self {
             Self::Count(_) | Self::Switch(_) => true,
@@ -116,10 +119,10 @@ impl fmt::Display for Value {
     }
 }
 
-/// The units of sizes, the largest first.
+/// The units of sizes, largest first.
 const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-fn size(text: &str) -> Option<u64> {
+fn parse_size(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let bytes = match unit {
@@ -129,7 +132,7 @@ fn size(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(bytes)
 }
 
-/// Writes a text as TOML.
+/// Returns a text as a TOML string.
 pub(crate) fn toml_string(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
@@ -143,15 +146,15 @@ pub(crate) fn toml_string(text: &str) -> String {
     quoted
 }
 
-/// A type that settings have.
+/// A type of setting values.
 pub(crate) trait Typed: Sized {
-    /// How its values are written.
+    /// The kind, which determines how values are written.
     const KIND: Kind;
 
-    /// Takes a value of this kind; `None` is for values of other kinds.
+    /// Converts a value. Returns `None` for a value of another kind.
     fn from_value(value: Value) -> Option<Self>;
 
-    /// Makes a value.
+    /// Converts to a value.
     fn into_value(self) -> Value;
 }
 
@@ -159,7 +162,7 @@ pub(crate) trait Typed: Sized {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Size(pub(crate) u64);
 
-/// An address as it was written: HOST:PORT, not resolved yet.
+/// An address as it was written, `HOST:PORT`. Its name is not resolved yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address(pub(crate) String);
 
@@ -167,7 +170,8 @@ pub(crate) struct Address(pub(crate) String);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Addresses(pub(crate) Vec<String>);
 
-/// The addresses of nodes by their ids; they are given and read one by one.
+/// The ids of nodes with their addresses. Each one is set and read separately, so this type has no
+/// values.
 #[derive(Debug)]
 pub(crate) enum Peers {}
 
@@ -205,14 +209,14 @@ typed! {
     Address: Address, Value::Text(address) => Self(address), self => Value::Text(self.0);
 }
 
-/// A value that is one of a few, each with a name.
+/// A setting with a fixed list of named values.
 pub(crate) trait Choice: Copy + 'static {
-    /// What it is, as sentences say it.
-    const WHAT: &'static str;
-    /// All that there are.
+    /// The word for this type in error messages.
+    const NOUN: &'static str;
+    /// All values.
     const ALL: &'static [Self];
 
-    /// Returns the name as it is written in configuration.
+    /// Returns the name in the configuration.
     fn name(self) -> &'static str;
 }
 
@@ -232,7 +236,7 @@ impl<T: Choice> Typed for T {
 }
 
 impl Choice for Protocol {
-    const WHAT: &'static str = "protocol";
+    const NOUN: &'static str = "protocol";
     const ALL: &'static [Self] = &Self::ALL;
 
     fn name(self) -> &'static str {
@@ -241,7 +245,7 @@ impl Choice for Protocol {
 }
 
 impl Choice for DecisionProtocol {
-    const WHAT: &'static str = "protocol";
+    const NOUN: &'static str = "protocol";
     const ALL: &'static [Self] = &Self::ALL;
 
     fn name(self) -> &'static str {
@@ -250,11 +254,24 @@ impl Choice for DecisionProtocol {
 }
 
 impl Choice for Placement {
-    const WHAT: &'static str = "placement";
+    const NOUN: &'static str = "placement";
     const ALL: &'static [Self] = &Self::ALL;
 
     fn name(self) -> &'static str {
         self.name()
+    }
+}
+
+impl Choice for HeuristicDecision {
+    const NOUN: &'static str = "decision";
+    const ALL: &'static [Self] = &[Self::Wait, Self::Commit, Self::Abort];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Wait => "wait",
+            Self::Commit => "commit",
+            Self::Abort => "abort",
+        }
     }
 }
 

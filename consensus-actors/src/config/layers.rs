@@ -1,34 +1,34 @@
-//! Values by layer: which one counts, and where it comes from.
+//! The values from all sources (layers), and the choice of the effective one.
 
 use std::{fmt, sync::Arc};
 
 use super::{
     key::{Key, Setting},
     kind::{Kind, Typed, Value, toml_string},
-    place::{Of, Place, Spelling},
+    setting_name::{AppliesTo, SettingName, Spelling},
     table::{ID, PEERS, TABLE},
 };
 use crate::error::{Code, Error, Result};
 
-/// Where a value comes from, in the order in which layers are asked.
+/// The source of a value. The variants are in the order of precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The program sets it.
+    /// The program's code.
     Code,
-    /// A flag, with its dashes.
+    /// A command-line option, with its dashes.
     Flag(String),
-    /// A variable of the environment.
+    /// An environment variable.
     Environment(String),
-    /// A line of a file, from 1 on.
+    /// A line of the configuration file.
     File {
-        /// As it was named.
+        /// The path as it was given.
         path: Arc<str>,
-        /// From 1 on.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// The type of a group's state says it: `#[replica(settings(..))]`.
+    /// An attribute of the state's type: `#[replica(settings(..))]`.
     Attribute,
-    /// Nothing gives it.
+    /// The default value.
     Default,
 }
 
@@ -56,8 +56,9 @@ impl Origin {
         }
     }
 
-    /// Says what to change for another value of a setting: what it comes from, or its flag.
-    pub(super) fn lever(&self, key: &Key) -> String {
+    /// Returns the name that a user must change to change the value: that of its source, or the
+    /// command-line option for a default.
+    pub(super) fn name_to_change(&self, key: &Key) -> String {
         match self {
             Self::Flag(name) => name.clone(),
             Self::Environment(name) => name.clone(),
@@ -77,145 +78,153 @@ impl fmt::Display for Origin {
     }
 }
 
-/// A value and where it comes from.
+/// A value and its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Sourced<T = Value> {
     pub(crate) value: T,
     pub(crate) origin: Origin,
 }
 
-/// What settings are asked for.
+/// The node and group for which a setting is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct At<'a> {
-    /// This node.
+pub(crate) struct Selector<'a> {
+    /// The id of the node.
     pub(crate) node: Option<u64>,
-    /// One of its groups; `None` for what is said of all groups.
+    /// The name of the group. `None` reads the value for all groups.
     pub(crate) group: Option<&'a str>,
 }
 
-/// All values of all layers.
+/// All values from all sources.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layers {
-    given: Vec<Given>,
-    /// The file that was read.
+    values: Vec<GivenValue>,
+    /// The configuration file that was read.
     file: Option<Arc<str>>,
 }
 
 #[derive(Clone, Debug)]
-struct Given {
-    place: Place,
+struct GivenValue {
+    name: SettingName,
     value: Value,
     origin: Origin,
 }
 
 impl Layers {
-    /// Reads a text as the value of a setting.
-    pub(super) fn read(&mut self, place: &Place, text: &str, origin: &Origin) -> Result {
-        if place.key.kind == Kind::Peers && place.peer.is_none() {
-            return self.read_peers(text, origin);
+    /// Parses the text of a value and adds it.
+    pub(super) fn add_text(&mut self, name: &SettingName, text: &str, origin: &Origin) -> Result {
+        if name.key.kind == Kind::Peers && name.peer.is_none() {
+            return self.add_peers(text, origin);
         }
-        let kind = if place.peer.is_some() { Kind::Address } else { place.key.kind };
-        match kind.read(text) {
-            Some(value) => self.give(place.clone(), value, origin.clone()),
-            None => Err(refuse(
+        let kind = if name.peer.is_some() { Kind::Address } else { name.key.kind };
+        match kind.parse(text) {
+            Some(value) => self.add(name.clone(), value, origin.clone()),
+            None => Err(invalid_value(
                 origin,
-                &shown_name(place, origin),
+                &shown_name(name, origin),
                 &format!("{text:?}"),
-                kind.refusal(),
+                kind.error_text(),
             )),
         }
     }
 
-    /// Reads peers as a flag or a variable has them: 1=HOST:PORT,2=HOST:PORT.
-    fn read_peers(&mut self, text: &str, origin: &Origin) -> Result {
+    /// Parses peers from an option or a variable: 1=HOST:PORT,2=HOST:PORT.
+    fn add_peers(&mut self, text: &str, origin: &Origin) -> Result {
         for peer in text.split(',') {
             let parsed = peer
                 .split_once('=')
                 .and_then(|(id, address)| Some((id.trim().parse().ok()?, address.trim())));
             let Some((id, address)) = parsed else {
                 let shown = format!("{peer:?}");
-                return Err(refuse(origin, PEERS.key.name, &shown, Kind::Peers.refusal()));
+                return Err(invalid_value(
+                    origin,
+                    PEERS.key.name,
+                    &shown,
+                    Kind::Peers.error_text(),
+                ));
             };
             if id == 0 {
-                let reason = "has a node 0: 0 is no node id; ids count from 1";
-                return Err(refuse(origin, PEERS.key.name, &format!("{text:?}"), reason));
+                let reason = "contains a node 0: 0 is not a node id; ids start at 1";
+                return Err(invalid_value(origin, PEERS.key.name, &format!("{text:?}"), reason));
             }
-            self.give_peer(id, address.to_owned(), origin.clone());
+            self.add_peer(id, address.to_owned(), origin.clone());
         }
         Ok(())
     }
 
-    /// Adds a value, which must pass its setting's check.
-    pub(super) fn give(&mut self, place: Place, value: Value, origin: Origin) -> Result {
-        (place.key.check)(&value).map_err(|reason| {
+    /// Adds a value if it passes the check of its setting.
+    pub(super) fn add(&mut self, name: SettingName, value: Value, origin: Origin) -> Result {
+        (name.key.check)(&value).map_err(|reason| {
             let shown =
                 if value.is_bare() { value.to_string() } else { toml_string(&value.to_string()) };
-            refuse(&origin, &shown_name(&place, &origin), &shown, &format!("cannot be: {reason}"))
+            let reason = format!("is invalid: {reason}");
+            invalid_value(&origin, &shown_name(&name, &origin), &shown, &reason)
         })?;
-        self.given.push(Given { place, value, origin });
+        self.values.push(GivenValue { name, value, origin });
         Ok(())
     }
 
-    /// Sets a value in code.
+    /// Sets a value from the program's code.
     pub(crate) fn set<T: Typed>(&mut self, setting: &'static Setting<T>, value: T) -> Result {
-        let place = Place { key: &setting.key, of: Of::All, peer: None };
-        // The last word of the program counts.
-        self.given.retain(|given| given.origin != Origin::Code || given.place != place);
-        self.give(place, value.into_value(), Origin::Code)
+        let name = SettingName { key: &setting.key, applies_to: AppliesTo::All, peer: None };
+        // A later value from the program's code replaces an earlier one.
+        self.values.retain(|given| given.origin != Origin::Code || given.name != name);
+        self.add(name, value.into_value(), Origin::Code)
     }
 
-    /// Sets a value of a group in code.
-    pub(crate) fn set_of_group<T: Typed>(
+    /// Sets a value for a group from the program's code.
+    pub(crate) fn set_for_group<T: Typed>(
         &mut self,
         group: &str,
         setting: &'static Setting<T>,
         value: T,
     ) -> Result {
-        let place = Place { key: &setting.key, of: Of::Group(group.to_owned()), peer: None };
-        self.given.retain(|given| given.origin != Origin::Code || given.place != place);
-        self.give(place, value.into_value(), Origin::Code)
+        let applies_to = AppliesTo::Group(group.to_owned());
+        let name = SettingName { key: &setting.key, applies_to, peer: None };
+        self.values.retain(|given| given.origin != Origin::Code || given.name != name);
+        self.add(name, value.into_value(), Origin::Code)
     }
 
-    /// Takes what the type of a group's state says, by name.
-    pub(crate) fn set_of_type(&mut self, group: &str, said: &[(&str, &str)]) -> Result {
-        for (name, text) in said {
+    /// Adds the settings in the attribute of a group's state type.
+    pub(crate) fn set_from_attribute(&mut self, group: &str, settings: &[(&str, &str)]) -> Result {
+        for (name, text) in settings {
             let parts = ["group", group, *name];
-            let place = Place::parse(&parts, Spelling::File).map_err(|reason| {
+            let name = SettingName::parse(&parts, Spelling::File).map_err(|reason| {
                 Error::new(Code::Config, format!("#[replica(settings({name} = ..))]: {reason}"))
             })?;
-            self.read(&place, text, &Origin::Attribute)?;
+            self.add_text(&name, text, &Origin::Attribute)?;
         }
         Ok(())
     }
 
-    /// Adds what others have.
+    /// Adds the values of `others`.
     pub(crate) fn extend(&mut self, others: Self) {
-        self.given.extend(others.given);
+        self.values.extend(others.values);
     }
 
-    /// Adds a member's address; an id that is given twice is refused when settings are made of it.
-    pub(crate) fn give_peer(&mut self, id: u64, address: String, origin: Origin) {
-        let place = Place { key: &PEERS.key, of: Of::All, peer: Some(id) };
-        self.given.push(Given { place, value: Value::Text(address), origin });
+    /// Adds a member's address. A duplicate id is refused later, by
+    /// [`Settings::new`](super::Settings::new).
+    pub(crate) fn add_peer(&mut self, id: u64, address: String, origin: Origin) {
+        let name = SettingName { key: &PEERS.key, applies_to: AppliesTo::All, peer: Some(id) };
+        self.values.push(GivenValue { name, value: Value::Text(address), origin });
     }
 
-    /// Replaces the default of a setting.
+    /// Replaces the default value of a setting.
     pub(crate) fn set_default<T: Typed>(&mut self, setting: &'static Setting<T>, value: T) {
-        let place = Place { key: &setting.key, of: Of::All, peer: None };
-        self.given.push(Given { place, value: value.into_value(), origin: Origin::Default });
+        let name = SettingName { key: &setting.key, applies_to: AppliesTo::All, peer: None };
+        self.values.push(GivenValue { name, value: value.into_value(), origin: Origin::Default });
     }
 
-    /// Replaces the defaults with those of `dev`.
-    pub(crate) fn set_defaults_of_dev(&mut self) {
+    /// Replaces the default values with those for `dev`.
+    pub(crate) fn set_dev_defaults(&mut self) {
         for key in TABLE {
-            if let Some(value) = key.dev.and_then(|text| key.kind.read(text)) {
-                let place = Place { key, of: Of::All, peer: None };
-                self.given.push(Given { place, value, origin: Origin::Default });
+            if let Some(value) = key.dev.and_then(|text| key.kind.parse(text)) {
+                let name = SettingName { key, applies_to: AppliesTo::All, peer: None };
+                self.values.push(GivenValue { name, value, origin: Origin::Default });
             }
         }
     }
 
-    /// Notes the file that was read.
+    /// Records which file was read.
     pub(super) fn set_file(&mut self, path: Arc<str>) {
         self.file = Some(path);
     }
@@ -225,66 +234,67 @@ impl Layers {
         self.file.as_ref()
     }
 
-    /// Returns the value that counts: of the first layer that has one, the closest.
-    pub(crate) fn find(&self, key: &Key, at: At<'_>) -> Option<Sourced> {
-        let said = self.given.iter().filter(|given| given.place.key == key);
-        let said = said.filter_map(|given| {
-            let closeness = given.place.of.closeness(at.node, at.group)?;
-            Some((given.origin.rank(), u8::MAX - closeness, given))
+    /// Returns the effective value. The source with the highest precedence decides, and within it
+    /// the most specific value.
+    pub(crate) fn find(&self, key: &Key, selector: Selector<'_>) -> Option<Sourced> {
+        let matching = self.values.iter().filter(|given| given.name.key == key);
+        let matching = matching.filter_map(|given| {
+            let specificity = given.name.applies_to.specificity(selector.node, selector.group)?;
+            Some((given.origin.rank(), u8::MAX - specificity, given))
         });
-        let first = said.min_by_key(|(rank, distance, _)| (*rank, *distance));
+        let first = matching.min_by_key(|(rank, distance, _)| (*rank, *distance));
         if let Some((_, _, given)) = first {
             return Some(Sourced { value: given.value.clone(), origin: given.origin.clone() });
         }
-        let value = key.kind.read(key.default?).expect("defaults of the table can be read");
+        let value = key.kind.parse(key.default?).expect("defaults of the table can be read");
         Some(Sourced { value, origin: Origin::Default })
     }
 
-    /// Returns the settings that `serve` needs and that nothing gives.
+    /// Returns the settings that `serve` requires and that have no value.
     pub(crate) fn missing(&self) -> Vec<&'static Key> {
-        let at = At { node: self.id(), group: None };
+        let selector = Selector { node: self.id(), group: None };
         let required = TABLE.iter().filter(|key| key.required);
-        required.filter(|key| self.find(key, at).is_none()).copied().collect()
+        required.filter(|key| self.find(key, selector).is_none()).copied().collect()
     }
 
-    /// Returns the id of this node, if anything gives it.
+    /// Returns the id of this node, if it is set.
     pub(crate) fn id(&self) -> Option<u64> {
-        match self.find(&ID.key, At::default())?.value {
+        match self.find(&ID.key, Selector::default())?.value {
             Value::Count(id) => Some(id),
             _ => None,
         }
     }
 
-    /// Returns the members with their addresses, in the order in which the layer that counts names
-    /// them.
+    /// Returns the members and their addresses, in the order of the effective source.
     pub(crate) fn peers(&self) -> Vec<(u64, Sourced<String>)> {
-        let named = || self.given.iter().filter(|given| given.place.key == &PEERS.key);
+        let named = || self.values.iter().filter(|given| given.name.key == &PEERS.key);
         let Some(rank) = named().map(|given| given.origin.rank()).min() else {
             return Vec::new();
         };
         named()
             .filter(|given| given.origin.rank() == rank)
             .filter_map(|given| {
-                let (id, origin) = (given.place.peer?, given.origin.clone());
+                let (id, origin) = (given.name.peer?, given.origin.clone());
                 Some((id, Sourced { value: given.value.to_string(), origin }))
             })
             .collect()
     }
 
-    /// Returns the groups that something is said of, by name. A variable does not tell capitals:
-    /// a group that only variables name has small ones.
+    /// Returns the names of groups that have settings of their own. Variables do not distinguish
+    /// upper and lower case, so a group that is named only there is returned in lower case.
     pub(crate) fn groups(&self) -> Vec<String> {
         let mut groups: Vec<String> = Vec::new();
-        for given in &self.given {
-            if let Of::Group(name) = &given.place.of {
+        for given in &self.values {
+            if let AppliesTo::Group(name) = &given.name.applies_to {
                 groups.push(name.clone());
             }
         }
-        for given in &self.given {
-            if let Of::GroupLike(_) = given.place.of
-                && !groups.iter().any(|name| given.place.of.closeness(None, Some(name)).is_some())
+        for given in &self.values {
+            let applies_to = &given.name.applies_to;
+            if let AppliesTo::GroupLike(_) = applies_to
+                && !groups.iter().any(|name| applies_to.specificity(None, Some(name)).is_some())
             {
-                groups.push(given.place.of.name().to_ascii_lowercase());
+                groups.push(applies_to.group_name().to_ascii_lowercase());
             }
         }
         groups.sort_unstable();
@@ -292,13 +302,14 @@ impl Layers {
         groups
     }
 
-    /// Returns the groups that something is said of and that are none of these, each with the first
-    /// place where it is named.
-    pub(crate) fn other_groups(&self, known: &[&str]) -> Vec<(String, Origin)> {
+    /// Returns the groups that have settings of their own but are not in `known`, with the first
+    /// source that names each.
+    pub(crate) fn unknown_groups(&self, known: &[&str]) -> Vec<(String, Origin)> {
         let mut others: Vec<(String, Origin)> = Vec::new();
-        for Given { place, origin, .. } in &self.given {
-            let is_known = known.iter().any(|name| place.of.closeness(None, Some(name)).is_some());
-            let name = place.of.name();
+        for GivenValue { name, origin, .. } in &self.values {
+            let of_group = |group: &&str| name.applies_to.specificity(None, Some(group)).is_some();
+            let is_known = known.iter().any(of_group);
+            let name = name.applies_to.group_name();
             if !name.is_empty() && !is_known && others.iter().all(|(other, _)| other != name) {
                 others.push((name.to_owned(), origin.clone()));
             }
@@ -306,14 +317,14 @@ impl Layers {
         others
     }
 
-    /// Returns the nodes that something is said of, by id.
+    /// Returns the ids of nodes that have settings of their own.
     pub(crate) fn nodes(&self) -> Vec<u64> {
         let mut nodes: Vec<u64> = self
-            .given
+            .values
             .iter()
-            .filter_map(|given| match given.place.of {
-                Of::Node(id) => Some(id),
-                Of::All | Of::Group(_) | Of::GroupLike(_) => None,
+            .filter_map(|given| match given.name.applies_to {
+                AppliesTo::Node(id) => Some(id),
+                AppliesTo::All | AppliesTo::Group(_) | AppliesTo::GroupLike(_) => None,
             })
             .collect();
         nodes.sort_unstable();
@@ -322,14 +333,14 @@ impl Layers {
     }
 }
 
-/// Names a setting as its layer does: an attribute stands at one type.
-fn shown_name(place: &Place, origin: &Origin) -> String {
-    if *origin == Origin::Attribute { place.key.name.to_owned() } else { place.name() }
+/// Returns the name of a setting as its source writes it. In an attribute the name has no section.
+fn shown_name(name: &SettingName, origin: &Origin) -> String {
+    if *origin == Origin::Attribute { name.key.name.to_owned() } else { name.full_name() }
 }
 
-/// Refuses a value with its origin: `--heartbeat "x" is no duration`, `consensus.toml:3: heartbeat
-/// = "x" is ..`.
-pub(super) fn refuse(origin: &Origin, name: &str, shown: &str, reason: &str) -> Error {
+/// Returns the error for an invalid value, with its source: `--heartbeat "x" is not a duration`,
+/// `consensus.toml:3: heartbeat = "x" is ..`.
+pub(super) fn invalid_value(origin: &Origin, name: &str, shown: &str, reason: &str) -> Error {
     let message = match origin {
         Origin::Flag(flag) if flag == "--set" => format!("--set {name}={shown} {reason}"),
         Origin::Flag(flag) => format!("{flag} {shown} {reason}"),

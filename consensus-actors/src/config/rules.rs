@@ -1,4 +1,5 @@
-//! Values that only work together: each rule names those that break it, and where they come from.
+//! Rules for values that must fit together. The error for a broken rule names the values and their
+//! sources.
 
 use std::time::Duration;
 
@@ -7,38 +8,38 @@ use consensus_core::raft::{self, ConfigError};
 use super::{
     key::Setting,
     kind::Typed,
-    layers::{At, Layers, Sourced},
+    layers::{Layers, Selector, Sourced},
     table::{CHECK_QUORUM, CLOCK_DRIFT, ELECTION_TIMEOUT, HEARTBEAT, LEASE},
 };
 use crate::error::{Code, Error, Result};
 
-/// Checks the values that count for a node, or for a group on it.
-pub(super) fn check(layers: &Layers, at: At<'_>) -> Result {
-    let rules = [timing, leases];
-    rules.iter().try_for_each(|rule| rule(layers, at))
+/// Checks the effective values for a node, or for a group on it.
+pub(super) fn check(layers: &Layers, selector: Selector<'_>) -> Result {
+    let rules = [check_timing, check_leases];
+    rules.iter().try_for_each(|rule| rule(layers, selector))
 }
 
-/// Heartbeats come well within an election timeout.
-fn timing(layers: &Layers, at: At<'_>) -> Result {
-    let election_timeout = sourced(layers, at, &ELECTION_TIMEOUT);
-    let heartbeat = sourced(layers, at, &HEARTBEAT);
+/// Heartbeats must be much more frequent than election timeouts.
+fn check_timing(layers: &Layers, selector: Selector<'_>) -> Result {
+    let election_timeout = find_value(layers, selector, &ELECTION_TIMEOUT);
+    let heartbeat = find_value(layers, selector, &HEARTBEAT);
     raft::check_timing(election_timeout.value, heartbeat.value).map_err(|error| {
-        let heartbeat_lever = heartbeat.origin.lever(&HEARTBEAT.key);
+        let heartbeat_name = heartbeat.origin.name_to_change(&HEARTBEAT.key);
         let message = match error {
             ConfigError::ZeroHeartbeat => format!(
-                "a heartbeat of zero ({}) would send without end; set {heartbeat_lever}",
+                "the heartbeat is zero ({}); set {heartbeat_name} to a longer time",
                 heartbeat.origin
             ),
             ConfigError::HeartbeatTooLong { heartbeat_max, .. } => format!(
-                "a heartbeat every {:?} ({}) is not well below the election timeout of {:?} ({}): \
-                 set {heartbeat_lever} to {}ms or less, or {} to {}ms or more",
+                "a heartbeat every {:?} ({}) is too slow for the election timeout of {:?} ({}): \
+                 set {heartbeat_name} to {}ms or less, or {} to {}ms or more",
                 heartbeat.value,
                 heartbeat.origin,
                 election_timeout.value,
                 election_timeout.origin,
-                // In whole milliseconds, as they are written.
+                // Whole milliseconds, because that is how durations are written.
                 heartbeat_max.as_millis(),
-                election_timeout.origin.lever(&ELECTION_TIMEOUT.key),
+                election_timeout.origin.name_to_change(&ELECTION_TIMEOUT.key),
                 whole_milliseconds(heartbeat.value) * 3,
             ),
             other => other.to_string(),
@@ -47,21 +48,21 @@ fn timing(layers: &Layers, at: At<'_>) -> Result {
     })
 }
 
-/// Leases rest on voters that are loyal.
-fn leases(layers: &Layers, at: At<'_>) -> Result {
-    let lease = sourced(layers, at, &LEASE);
-    let check_quorum = sourced(layers, at, &CHECK_QUORUM);
-    let drift = sourced(layers, at, &CLOCK_DRIFT);
+/// Leases require voters that refuse other candidates while they have a leader.
+fn check_leases(layers: &Layers, selector: Selector<'_>) -> Result {
+    let lease = find_value(layers, selector, &LEASE);
+    let check_quorum = find_value(layers, selector, &CHECK_QUORUM);
+    let drift = find_value(layers, selector, &CLOCK_DRIFT);
     let percent = u8::try_from(drift.value).unwrap_or(u8::MAX);
     raft::check_lease(lease.value, check_quorum.value, percent).map_err(|error| {
         let message = match error {
             ConfigError::LeaseWithoutQuorumCheck => format!(
-                "lease is on ({}) and check_quorum is off ({}): without it voters are loyal to no \
-                 leader, and a lease rests on that; set {} to true, or {} to false",
+                "lease is on ({}), which requires check_quorum, but that is off ({}); set {} to \
+                 true, or {} to false",
                 lease.origin,
                 check_quorum.origin,
-                check_quorum.origin.lever(&CHECK_QUORUM.key),
-                lease.origin.lever(&LEASE.key),
+                check_quorum.origin.name_to_change(&CHECK_QUORUM.key),
+                lease.origin.name_to_change(&LEASE.key),
             ),
             other => other.to_string(),
         };
@@ -73,8 +74,12 @@ fn whole_milliseconds(duration: Duration) -> u128 {
     duration.as_micros().div_ceil(1_000)
 }
 
-fn sourced<T: Typed>(layers: &Layers, at: At<'_>, setting: &Setting<T>) -> Sourced<T> {
-    let found = layers.find(&setting.key, at).expect("a setting of a rule has a default");
+fn find_value<T: Typed>(
+    layers: &Layers,
+    selector: Selector<'_>,
+    setting: &Setting<T>,
+) -> Sourced<T> {
+    let found = layers.find(&setting.key, selector).expect("a setting of a rule has a default");
     let value = T::from_value(found.value).expect("a value is of its setting's kind");
     Sourced { value, origin: found.origin }
 }

@@ -1,4 +1,4 @@
-//! Where settings are looked for: flags, the environment of the process, a file.
+//! The sources of settings: command-line options, environment variables and a file.
 
 use std::{ffi::OsString, fs, io, path::PathBuf};
 
@@ -6,45 +6,45 @@ use super::{
     environment, file,
     key::Key,
     layers::{Layers, Origin},
-    place::{Of, Place, Spelling},
+    setting_name::{AppliesTo, SettingName, Spelling},
 };
 use crate::error::{Code, Error};
 
-/// The file that is read if it is there and none is named.
+/// The file that is read if it exists and no other file is named.
 const FILE: &str = "consensus.toml";
 
-/// A longer file is none of ours.
+/// The maximum size of a configuration file. A longer file is refused.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// What the command line says of settings.
+/// The settings on the command line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sources {
-    /// The file of `--config`.
+    /// The file in `--config`.
     pub(crate) file: Option<PathBuf>,
-    /// Flags, in the order in which they count.
+    /// The options, in order of precedence.
     pub(crate) flags: Vec<Flag>,
 }
 
-/// A flag with its value.
+/// A command-line option with its value.
 #[derive(Clone, Debug)]
 pub(crate) enum Flag {
     /// `--heartbeat 100ms`
-    Of(&'static Key, String),
+    ForKey(&'static Key, String),
     /// `--set group.hits.deadline=1s`
     Set(String),
 }
 
-/// The file that counts, and what named it if somebody did.
-struct Named {
+/// The configuration file, and the option or variable that names it, if any.
+struct ConfigFile {
     path: PathBuf,
-    by: Option<&'static str>,
+    named_by: Option<&'static str>,
 }
 
 impl Sources {
-    /// Reads all layers.
+    /// Reads all sources.
     ///
     /// # Errors
-    /// [`Code::Config`]: everything that cannot be read, is unknown, or fails the check of its
+    /// [`Code::Config`] for each value that cannot be read, is unknown, or fails the check of its
     /// setting.
     pub(crate) fn read(&self) -> Result<Layers, Vec<Error>> {
         self.read_with(std::env::vars_os())
@@ -54,13 +54,13 @@ impl Sources {
         &self,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Layers, Vec<Error>> {
-        let named = self.named();
+        let config_file = self.config_file();
         let (mut layers, mut problems) = (Layers::default(), Vec::new());
-        self.flags.iter().for_each(|flag| flag.read(&mut layers, &mut problems));
+        self.flags.iter().for_each(|flag| flag.add_to(&mut layers, &mut problems));
         environment::read(variables, &mut layers, &mut problems);
-        match named.read() {
+        match config_file.read() {
             Ok(Some(text)) => {
-                let path = named.path.display().to_string().into();
+                let path = config_file.path.display().to_string().into();
                 file::read(&path, &text, &mut layers, &mut problems);
             }
             Ok(None) => {}
@@ -69,22 +69,22 @@ impl Sources {
         if problems.is_empty() { Ok(layers) } else { Err(problems) }
     }
 
-    fn named(&self) -> Named {
+    fn config_file(&self) -> ConfigFile {
         if let Some(path) = &self.file {
-            return Named { path: path.clone(), by: Some("--config") };
+            return ConfigFile { path: path.clone(), named_by: Some("--config") };
         }
         match std::env::var_os(environment::CONFIG) {
-            Some(path) => Named { path: path.into(), by: Some(environment::CONFIG) },
-            None => Named { path: FILE.into(), by: None },
+            Some(path) => ConfigFile { path: path.into(), named_by: Some(environment::CONFIG) },
+            None => ConfigFile { path: FILE.into(), named_by: None },
         }
     }
 }
 
-impl Named {
-    /// Reads the file; `None` if it is not there and nobody named it.
+impl ConfigFile {
+    /// Reads the file. Returns `None` if it does not exist and was not named explicitly.
     fn read(&self) -> Result<Option<String>, Error> {
         let failed = |reason: String| {
-            let by = self.by.map(|by| format!(" ({by})")).unwrap_or_default();
+            let by = self.named_by.map(|by| format!(" ({by})")).unwrap_or_default();
             let message = format!(
                 "cannot read the configuration {}{by}: {reason}; name a file that can be read",
                 self.path.display()
@@ -93,10 +93,11 @@ impl Named {
         };
         match fs::metadata(&self.path) {
             Ok(metadata) if metadata.len() > FILE_BYTES_MAX => {
-                let reason = format!("it has {} bytes, which no configuration has", metadata.len());
+                let bytes = metadata.len();
+                let reason = format!("it has {bytes} bytes, but the limit is {FILE_BYTES_MAX}");
                 return Err(failed(reason));
             }
-            Err(error) if self.by.is_none() && error.kind() == io::ErrorKind::NotFound => {
+            Err(error) if self.named_by.is_none() && error.kind() == io::ErrorKind::NotFound => {
                 return Ok(None);
             }
             Ok(_) | Err(_) => {}
@@ -106,24 +107,24 @@ impl Named {
 }
 
 impl Flag {
-    fn read(&self, layers: &mut Layers, problems: &mut Vec<Error>) {
+    fn add_to(&self, layers: &mut Layers, problems: &mut Vec<Error>) {
         let done = match self {
-            Self::Of(key, text) => {
-                let place = Place { key, of: Of::All, peer: None };
-                layers.read(&place, text, &Origin::Flag(format!("--{}", key.flag())))
+            Self::ForKey(key, text) => {
+                let setting = SettingName { key, applies_to: AppliesTo::All, peer: None };
+                layers.add_text(&setting, text, &Origin::Flag(format!("--{}", key.flag())))
             }
-            Self::Set(text) => set(text, layers),
+            Self::Set(text) => add_set_option(text, layers),
         };
         done.unwrap_or_else(|error| problems.push(error));
     }
 }
 
-fn set(text: &str, layers: &mut Layers) -> Result<(), Error> {
+fn add_set_option(text: &str, layers: &mut Layers) -> Result<(), Error> {
     let refused = |reason: &str| Error::new(Code::Config, format!("--set {text:?}: {reason}"));
     let Some((name, value)) = text.split_once('=') else {
-        return Err(refused("write it as KEY=VALUE, as group.hits.deadline=2s"));
+        return Err(refused("write it as KEY=VALUE, such as group.hits.deadline=2s"));
     };
     let parts: Vec<&str> = name.trim().split('.').collect();
-    let place = Place::parse(&parts, Spelling::File).map_err(|reason| refused(&reason))?;
-    layers.read(&place, value.trim(), &Origin::Flag("--set".to_owned()))
+    let setting = SettingName::parse(&parts, Spelling::File).map_err(|reason| refused(&reason))?;
+    layers.add_text(&setting, value.trim(), &Origin::Flag("--set".to_owned()))
 }

@@ -1,4 +1,4 @@
-//! The settings, one entry each; [`super`] says how to add one.
+//! The definitions of all settings. [`super`] describes how to add one.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -12,13 +12,14 @@ use crate::{
     DecisionProtocol, Placement, Protocol,
     client::COMMAND_BYTES_MAX,
     suggest::{did_you_mean, listed},
+    transaction::HeuristicDecision,
     transport::FRAME_BYTES_MAX,
 };
 
 macro_rules! settings {
     ($($(#[doc = $doc:literal])+ $name:ident: $type:ty = $key:expr;)+) => {
         $($(#[doc = $doc])+ pub(crate) static $name: Setting<$type> =
-            $key.of(concat!($($doc, "\n"),+));)+
+            $key.with_doc(concat!($($doc, "\n"),+));)+
 
         /// All settings, in the order in which they are shown.
         pub(crate) static TABLE: &[&Key] = &[$(&$name.key),+];
@@ -26,178 +27,205 @@ macro_rules! settings {
 }
 
 settings! {
-    /// This node's id: from 1 on, unique in the cluster, never reused.
+    /// The node's id: 1 or higher, unique in the cluster, and never reused.
     ID: u64 = Key::node("id").required().check(node_id);
 
-    /// The cluster's name; data directories and connections are checked against it.
+    /// The name of the cluster. Data directories and connections are checked against it.
     CLUSTER: String = Key::node("cluster").required().check(not_empty);
 
-    /// Who founds the cluster, with the addresses of their peer ports, this node included. Later
-    /// starts may leave it out; who belongs to the cluster then is changed with `add`, `remove` and
-    /// `replace`. Without it and `join` the node founds a cluster of its own. The layer that names
-    /// one names all.
+    /// The founders of the cluster, including this node, with the addresses of their peer ports.
+    /// Later starts may omit it, and members are then changed with `add`, `remove` and `replace`.
+    /// Without `peers` and `join`, the node founds a cluster of its own. If several sources name
+    /// peers, only the one with the highest precedence counts.
     PEERS: Peers = Key::node("peers");
 
-    /// Peer ports of the cluster that this node joins, once `add` has let it in there. It needs
-    /// `listen`. Later starts may leave it out.
+    /// The peer ports of a cluster that this node joins. The node becomes a member once `add` has
+    /// been run there. Requires `listen`. Later starts may omit it.
     JOIN: Addresses = Key::node("join");
 
-    /// Where to listen to peers; what `peers` says of this node if not given. Without either the
-    /// node has no peer port.
+    /// The address on which the node accepts connections from peers. Default: the node's address in
+    /// `peers`. Without either, the node has no peer port.
     LISTEN: Address = Key::node("listen");
 
-    /// Where peers reach this node, by address or name, if that is not where it listens.
+    /// The address or name at which peers reach this node, if it is not the one on which it
+    /// listens.
     ADVERTISE: Address = Key::node("advertise");
 
-    /// Where to serve HTTP; not at all if not given.
+    /// The address on which the node serves HTTP. Without it, the node does not serve HTTP.
     HTTP: Address = Key::node("http");
 
-    /// Names under which a reverse proxy passes requests on, with commas: `counter.example`.
-    /// Requests that name another machine are refused, since web pages from anywhere could make a
-    /// browser send them. Name only those for which the proxy checks who calls.
+    /// The host names under which a reverse proxy forwards requests, separated by commas:
+    /// `counter.example`. Requests that name another machine are refused, because any web page can
+    /// make a browser send them. Name only hosts for which the proxy checks who is calling.
     HTTP_HOSTS: String = Key::node("http_hosts").check(not_empty);
 
-    /// Where the node keeps its data. A relative path starts where the process does.
+    /// The directory for the node's data. A relative path starts at the working directory of the
+    /// process.
     DATA: PathBuf = Key::node("data").required().check(not_empty);
 
-    /// The shortest time without a leader's word after which a replica campaigns; each is drawn
-    /// from this to twice this. It is also how long a client waits before it asks again.
+    /// The shortest time without a message from a leader after which a replica campaigns. Each
+    /// timeout is drawn at random between this value and twice this value. A client also waits this
+    /// long before it sends a request again.
     ELECTION_TIMEOUT: Duration = Key::node("election_timeout").default("1s").dev("300ms");
 
-    /// How often a leader is heard; at most a third of the election timeout.
+    /// The interval between a leader's heartbeats. It must be at most a third of
+    /// `election_timeout`.
     HEARTBEAT: Duration = Key::node("heartbeat").default("100ms").dev("60ms");
 
-    /// The protocol that replicates the group: raft or multi_paxos. All members must have the same,
-    /// and it stays for as long as the group has data.
+    /// The protocol that replicates the group: raft or multi_paxos. All members must use the same
+    /// one. It cannot be changed while the group has data.
     PROTOCOL: Protocol = Key::group("protocol").default("raft").check(choice::<Protocol>);
 
-    /// How many acceptors must promise before a proposer leads, under multi_paxos; a majority if
-    /// not given. With `phase2` it must be more than there are, and all members should have the
-    /// same.
+    /// The number of groups of a family, up to 1024. The keys of the family are spread over them.
+    /// All nodes must use the same number. It cannot be changed after the family was founded.
+    GROUPS: u64 = Key::group("groups").default("4").check(above_zero);
+
+    /// What the group does if a transaction stays in doubt because its home group cannot be reached:
+    /// wait, commit or abort. If the home has decided otherwise, the transaction takes effect only
+    /// in part. `tx list` shows these decisions until `tx forget`.
+    HEURISTIC_DECISION: HeuristicDecision =
+        Key::group("heuristic_decision").default("wait").check(choice::<HeuristicDecision>);
+
+    /// How long the group waits for the home group before `heuristic_decision` applies.
+    HEURISTIC_AFTER: Duration = Key::group("heuristic_after").default("3600s");
+
+    /// The number of acceptors that must promise before a proposer leads, with multi_paxos.
+    /// Default: a majority. The sum of `phase1` and `phase2` must be greater than the number of
+    /// acceptors. All members should use the same value.
     PHASE1: u64 = Key::group("phase1").check(above_zero);
 
-    /// How many acceptors must accept a command, under multi_paxos; a majority if not given. Fewer
-    /// wait for fewer disks, and the more must be there to elect a leader.
+    /// The number of acceptors that must accept a command, with multi_paxos. Default: a majority.
+    /// With a lower number, commands wait for fewer disks, but more acceptors must be available to
+    /// elect a leader.
     PHASE2: u64 = Key::group("phase2").check(above_zero);
 
-    /// Where this node has the group's roles, under multi_paxos: `together` in one actor, `apart`
-    /// in three on the node's thread, or with a thread of its own for the `acceptor`, the
-    /// `learner`, or each of both (`threads`). Each node may have its own.
+    /// The actors and threads for the group's roles on this node, with multi_paxos. With
+    /// `together`, one actor has all roles. With `apart`, three actors share the node's thread.
+    /// With `acceptor` or `learner`, this role has a thread of its own, and with `threads` each of
+    /// these two has one. Nodes may use different values.
     PLACEMENT: Placement = Key::group("placement").default("together").check(choice::<Placement>);
 
-    /// The protocol by which the cluster makes decisions: paxos or fast_paxos. With fast_paxos one
-    /// that nobody contests takes one round trip instead of two, while about three quarters of the
-    /// founders are there: all of three, four of five. All nodes must have the same, and it stays
-    /// for as long as there are decisions.
+    /// The protocol for the cluster's decisions: paxos or fast_paxos. With fast_paxos, a decision
+    /// without competing values takes one round trip instead of two, while about three quarters of
+    /// the founders are available: all of three, four of five. All nodes must use the same
+    /// protocol. It cannot be changed while there are decisions.
     DECISIONS_PROTOCOL: DecisionProtocol =
         Key::node("decisions.protocol").default("paxos").check(choice::<DecisionProtocol>);
 
-    /// The deadline of calls that name none.
+    /// The deadline of calls that do not set one.
     DEADLINE: Duration = Key::group("deadline").default("5s").check(above_zero);
 
-    /// Whether a replica asks a majority before it campaigns, so that one that was cut off ends no
-    /// tenure when it comes back. All members should have the same.
+    /// Whether a replica asks a majority before it campaigns. Then a replica that was cut off does
+    /// not depose a working leader when it comes back. All members should use the same value.
     PRE_VOTE: bool = Key::group("pre_vote").default("true");
 
-    /// Whether a leader that has heard of no majority for an election timeout steps down, and
-    /// voters refuse others while they hear of a leader. All members should have the same.
+    /// Whether a leader steps down after an election timeout without answers from a majority. It
+    /// also makes voters refuse other candidates while they receive messages from a leader. All
+    /// members should use the same value.
     CHECK_QUORUM: bool = Key::group("check_quorum").default("true");
 
-    /// Whether the members keep leases, by which the leader answers queries that are read so from
-    /// its own state: voters tell it for how long they refuse others their votes. It needs
-    /// `check_quorum`, and clocks that keep `clock_drift`. All members should have the same. Before
-    /// a member is started with a shorter `election_timeout`, or without `check_quorum`, it is to
-    /// be turned off on all.
+    /// Whether the members use leases. With a lease, the leader answers queries of the level
+    /// `lease` from its own state, because voters have told it for how long they refuse other
+    /// candidates. Requires `check_quorum`, and clocks that keep the limit `clock_drift`. All
+    /// members should use the same value. Before a member is restarted with a shorter
+    /// `election_timeout`, or without `check_quorum`, leases must be turned off on all members.
     LEASE: bool = Key::group("lease").default("false");
 
-    /// By how many hundredths, at most, the clocks of two members differ in rate, from 1 to 50;
-    /// leases are shorter by so much. On Linux and macOS a machine may be suspended; a virtual one
-    /// that its host stops, so that its clocks stand still, keeps no bound.
+    /// The maximum difference in rate between the clocks of two members, in percent, from 1 to 50.
+    /// Leases are shorter by this share. On Linux and macOS, a machine may be suspended. A virtual
+    /// machine whose clocks stop while its host pauses it exceeds any limit.
     CLOCK_DRIFT: u64 = Key::group("clock_drift").default("10").check(clock_drift);
 
-    /// How much this node is preferred as a leader, from 0 to 255. Without a leader, a replica of
-    /// priority 100 campaigns after one to two election timeouts. A higher priority narrows that,
-    /// to 1.25 at 255; a lower one delays it, by a hundredth of an election timeout for each step;
-    /// one of priority 0 campaigns after five to six, when no other has. Without `pre_vote` all
-    /// campaign after one to two. And a leader hands over to a node of higher priority that has
-    /// caught up, and has been heard of for ten election timeouts without a gap.
+    /// The node's priority as a leader, from 0 to 255. Without a leader, a replica of priority 100
+    /// campaigns after one to two election timeouts. A higher priority narrows this range, which
+    /// ends at 1.25 election timeouts for priority 255. A lower priority delays the campaign by a
+    /// hundredth of an election timeout for each step. A replica of priority 0 campaigns after five
+    /// to six election timeouts, if no other replica has. Without `pre_vote`, all replicas campaign
+    /// after one to two. A leader also transfers leadership to a node of higher priority that has
+    /// caught up, and that has been in contact for ten election timeouts without a gap.
     PRIORITY: u64 = Key::group("priority").default("100").check(priority);
 
-    /// The version of its program that the group is raised to at most. If not given, it is raised
-    /// to the latest that all members have, and until then one can go back to the former release.
+    /// The highest version of its program to which the group is raised. Default: the latest version
+    /// that all members have. Until the group is raised, its members can go back to the previous
+    /// release.
     VERSION_MAX: u64 = Key::group("version_max").check(above_zero);
 
-    /// How long a node may take to end once it is asked to: to hand over what it leads, to answer
-    /// what is in flight, and to write what waits for the disk.
+    /// The maximum time for a node's shutdown. In this time the node transfers its leaderships,
+    /// answers calls in progress, and writes waiting records to disk.
     SHUTDOWN_GRACE: Duration = Key::node("shutdown_grace").default("5s");
 
-    /// The bytes of commands after which a message of the log to a follower is full, up to 1MiB.
+    /// The number of bytes of commands after which a message with log entries is full, up to 1MiB.
     APPEND_BYTES_MAX: Size = Key::group("append_bytes_max").default("1MiB").check(append_bytes);
 
-    /// How many messages of the log a follower may owe an answer to. More fill a longer round trip.
+    /// The maximum number of messages with log entries that a follower has not answered.
+    /// Connections with a longer round-trip time need a higher value.
     APPEND_WINDOW: u64 = Key::group("append_window").default("64").check(above_zero);
 
-    /// How many bytes of commands a follower may owe an answer to. It bounds the memory that one
-    /// that is slow costs.
+    /// The maximum number of bytes of commands that a follower has not answered. It limits the
+    /// memory that a slow follower costs the leader.
     APPEND_WINDOW_BYTES: Size =
         Key::group("append_window_bytes").default("16MiB").check(above_zero);
 
-    /// How many commands, and how many reads, a leader has in flight before it refuses more.
+    /// The maximum number of commands, and of reads, in progress on a leader. At the limit, the
+    /// leader refuses more.
     PROPOSALS_MAX: u64 = Key::group("proposals_max").default("16384").check(above_zero);
 
-    /// How many bytes of commands a leader has in flight before it refuses more; 1MiB or more, so
-    /// that every command passes.
+    /// The maximum number of bytes of commands in progress on a leader. At the limit, the leader
+    /// refuses more. It must be at least 1MiB, so that the longest command can be accepted.
     PROPOSALS_BYTES_MAX: Size =
         Key::group("proposals_bytes_max").default("64MiB").check(proposals_bytes);
 
-    /// How many idempotency keys of the last day a leader keeps before it refuses new ones: none is
-    /// forgotten within its day. A million take 100MiB to 500MiB of memory, and go into each
-    /// snapshot. A group of sagas keeps as many keys of `start_once`, besides.
+    /// The maximum number of idempotency keys that a leader keeps. Each key is kept for a day. At
+    /// the limit, new keys are refused. A million keys take 100MiB to 500MiB of memory, and are
+    /// part of each snapshot. A group of sagas can have the same number of keys of `start_once` in
+    /// addition.
     IDEMPOTENCY_KEYS_MAX: u64 =
         Key::group("idempotency_keys_max").default("1048576").check(above_zero);
 
-    /// How many entries a learner may lack when it is let vote. With more it may hold up commits
-    /// for as long as it takes to catch up; with few it may never be let vote under load.
+    /// The maximum number of log entries that a learner may lack when it becomes a voter. With a
+    /// high value, the new voter may delay commits until it has caught up. With a low value, a
+    /// learner may never become a voter under load.
     CATCH_UP_SLACK: u64 = Key::group("catch_up_slack").default("1000");
 
-    /// After how many entries of its log a replica takes a snapshot, and lets the log before it go.
-    /// It does so up to a quarter earlier, on each node at another entry: taking one holds it up.
-    /// After one of more than a mebibyte, another is taken no sooner than as many bytes of commands
-    /// have come, or four times snapshot.bytes.
+    /// The number of log entries after which a replica takes a snapshot and removes the log before
+    /// it. The snapshot is taken up to a quarter earlier, at a different entry on each node,
+    /// because it delays the replica. After a snapshot of more than 1MiB, the next one waits until
+    /// as many bytes of commands have been committed, but at most four times `snapshot.bytes`.
     SNAPSHOT_EVERY: u64 = Key::group("snapshot.every").default("100000").check(above_zero);
 
-    /// After how many bytes of commands a replica takes a snapshot, however few entries they are;
-    /// up to a quarter earlier, as with snapshot.every.
+    /// The number of bytes of commands after which a replica takes a snapshot, however few entries
+    /// they are. The snapshot is taken up to a quarter earlier, as with `snapshot.every`.
     SNAPSHOT_BYTES: Size = Key::group("snapshot.bytes").default("64MiB").check(above_zero);
 
-    /// How many snapshots of a group are kept, besides those that peers are being sent.
+    /// The number of snapshots that are kept for each group. Snapshots that are being sent to peers
+    /// are kept in addition.
     SNAPSHOT_KEEP: u64 = Key::group("snapshot.keep").default("2").check(above_zero);
 
-    /// Whether the group's state has a thread of its own: one that is large to copy or slow to
-    /// apply then holds up nothing but its own callers.
+    /// Whether the group's state has a thread of its own. A state that is large to copy or slow to
+    /// apply then delays only its own callers.
     OWN_THREAD: bool = Key::group("own_thread").default("false");
 
-    /// Whether a group that has nothing to do comes to rest: its leader sends no heartbeats, and
-    /// its followers wait for none while the leader's node is heard of.
+    /// Whether an idle group stops its heartbeats. Its followers then expect none while the
+    /// leader's node is alive.
     REST: bool = Key::group("rest").default("true");
 
-    /// How long a file of the journal is: the grain in which space is given back, and the bound of
-    /// the longest record. A multiple of 512, from 5MiB to 1GiB.
+    /// The size of each journal file. Disk space is freed in units of this size, and no record can
+    /// be longer. It must be a multiple of 512, from 5MiB to 1GiB.
     JOURNAL_SEGMENT: Size =
         Key::node("journal.segment_bytes").default("16MiB").check(segment);
 
-    /// Which events are logged to standard error: a level, or parts of the program with theirs, as
-    /// info,consensus_actors=trace.
+    /// The events that are logged to standard error: a level, or levels for parts of the program,
+    /// such as info,consensus_actors=trace.
     LOG: String = Key::node("log").default("info,actix_server=warn").check(log_filter);
 
-    /// The HTTP address of the node that `status` and `call` ask. If not given, the `http` of the
-    /// file, of its first node that has one, then 127.0.0.1:4701.
+    /// The HTTP address of the node that commands such as `status` and `call` use. Default: `http`
+    /// in the configuration, or that of the first node that has one there, then 127.0.0.1:4701.
     ADDR: Address = Key::tool("addr");
 }
 
 fn node_id(value: &Value) -> Result<(), String> {
     match value {
-        Value::Count(0) => Err("0 is no node id; ids count from 1".to_owned()),
+        Value::Count(0) => Err("0 is not a node id; ids start at 1".to_owned()),
         _ => Ok(()),
     }
 }
@@ -224,13 +252,13 @@ fn choice<T: Choice>(value: &Value) -> Result<(), String> {
     if known().any(|known| known == name) {
         return Ok(());
     }
-    let (what, meant) = (T::WHAT, did_you_mean(name, known()));
+    let (what, meant) = (T::NOUN, did_you_mean(name, known()));
     Err(format!("there is no {what} {name:?}{meant}; there are {}", listed(known())))
 }
 
 fn priority(value: &Value) -> Result<(), String> {
     match value {
-        Value::Count(256..) => Err("priorities go from 0 to 255".to_owned()),
+        Value::Count(256..) => Err("it must be from 0 to 255".to_owned()),
         _ => Ok(()),
     }
 }
@@ -238,36 +266,36 @@ fn priority(value: &Value) -> Result<(), String> {
 fn clock_drift(value: &Value) -> Result<(), String> {
     match value {
         Value::Count(1..=50) => Ok(()),
-        _ => Err("clocks differ in rate by 1 to 50 hundredths; 10 is usual".to_owned()),
+        _ => Err("it must be from 1 to 50 percent; 10 is usual".to_owned()),
     }
 }
 
 fn log_filter(value: &Value) -> Result<(), String> {
     let filter = tracing_subscriber::EnvFilter::try_new(value.to_string());
-    filter.map(drop).map_err(|error| format!("{error}; write a level, as info"))
+    filter.map(drop).map_err(|error| format!("{error}; write a level, such as info"))
 }
 
 fn append_bytes(value: &Value) -> Result<(), String> {
-    // With what surrounds commands, and with a last one that is as long as may be, a frame is not
-    // full yet.
+    // A frame has room for more than this, because a message also contains data other than
+    // commands, and its last command may have the maximum length.
     const MAX: u64 = FRAME_BYTES_MAX as u64 / 4;
     match value {
         Value::Size(1..=MAX) => Ok(()),
-        _ => Err("it must fit into a frame; set 1MiB or less, and above zero".to_owned()),
+        _ => Err("it must be above zero and at most 1MiB, to fit into a frame".to_owned()),
     }
 }
 
 fn proposals_bytes(value: &Value) -> Result<(), String> {
     match value {
         Value::Size(bytes) if *bytes < COMMAND_BYTES_MAX as u64 => {
-            Err("the longest command must pass; set 1MiB or more".to_owned())
+            Err("it must be 1MiB or more, to allow the longest command".to_owned())
         }
         _ => Ok(()),
     }
 }
 
-/// The shortest segment that holds the longest record: what a follower writes at once comes to it
-/// in one frame, and what a leader does is shorter.
+/// The minimum length of a segment, so that it can hold the longest record. A follower receives the
+/// entries of a record in one frame. The records of a leader are shorter.
 const SEGMENT_BYTES_MIN: usize = FRAME_BYTES_MAX + (1 << 20);
 
 fn segment(value: &Value) -> Result<(), String> {
@@ -276,7 +304,7 @@ fn segment(value: &Value) -> Result<(), String> {
     if bytes < SEGMENT_BYTES_MIN {
         let (record, segment) = (Size(FRAME_BYTES_MAX as u64), Size(SEGMENT_BYTES_MIN as u64));
         return Err(format!(
-            "the longest record must fit into a segment, and may take {}; set {} or more",
+            "a segment must have room for the longest record, which can take {}; set {} or more",
             record.into_value(),
             segment.into_value(),
         ));
@@ -292,20 +320,20 @@ mod tests {
     use super::*;
     use crate::config::kind::Kind;
 
-    // Goal: the table can be relied on: names are written alike and differ in every layer, all
-    // defaults can be read and pass their checks, and every entry says what it is.
+    // Goal: the table is consistent. Names follow the same rules and are unique in every source,
+    // all defaults can be read and pass their checks, and every setting has a description.
     #[test]
-    fn the_table_is_in_order() {
-        let mut spelled = BTreeSet::new();
+    fn table_is_consistent() {
+        let mut spellings = BTreeSet::new();
         for key in TABLE {
             let small = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b"_.".contains(&b);
             assert!(key.name.bytes().all(small), "{}", key.name);
             assert!(!key.name.contains("__"), "{}: two underscores are a section", key.name);
             for spelling in [key.flag(), key.variable()] {
-                assert!(spelled.insert(spelling.clone()), "{spelling} is there twice");
+                assert!(spellings.insert(spelling.clone()), "{spelling} is there twice");
             }
             for text in [key.default, key.dev].into_iter().flatten() {
-                let value = key.kind.read(text).expect("a default can be read");
+                let value = key.kind.parse(text).expect("a default can be read");
                 assert_eq!((key.check)(&value), Ok(()), "{}", key.name);
                 assert_eq!(value.to_string(), text, "{} is written as it is shown", key.name);
             }
@@ -318,11 +346,11 @@ mod tests {
         assert_eq!(JOURNAL_SEGMENT.key.flag(), "journal-segment-bytes");
     }
 
-    // Goal: whatever a leader sends in one frame, its followers can write, with the shortest
-    // segments that may be set and with the default.
+    // Goal: a follower can write everything that a leader sends in one frame, with the shortest
+    // allowed segments and with the default.
     #[test]
     fn every_segment_holds_the_longest_record() {
-        let read = |text: &str| Kind::Size.read(text).expect("a size");
+        let read = |text: &str| Kind::Size.parse(text).expect("a size");
         let default = JOURNAL_SEGMENT.key.default.expect("there is a default");
         for (text, may_be) in [(default, true), ("5MiB", true), ("5242368", false)] {
             let value = read(text);

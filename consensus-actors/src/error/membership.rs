@@ -1,61 +1,64 @@
-//! The texts of refused changes of the membership, and of refused transfers of the lead.
+//! The messages for refused membership changes and refused transfers of leadership.
 
 use consensus_core::{ChangeError, TransferError};
 
 use super::Code;
 
-/// Words why a leader of `group` does not hand over.
-pub(super) fn words_of_transfer(error: &TransferError, group: &str) -> (Code, String) {
+/// Returns the code and message for a refused transfer of the leadership of `group`.
+pub(super) fn describe_transfer_error(error: &TransferError, group: &str) -> (Code, String) {
     match error {
         TransferError::NotAVoter { to } => (
             Code::NotAVoter,
             format!(
-                "{to} is no voting member of {group:?} and cannot lead it; name one of the members \
+                "{to} is not a voter of {group:?} and cannot lead it; choose one of the members \
                  that `status` lists"
             ),
         ),
         TransferError::NoFollower => (
             Code::NoSuccessor,
             format!(
-                "the leader of {group:?} has heard of no other node for an election timeout, so \
-                 nobody could take over; start the missing nodes, then ask again"
+                "the leader of {group:?} has received nothing from other nodes for an election \
+                 timeout, so no node can take over; start the missing nodes, then try again"
             ),
         ),
         TransferError::UnderWay { to } => (
             Code::TransferUnderWay,
-            format!("the lead of {group:?} is on its way to {to}; ask again when it is there"),
+            format!(
+                "leadership of {group:?} is being transferred to {to}; try again when the transfer \
+                 is over"
+            ),
         ),
         TransferError::Aborted { to } => (
             Code::TransferAborted,
             format!(
-                "{to} did not take the lead of {group:?} within an election timeout, or would not, so \
-                 the former leader goes on; see that {to} runs and has caught up and that its disk \
-                 is well, then ask again"
+                "{to} did not become leader of {group:?} within an election timeout, so the \
+                 previous leader continues; check that {to} runs, has caught up and can write to \
+                 its disk, then try again"
             ),
         ),
         other => (Code::TransferAborted, other.to_string()),
     }
 }
 
-/// Words why the membership of `group` does not change.
-pub(super) fn words_of_change(error: &ChangeError, group: &str) -> (Code, String) {
+/// Returns the code and message for a refused membership change of `group`.
+pub(super) fn describe_change_error(error: &ChangeError, group: &str) -> (Code, String) {
     match error {
         ChangeError::Underway | ChangeError::NotReady => (
             Code::ChangeUnderWay,
-            format!("another change of {group:?} is under way; call again when it is over"),
+            format!("another change of {group:?} is in progress; call again when it is over"),
         ),
         ChangeError::CatchingUp { node, matched, last } => (
             Code::CatchingUp,
             format!(
                 "{node} has {matched} of the {last} log entries of {group:?} and cannot vote yet; \
-                 see that it runs, and call again when it has caught up"
+                 check that it runs, and call again when it has caught up"
             ),
         ),
         ChangeError::NoMajority { voters, heard } => (
             Code::NoMajority,
             format!(
-                "of the {voters} voters that {group:?} would have then, {heard} are up: nothing \
-                 could be written any more; start the others first, or replace those that are lost"
+                "of the {voters} voters that {group:?} would have after the change, {heard} are \
+                 up: no command could be committed; start the others first, or replace lost nodes"
             ),
         ),
         ChangeError::Retired { node } => (
@@ -66,8 +69,8 @@ pub(super) fn words_of_change(error: &ChangeError, group: &str) -> (Code, String
         ),
         ChangeError::NotAMember { node } => (
             Code::NotAMember,
-            format!("{node} is no member of {group:?}; name one of those that `members` lists"),
+            format!("{node} is not a member of {group:?}; `members` lists the members"),
         ),
-        other => (Code::BadChange, format!("{group:?} does not change: {other}")),
+        other => (Code::BadChange, format!("the members of {group:?} cannot change: {other}")),
     }
 }

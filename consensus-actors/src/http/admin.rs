@@ -1,4 +1,4 @@
-//! What operators ask of a group.
+//! Operators' requests to a group.
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use consensus_core::{Index, NodeId, client::Admin};
@@ -11,14 +11,14 @@ use crate::{
     node::Shared,
 };
 
-/// Whom to hand over to: the best fit if it names nobody.
+/// The new leader. Without one, the most suitable node is chosen.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Transfer {
     to: Option<NodeId>,
 }
 
-/// Hands the lead of a group over, and answers with who leads then.
+/// Transfers the leadership of a group, and answers with the new leader.
 pub(super) async fn transfer(
     node: web::Data<Shared>,
     group: web::Path<String>,
@@ -26,19 +26,19 @@ pub(super) async fn transfer(
     body: web::Bytes,
 ) -> Result<HttpResponse> {
     let group = node.group(&group)?;
-    let Transfer { to } = if body.is_empty() { in_url(&request)? } else { in_body(&body)? };
+    let Transfer { to } = if body.is_empty() { read_url(&request)? } else { read_body(&body)? };
     let leader = group.admin(Admin::Transfer { to }, deadline(&request)?).await?.reply;
     Ok(HttpResponse::Ok().json(json!({ "leader": leader })))
 }
 
-/// The entry that is passed over.
+/// The entry to skip.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct PassOver {
     index: u64,
 }
 
-/// Has all replicas pass over an entry at which they have stopped, since no program can read it.
+/// Makes all replicas skip an entry at which they have stopped because no program can read it.
 pub(super) async fn pass_over(
     node: web::Data<Shared>,
     group: web::Path<String>,
@@ -47,8 +47,8 @@ pub(super) async fn pass_over(
     let group = node.group(&group)?;
     let query = web::Query::<PassOver>::from_query(request.query_string()).map_err(|error| {
         let message = format!(
-            "the URL does not say which entry to pass over: {error}; write ?index=12, with the index \
-             that `status` gives as the one at which the group has stopped"
+            "the URL does not say which entry to skip: {error}; add ?index=12, with the index at \
+             which the group has stopped, as `status` shows it"
         );
         Error::new(Code::InvalidArgument, message)
     })?;
@@ -57,22 +57,22 @@ pub(super) async fn pass_over(
     Ok(HttpResponse::Ok().json(json!({ "passed_over": index })))
 }
 
-fn in_url(request: &HttpRequest) -> Result<Transfer> {
+fn read_url(request: &HttpRequest) -> Result<Transfer> {
     let transfer = web::Query::from_query(request.query_string());
     transfer.map(web::Query::into_inner).map_err(|error| {
         let message = format!(
-            "the URL does not say whom to hand over to: {error}; write ?to=2, or nothing for whoever \
-             is fit best"
+            "the URL does not name a valid new leader: {error}; add ?to=2, or leave it out to let \
+             the leader choose"
         );
         Error::new(Code::InvalidArgument, message)
     })
 }
 
-fn in_body(body: &[u8]) -> Result<Transfer> {
+fn read_body(body: &[u8]) -> Result<Transfer> {
     serde_json::from_slice(body).map_err(|error| {
         let message = format!(
-            "the body does not say whom to hand over to: {error}; send {{\"to\":2}}, or no body for \
-             whoever is fit best"
+            "the body does not name a valid new leader: {error}; send {{\"to\":2}}, or no body to \
+             let the leader choose"
         );
         Error::new(Code::MalformedBody, message)
     })

@@ -1,8 +1,8 @@
-//! Changing who takes part: in all groups of the cluster, or in one.
+//! Membership changes, in all groups of the cluster or in one.
 
 use std::{sync::Arc, time::Duration};
 
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::{Handler, HttpRequest, HttpResponse, web};
 use consensus_core::{NodeId, client::Admin, replica::Versions};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -10,34 +10,34 @@ use serde_json::{Value, json};
 use super::{deadline, members};
 use crate::{
     error::{Code, Error, Result},
-    node::{Effect, Group, MembershipRequest, Part, Shared},
-    transport::{Shown, Standing, look},
+    node::{Effect, Group, MemberRole, MembershipRequest, Shared},
+    transport::{NodeInfo, Standing, query_address},
 };
 
-/// How long a change may take before the answer is that it goes on.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a request waits for a change. After that, the answer says that the change continues.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What is asked for, in the URL or the body.
+/// The arguments of a request, in the URL or the body.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Asked {
-    /// The node that comes.
+struct ChangeArguments {
+    /// The new node.
     id: Option<NodeId>,
-    /// Where it listens to its peers; where it was heard of if not given.
+    /// The new node's address for peers. Default: the address that this node knows.
     address: Option<String>,
-    r#as: Option<Part>,
-    /// The only group that changes.
+    r#as: Option<MemberRole>,
+    /// The only group whose membership changes.
     group: Option<String>,
-    /// Only tells what the change would do.
+    /// Whether to return only the effect of the change, without making it.
     preview: Option<bool>,
 }
 
-impl Asked {
+impl ChangeArguments {
     fn read(request: &HttpRequest, body: &[u8]) -> Result<Self> {
         let refused = |code, error: String| {
             let message = format!(
-                "it is not clear what is to change: {error}; send {{\"id\":4,\
-                 \"address\":\"127.0.0.1:4804\"}}, and ?preview=true to see what it would do"
+                "the request does not describe a membership change: {error}; send {{\"id\":4,\
+                 \"address\":\"127.0.0.1:4804\"}}, or add ?preview=true to see only the effect"
             );
             Error::new(code, message)
         };
@@ -58,10 +58,11 @@ impl Asked {
         })
     }
 
-    /// Returns who comes and where it listens, which a node that waits to be added has said.
-    fn newcomer(&self, node: &Shared) -> Result<(NodeId, String)> {
+    /// Returns the id and address of the new node. A node that waits to be added has reported its
+    /// address.
+    fn new_node(&self, node: &Shared) -> Result<(NodeId, String)> {
         let id = self.id.ok_or_else(|| {
-            let message = "no id is given for the node that comes; choose one that was never used";
+            let message = "the id of the new node is missing; choose one that was never used";
             Error::new(Code::InvalidArgument, message)
         })?;
         let known = || node.identity.addresses().remove(&id);
@@ -69,7 +70,7 @@ impl Asked {
             self.address.clone().or_else(|| node.identity.peer_table.waiting().remove(&id));
         let address = address.or_else(known).ok_or_else(|| {
             let message = format!(
-                "{id} has not been heard of, so its address must be given; or start it first, with \
+                "the address of {id} is unknown; give the address, or start the node first, with \
                  --join"
             );
             Error::new(Code::InvalidArgument, message)
@@ -78,10 +79,10 @@ impl Asked {
     }
 }
 
-/// Reads the id of a member in a path.
-fn member(text: &str) -> Result<NodeId> {
+/// Parses the id of a member in a path.
+fn parse_member_id(text: &str) -> Result<NodeId> {
     text.parse().map_err(|error| {
-        Error::new(Code::InvalidArgument, format!("{text:?} names no member: {error}"))
+        Error::new(Code::InvalidArgument, format!("{text:?} is not the id of a member: {error}"))
     })
 }
 
@@ -91,98 +92,85 @@ pub(super) async fn add(
     request: HttpRequest,
     body: web::Bytes,
 ) -> Result<HttpResponse> {
-    let asked = Asked::read(&request, &body)?;
-    let (id, address) = asked.newcomer(&node)?;
-    let wish = MembershipRequest::Add { node: id, address, part: asked.r#as.unwrap_or_default() };
-    carry_out(&node, wish, asked, &request).await
+    let arguments = ChangeArguments::read(&request, &body)?;
+    let (id, address) = arguments.new_node(&node)?;
+    let role = arguments.r#as.unwrap_or_default();
+    let change_request = MembershipRequest::Add { node: id, address, role };
+    carry_out(&node, change_request, arguments, &request).await
 }
 
-/// Lets a learner vote.
-pub(super) async fn promote(
-    node: web::Data<Shared>,
-    id: web::Path<String>,
-    request: HttpRequest,
-    body: web::Bytes,
-) -> Result<HttpResponse> {
-    let asked = Asked::read(&request, &body)?;
-    carry_out(&node, MembershipRequest::Promote { node: member(&id)? }, asked, &request).await
+/// The arguments of the handler for one member.
+type MemberRequest = (web::Data<Shared>, web::Path<String>, HttpRequest, web::Bytes);
+
+/// Returns a handler that promotes, demotes or removes the member in the path. `change` creates the
+/// membership request from the member's id.
+pub(super) fn change_member(
+    change: fn(NodeId) -> MembershipRequest,
+) -> impl Handler<MemberRequest, Output = Result<HttpResponse>> {
+    use web::{Bytes, Data, Path};
+
+    move |node: Data<Shared>, id: Path<String>, request: HttpRequest, body: Bytes| async move {
+        let arguments = ChangeArguments::read(&request, &body)?;
+        carry_out(&node, change(parse_member_id(&id)?), arguments, &request).await
+    }
 }
 
-/// Lets a voter follow only.
-pub(super) async fn demote(
-    node: web::Data<Shared>,
-    id: web::Path<String>,
-    request: HttpRequest,
-    body: web::Bytes,
-) -> Result<HttpResponse> {
-    let asked = Asked::read(&request, &body)?;
-    carry_out(&node, MembershipRequest::Demote { node: member(&id)? }, asked, &request).await
-}
-
-/// Removes a member.
-pub(super) async fn remove(
-    node: web::Data<Shared>,
-    id: web::Path<String>,
-    request: HttpRequest,
-    body: web::Bytes,
-) -> Result<HttpResponse> {
-    let asked = Asked::read(&request, &body)?;
-    carry_out(&node, MembershipRequest::Remove { node: member(&id)? }, asked, &request).await
-}
-
-/// Puts another node in the place of a member.
+/// Replaces a member with another node.
 pub(super) async fn replace(
     node: web::Data<Shared>,
     dead: web::Path<String>,
     request: HttpRequest,
     body: web::Bytes,
 ) -> Result<HttpResponse> {
-    let asked = Asked::read(&request, &body)?;
-    let (new, address) = asked.newcomer(&node)?;
+    let arguments = ChangeArguments::read(&request, &body)?;
+    let (new, address) = arguments.new_node(&node)?;
     carry_out(
         &node,
-        MembershipRequest::Replace { dead: member(&dead)?, new, address },
-        asked,
+        MembershipRequest::Replace { dead: parse_member_id(&dead)?, new, address },
+        arguments,
         &request,
     )
     .await
 }
 
-/// A group that is to change.
-struct Affected {
+/// A group whose membership is to be changed.
+struct AffectedGroup {
     name: String,
     group: Arc<dyn Group>,
-    /// What the change does to its quorum; `None` if it has happened.
+    /// The effect on the group's quorum. `None` if the change has already been made.
     effect: Option<Effect>,
 }
 
-/// Checks a change in all groups before it begins in any, and carries it out unless only its effect
-/// was asked for.
+/// Checks a change in all groups before it starts in any of them. Then makes the change, unless
+/// only its effect was requested.
 async fn carry_out(
     node: &Shared,
-    wish: MembershipRequest,
-    asked: Asked,
+    change_request: MembershipRequest,
+    arguments: ChangeArguments,
     request: &HttpRequest,
 ) -> Result<HttpResponse> {
-    node.check_part()?;
-    let affected = judge(node, &wish, asked.group.as_deref()).await?;
-    let effect = describe(&wish, &affected);
-    if asked.preview == Some(true) {
+    node.check_membership()?;
+    let affected = check_change(node, &change_request, arguments.group.as_deref()).await?;
+    let effect = describe(&change_request, &affected);
+    if arguments.preview == Some(true) {
         let done = affected.iter().all(|it| it.effect.is_none());
         return Ok(HttpResponse::Ok().json(json!({ "done": done, "effect": effect })));
     }
 
-    let patience = deadline(request)?.unwrap_or(PATIENCE);
-    let begin = |it: Affected| (it.name.clone(), actix_web::rt::spawn(it.change(&wish, patience)));
+    let timeout = deadline(request)?.unwrap_or(CHANGE_TIMEOUT);
+    let begin = |it: AffectedGroup| {
+        (it.name.clone(), actix_web::rt::spawn(it.change(&change_request, timeout)))
+    };
     let begun: Vec<_> = affected.into_iter().map(begin).collect();
     let (mut parts, mut refused, mut all_done) = (Vec::<Value>::new(), None, true);
     for (name, answer) in begun {
         let done = match answer.await.map_err(Error::application)? {
             Ok(_) => true,
-            // It is on its way, or waits for a change that is.
+            // The change is in progress, or waits for another change.
             Err(error) if error.code() == Code::Deadline => false,
             Err(error) => {
-                refused = refused.or_else(|| Some(error.within(&format!("in group {name:?}: "))));
+                let place = format!("in group {name:?}: ");
+                refused = refused.or_else(|| Some(error.with_prefix(&place)));
                 false
             }
         };
@@ -197,69 +185,71 @@ async fn carry_out(
     Ok(response.json(body))
 }
 
-impl Affected {
-    /// Changes the group.
+impl AffectedGroup {
+    /// Makes the change in the group.
     fn change(
         self,
-        wish: &MembershipRequest,
-        patience: Duration,
+        change_request: &MembershipRequest,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Value>> + use<> {
         let Self { group, effect, .. } = self;
-        let (leader, leaver) = (group.status().1.leader, wish.leaver());
-        let hands_over = effect.is_some() && leader.is_some() && leader == leaver;
-        let change = Admin::Change(wish.change());
+        let (leader, outgoing_member) = (group.status().1.leader, change_request.outgoing_member());
+        let hands_over = effect.is_some() && leader.is_some() && leader == outgoing_member;
+        let change = Admin::Change(change_request.change());
         async move {
-            // A leader that goes would leave its followers to find that out; asked first, it loses
-            // no call. If nobody can take over, it steps down when the change is decided.
+            // If the leader is to be removed, it first transfers leadership. Otherwise its
+            // followers would have to detect that it is gone, and calls would fail. If no node can
+            // take over, the leader steps down when the change is committed.
             if hands_over {
-                group.admin(Admin::Transfer { to: None }, Some(patience)).await.ok();
+                group.admin(Admin::Transfer { to: None }, Some(timeout)).await.ok();
             }
-            // A change that seems to have happened here may not be committed: it is asked for.
-            Ok(group.admin(change, Some(patience)).await?.reply)
+            // A change that this node has applied may not be committed yet, so it is requested in
+            // any case.
+            Ok(group.admin(change, Some(timeout)).await?.reply)
         }
     }
 }
 
-/// Returns the groups that a change concerns, with what it does to each.
-async fn judge(
+/// Returns the groups that a change concerns, with its effect on each.
+async fn check_change(
     node: &Shared,
-    wish: &MembershipRequest,
+    change_request: &MembershipRequest,
     only: Option<&str>,
-) -> Result<Vec<Affected>> {
-    let groups = chosen(node, only)?;
-    if let Some((newcomer, address)) = wish.newcomer() {
-        let has = |group: &Arc<dyn Group>| group.status().1.membership.is_member(newcomer);
+) -> Result<Vec<AffectedGroup>> {
+    let groups = affected_groups(node, only)?;
+    if let Some((new_node, address)) = change_request.new_node() {
+        let has = |group: &Arc<dyn Group>| group.status().1.membership.is_member(new_node);
         if groups.iter().any(|(_, group)| !has(group)) {
-            check_newcomer(node, newcomer, address).await?;
+            check_new_node(node, new_node, address).await?;
         }
     }
     let is_up = |id: NodeId| id == node.id || node.identity.failure_detector.is_present(id);
     let affect = |(name, group): (String, Arc<dyn Group>)| {
-        let effect = wish.effect(&group.status().1.membership, is_up);
-        let effect =
-            effect.map_err(|error| Error::of_change(&error, &name).within(&format!("{wish}: ")))?;
-        Ok(Affected { name, group, effect })
+        let effect = change_request.effect(&group.status().1.membership, is_up);
+        let place = format!("{change_request}: ");
+        let effect = effect.map_err(|error| Error::of_change(&error, &name).with_prefix(&place))?;
+        Ok(AffectedGroup { name, group, effect })
     };
     groups.into_iter().map(affect).collect()
 }
 
-/// Returns the groups that are to change.
-fn chosen(node: &Shared, only: Option<&str>) -> Result<Vec<(String, Arc<dyn Group>)>> {
+/// Returns the groups whose membership is to be changed.
+fn affected_groups(node: &Shared, only: Option<&str>) -> Result<Vec<(String, Arc<dyn Group>)>> {
     if let Some(name) = only {
         return Ok(vec![(name.to_owned(), node.group(name)?)]);
     }
     let groups = node.groups();
     if groups.is_empty() {
-        let message = "this node hosts no group yet, so there is nobody to take part; call again";
+        let message = "this node hosts no group yet, so there are no members to change; call again";
         return Err(Error::new(Code::Starting, message));
     }
     Ok(groups.iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect())
 }
 
-/// Says what a change does: in one sentence where it does the same to all groups.
-fn describe(wish: &MembershipRequest, affected: &[Affected]) -> String {
+/// Describes the effect of a change, in one sentence if it is the same in all groups.
+fn describe(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
     let mut effects: Vec<(Effect, Vec<&str>)> = Vec::new();
-    for Affected { name, effect, .. } in affected {
+    for AffectedGroup { name, effect, .. } in affected {
         let Some(effect) = effect else { continue };
         match effects.iter_mut().find(|(known, _)| known == effect) {
             Some((_, names)) => names.push(name),
@@ -267,51 +257,51 @@ fn describe(wish: &MembershipRequest, affected: &[Affected]) -> String {
         }
     }
     match &effects[..] {
-        [] => format!("{wish} has been done"),
-        [(effect, _)] => format!("{wish} {effect}"),
+        [] => format!("{change_request} is already done"),
+        [(effect, _)] => format!("{change_request} {effect}"),
         _ => {
             let each = effects.iter();
             let each = each.map(|(effect, names)| format!("{effect} (in {})", names.join(", ")));
-            format!("{wish} {}", each.collect::<Vec<_>>().join("; "))
+            format!("{change_request} {}", each.collect::<Vec<_>>().join("; "))
         }
     }
 }
 
-/// Checks that the node that is to come is there, is the one that is meant, waits to be added, and
-/// hosts what it is to take part in: a member that is none would cost the quorum a vote.
-async fn check_newcomer(node: &Shared, id: NodeId, address: &str) -> Result {
+/// Checks that the new node can be reached, has the expected id, waits to be added, and hosts the
+/// groups that it is to join. A member that does not work would weaken the quorum.
+async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
     let number = id.number();
     let refused = |reason: String| Err(Error::new(Code::CannotJoin, reason));
-    let shown = match look(&node.network, &node.identity, address).await {
-        Ok(Shown { node, .. }) if node != id => {
+    let info = match query_address(&node.network, &node.identity, address).await {
+        Ok(NodeInfo { node, .. }) if node != id => {
             return refused(format!(
-                "{node} listens at {address}, not {id}; name that one, or give {id}'s own address"
+                "{node} listens at {address}, not {id}; use the id {node}, or the address of {id}"
             ));
         }
-        Ok(shown) => shown,
+        Ok(info) => info,
         Err(error) => {
             return refused(format!(
-                "{id} cannot be reached at {address} ({error}); start it first, with --id {number} \
-                 --join and --listen {address}"
+                "{id} cannot be reached at {address} ({error}); start it first, with --id \
+                 {number}, --join and --listen {address}"
             ));
         }
     };
     let is_ours = node.identity.addresses().contains_key(&id);
-    if shown.is_member && !is_ours {
+    if info.is_member && !is_ours {
         return refused(format!(
-            "{id} at {address} takes part in another cluster of that name already: it was not \
-             started with --join; give it an empty data directory, and --join"
+            "{id} at {address} is already a member of another cluster with this name, because it \
+             was not started with --join; start it with --join and an empty data directory"
         ));
     }
     let is_beyond_first =
         |group: &Arc<dyn Group>| group.release().versions.framework > Versions::FIRST.framework;
-    if shown.is_of_first_release() && node.groups().values().any(is_beyond_first) {
+    if info.is_of_first_release() && node.groups().values().any(is_beyond_first) {
         return refused(format!(
-            "{id} at {address} runs the first release of this framework, and this cluster goes by later \
-             rules; start a later release there, then call again"
+            "{id} at {address} runs the first release of this framework, which does not know the \
+             rules that this cluster uses; start a later release there, then call again"
         ));
     }
-    let missing = node.identity.peer_table.groups().difference(&shown.groups).count();
+    let missing = node.identity.peer_table.groups().difference(&info.groups).count();
     if missing > 0 && node.identity.peer_table.standing() == Standing::Member {
         return refused(format!(
             "{id} at {address} does not host {missing} of the groups of this node; start the same \
@@ -319,18 +309,18 @@ async fn check_newcomer(node: &Shared, id: NodeId, address: &str) -> Result {
         ));
     }
     let ours = node.identity.peer_table.protocols();
-    let mut both = shown.protocols.iter().filter_map(|(id, theirs)| Some((ours.get(id)?, theirs)));
+    let mut both = info.protocols.iter().filter_map(|(id, theirs)| Some((ours.get(id)?, theirs)));
     if let Some((ours, theirs)) = both.find(|(ours, theirs)| ours != theirs) {
         return refused(format!(
-            "{id} at {address} replicates by {theirs} what is replicated by {ours} here; start it \
-             with --protocol {ours}, and an empty data directory, then call again"
+            "{id} at {address} uses the protocol {theirs} for a group that uses {ours} here; start \
+             it with --protocol {ours} and an empty data directory, then call again"
         ));
     }
     Ok(())
 }
 
-/// Tells what part each member takes in a group.
-pub(super) fn parts(group: &dyn Group) -> Vec<Value> {
+/// Returns the role of each member in a group.
+pub(super) fn member_roles(group: &dyn Group) -> Vec<Value> {
     let (_, status, _) = group.status();
     let part = |member: NodeId| {
         let role = members::role(&status.membership, member);

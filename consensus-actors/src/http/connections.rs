@@ -1,4 +1,4 @@
-//! How many connections clients have: the process needs files of its own.
+//! The limit on HTTP connections from clients. The process needs to open files of its own, too.
 
 use std::{any::Any, sync::Arc};
 
@@ -13,33 +13,34 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{Code, Error};
 
-/// What a connection has: a place, or none where all are taken. It is free again when the
+/// The permit of a connection, or `None` if all permits were taken. It is released when the
 /// connection ends.
-struct Place(Option<OwnedSemaphorePermit>);
+struct ConnectionPermit(Option<OwnedSemaphorePermit>);
 
-/// Gives each connection a place, as long as there are any.
-pub(super) fn give_place(places: usize) -> impl Fn(&dyn Any, &mut Extensions) + Send + Sync {
-    let places = Arc::new(Semaphore::new(places));
+/// Gives each connection a permit, as long as there are any.
+pub(super) fn assign_permits(permits: usize) -> impl Fn(&dyn Any, &mut Extensions) + Send + Sync {
+    let permits = Arc::new(Semaphore::new(permits));
     move |_, extensions| {
-        extensions.insert(Place(Arc::clone(&places).try_acquire_owned().ok()));
+        extensions.insert(ConnectionPermit(Arc::clone(&permits).try_acquire_owned().ok()));
     }
 }
 
-/// Refuses what comes by a connection without a place, but for what load balancers ask, and closes
-/// it.
-pub(super) async fn refuse_beyond<B: MessageBody + 'static>(
+/// Refuses requests on a connection without a permit, and closes it. Health checks of load
+/// balancers are answered first.
+pub(super) async fn refuse_without_permit<B: MessageBody + 'static>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<BoxBody>, WebError> {
-    let has_place = request.conn_data::<Place>().is_none_or(|place| place.0.is_some());
-    if has_place {
+    let permit = request.conn_data::<ConnectionPermit>();
+    let has_permit = permit.is_none_or(|permit| permit.0.is_some());
+    if has_permit {
         return next.call(request).await.map(ServiceResponse::map_into_boxed_body);
     }
     let mut response = match request.path() {
         "/livez" | "/readyz" => next.call(request).await?.map_into_boxed_body(),
         _ => {
-            let message = "as many connections are open as this node takes; use one for many calls, \
-                           close others, or let the process have more files open (`ulimit -n`)";
+            let message = "this node has reached its maximum number of connections; reuse or close \
+                           connections, or raise the limit of open files (`ulimit -n`)";
             request.error_response(Error::new(Code::Busy, message))
         }
     };

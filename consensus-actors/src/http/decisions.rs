@@ -1,4 +1,4 @@
-//! `/v1/decisions/{name}`: what the cluster agrees upon once.
+//! `/v1/decisions/{name}`: values that the cluster decides on once.
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use serde_json::{Value, json};
@@ -8,10 +8,10 @@ use crate::{
     arguments::to_json,
     client::encode,
     error::{Code, Error, Result},
-    node::{Shared, checked},
+    node::{Shared, check_decision_name},
 };
 
-/// `PUT`: has something chosen, the body unless there is another value.
+/// `PUT`: proposes the value in the body. Answers with the decided value, which may be another one.
 pub(super) async fn decide(
     node: web::Data<Shared>,
     name: web::Path<String>,
@@ -22,22 +22,22 @@ pub(super) async fn decide(
         Error::new(Code::TooLarge, format!("the body cannot be read ({error}); send less"))
     })?;
     let value: Value = serde_json::from_slice(&body).map_err(|error| {
-        let message = format!("the body is no JSON: {error}; send the value, as 16 or \"eu\"");
+        let message = format!("the body is not JSON: {error}; send the value: 16 or \"eu\"");
         Error::new(Code::MalformedBody, message)
     })?;
-    let (name, value) = (checked(&name)?, encode(&value)?);
+    let (name, value) = (check_decision_name(&name)?, encode(&value)?);
     let chosen = node.decide(name, Some(value), deadline(&request)?).await?;
-    let chosen = chosen.expect("whoever proposes is told what is chosen");
+    let chosen = chosen.expect("a proposer receives the chosen value");
     Ok(HttpResponse::Ok().json(json!({ "value": to_json(&chosen)? })))
 }
 
-/// `GET`: tells what was chosen, if anything was.
+/// `GET`: returns the decided value, if there is one.
 pub(super) async fn decided(
     node: web::Data<Shared>,
     name: web::Path<String>,
     request: HttpRequest,
 ) -> Result<HttpResponse> {
-    let name = checked(&name)?;
+    let name = check_decision_name(&name)?;
     let chosen = node.decide(std::sync::Arc::clone(&name), None, deadline(&request)?).await?;
     let Some(chosen) = chosen else {
         let message = format!(

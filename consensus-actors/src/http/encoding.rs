@@ -1,6 +1,7 @@
-//! Refusing URLs that encode bytes which are no text.
+//! Refuses URLs that contain bytes which are not UTF-8.
 //!
-//! What cannot be read as UTF-8 would be replaced, and two keys or names would become one.
+//! Such bytes would be replaced when they are decoded, so two different keys or names could become
+//! equal.
 
 use actix_web::{
     Error as WebError,
@@ -12,13 +13,13 @@ use percent_encoding::percent_decode_str;
 
 use crate::error::{Code, Error};
 
-/// Passes a request on if its URL is text.
-pub(super) async fn refuse_no_text<B: MessageBody>(
+/// Passes a request on if its URL is valid UTF-8.
+pub(super) async fn refuse_invalid_utf8<B: MessageBody>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, WebError> {
     let uri = request.uri();
-    if is_text(uri.path()) && is_text(uri.query().unwrap_or_default()) {
+    if is_utf8(uri.path()) && is_utf8(uri.query().unwrap_or_default()) {
         return next.call(request).await;
     }
     let message = "the URL has bytes that are not UTF-8; encode text as UTF-8, and each of its bytes \
@@ -26,8 +27,8 @@ pub(super) async fn refuse_no_text<B: MessageBody>(
     Err(Error::new(Code::InvalidArgument, message).into())
 }
 
-/// Tells whether a part of a URL is UTF-8 once it is decoded.
-fn is_text(encoded: &str) -> bool {
+/// Returns whether a part of a URL is valid UTF-8 after decoding.
+fn is_utf8(encoded: &str) -> bool {
     percent_decode_str(encoded).decode_utf8().is_ok()
 }
 
@@ -35,16 +36,16 @@ fn is_text(encoded: &str) -> bool {
 mod tests {
     use super::*;
 
-    // Goal: text passes in whatever way it is encoded, and nothing else does.
+    // Goal: text is accepted in whatever way it is encoded, and all other bytes are refused.
     #[test]
-    fn text_is_told_from_other_bytes() {
+    fn only_valid_utf8_is_accepted() {
         for text in
             ["", "/v1/status", "key=a%20b", "key=%C3%A9", "key=é", "100%", "%zz", "%4", "%%41"]
         {
-            assert!(is_text(text), "{text}");
+            assert!(is_utf8(text), "{text}");
         }
         for other in ["key=%FF", "%C3", "%c3%28", "a%80b", "/%fe/%ff"] {
-            assert!(!is_text(other), "{other}");
+            assert!(!is_utf8(other), "{other}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Who takes part in the cluster, and changing it.
+//! The list of the cluster's members.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::node::{Group, Shared};
 
-/// Tells who takes part in which group, and how this node gets along with each.
+/// Returns the members with their groups, and the state of this node's contact with each.
 pub(super) async fn members(node: web::Data<Shared>) -> HttpResponse {
     let hosted: Vec<(String, Arc<dyn Group>)> = {
         let groups = node.groups();
@@ -23,20 +23,20 @@ pub(super) async fn members(node: web::Data<Shared>) -> HttpResponse {
         let is_led_here = status.role == "leader";
         let followers = if is_led_here { group.followers().await } else { Ok(Vec::new()) };
         let followers = followers.unwrap_or_default().into_iter().collect();
-        groups.push(Seen { name, status, followers });
+        groups.push(GroupView { name, status, followers });
     }
     HttpResponse::Ok().json(describe(&node, &groups))
 }
 
 /// A group as this node sees it.
-struct Seen {
+struct GroupView {
     name: String,
     status: Status,
-    /// How far the log of each follower is known to agree, if this node leads.
+    /// How far the log of each follower is known to match, if this node leads.
     followers: BTreeMap<NodeId, Index>,
 }
 
-fn describe(node: &Shared, groups: &[Seen]) -> Value {
+fn describe(node: &Shared, groups: &[GroupView]) -> Value {
     let peer_table = &node.identity.peer_table;
     let (peers, refusals) = (peer_table.peers(), peer_table.refusals());
     let failure_detector = &node.identity.failure_detector;
@@ -53,14 +53,15 @@ fn describe(node: &Shared, groups: &[Seen]) -> Value {
         let parts: Vec<Value> = groups
             .iter()
             .filter(|group| group.status.membership.is_member(*member))
-            .map(|group| part(group, *member))
+            .map(|group| describe_role(group, *member))
             .collect();
+        let last_frame_age = failure_detector.last_frame_age(*member);
         json!({
             "id": member.number(),
             "address": address.filter(|address| !address.is_empty()),
             "answers_here": is_here,
             "up": is_here || failure_detector.is_present(*member),
-            "heard_ms_ago": failure_detector.heard_ago(*member).map(|ago| ago.as_millis() as u64),
+            "heard_ms_ago": last_frame_age.map(|age| age.as_millis() as u64),
             "refusal": refusals.get(member).map(|refusal| &*refusal.reason),
             "groups": parts,
         })
@@ -83,9 +84,9 @@ fn describe(node: &Shared, groups: &[Seen]) -> Value {
     })
 }
 
-/// Tells what part a member takes in a group.
-fn part(group: &Seen, member: NodeId) -> Value {
-    let Seen { name, status, followers } = group;
+/// Describes the role of a member in a group.
+fn describe_role(group: &GroupView, member: NodeId) -> Value {
+    let GroupView { name, status, followers } = group;
     let membership = &status.membership;
     let matched = followers.get(&member);
     let joining = membership.joining().find(|(node, _)| *node == member);
@@ -100,7 +101,8 @@ fn part(group: &Seen, member: NodeId) -> Value {
     })
 }
 
-/// Returns what a member is to a group: in a joint configuration, what it will be.
+/// Returns the role of a member in a group. In a joint configuration, this is its role after the
+/// change.
 pub(super) fn role(membership: &Membership, member: NodeId) -> &'static str {
     if membership.is_witness(member) {
         "witness"

@@ -3,29 +3,44 @@
 //! ```text
 //! POST /v1/groups/{group}/commands/{name}   {"by":1}       -> {"reply":1}
 //! GET  /v1/groups/{group}/queries/{name}?key=a             -> {"reply":"1"}
+//! POST /v1/groups/{family}/keys/{key}/commands/{name}      the same for a state of a family
+//! GET  /v1/groups/{family}/keys/{key}/queries/{name}
+//! POST /v1/transactions                     {"calls":[..]} -> {"replies":[..]}
+//! GET  /v1/transactions                                    lists the unfinished transactions
+//! GET  /v1/transactions/{id}                               shows one
+//! POST /v1/transactions/{id}/{order}?reason=..             resolve or forget
 //! POST /v1/groups/{group}/transfer          {"to":2}       -> {"leader":2}
-//! POST /v1/groups/{group}/snapshots                        takes one, on this node
-//! GET  /v1/groups/{group}/snapshots                        those of this node
-//! GET  /v1/groups/{group}                                  what it offers
-//! GET  /v1/status                                          how the node and its groups stand
-//! GET  /v1/config                                          which settings count, and why
-//! GET  /v1/members                                         who takes part, and where
+//! POST /v1/groups/{group}/pass-over?index=12               skips an entry that cannot be read
+//! POST /v1/groups/{group}/snapshots                        takes a snapshot on this node
+//! GET  /v1/groups/{group}/snapshots                        lists the snapshots on this node
+//! GET  /v1/groups/{group}                                  lists the commands and queries
+//! GET  /v1/groups                                          lists the groups
+//! GET  /v1/status                                          state of the node and its groups
+//! GET  /v1/config                                          settings in use, with their sources
+//! GET  /v1/members                                         lists the members and their addresses
 //! POST /v1/members                          {"id":4,"address":"..","as":"voter"}
-//! POST /v1/members/{id}/promote                            a learner is to vote
-//! POST /v1/members/{id}/demote                             a voter is to follow only
+//! POST /v1/members/{id}/promote                            makes a learner a voter
+//! POST /v1/members/{id}/demote                             makes a voter a learner
 //! POST /v1/members/{id}/replace             {"id":4,"address":".."}
-//! DELETE /v1/members/{id}                                  a member is to go
+//! DELETE /v1/members/{id}                                  removes a member
 //! PUT  /v1/decisions/{name}                 16             -> {"value":16}
-//! GET  /v1/decisions/{name}                                what was decided
-//! GET  /livez, /readyz                                     for load balancers
+//! GET  /v1/decisions/{name}                                -> {"value":16}
+//! GET  /v1/sagas/{group}                                   lists the sagas in progress
+//! GET  /v1/sagas/{group}/{id}                              shows a saga
+//! POST /v1/sagas/{group}/{id}/{order}?reason=..            cancel, retry, skip or abandon
+//! GET  /livez, /readyz                                     health checks
 //! ```
 //!
-//! Any node answers, whichever leads. A command without a body takes its arguments from the URL.
-//! The header `Idempotency-Key` makes a repeated command apply once; `Consensus-Deadline: 2s`
-//! bounds a call. What was applied or read has the header `Commit-Token`; a query is read after it
-//! with `?read=after&token=..`, and from a state of bounded age with `?read=stale&max_lag=1s`. The
-//! header `Consensus-Read: stale 1s` says the same, for queries, too, that have arguments of these
-//! names.
+//! Any node answers, whether it leads or not. A command without a body takes its arguments from the
+//! URL.
+//!
+//! * `Idempotency-Key` (header): the command is applied only once, even if the request is repeated.
+//! * `Consensus-Deadline: 2s` (header): limits the time of a call.
+//! * `Commit-Token` (header of the answer): identifies the state after a command, or the state that
+//!   a query read. A query with `?read=after&token=..` sees at least this state.
+//! * `?read=stale&max_lag=1s`: a query accepts a state of this age.
+//! * `Consensus-Read: stale 1s` (header): sets the level like the URL parameters. It also works for
+//!   queries that have arguments with these names.
 
 mod admin;
 mod changes;
@@ -40,6 +55,7 @@ mod request_gate;
 mod sagas;
 mod snapshots;
 mod status;
+mod transactions;
 
 use std::{net::TcpListener, sync::Arc, time::Duration};
 
@@ -56,14 +72,14 @@ use serde_json::{Value, json};
 use crate::{
     client::IntoDuration,
     error::{Code, Error, Result},
-    node::{Arguments, Replied, Shared},
+    node::{Arguments, MembershipRequest, NamedCall, Replied, Shared},
 };
 
-/// The largest body of a command; encoded it must fit
+/// The maximum size of a command's body. The encoded command must fit into
 /// [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX).
 const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// Serves a node on `listener`, by up to `connections` at a time.
+/// Serves HTTP for a node on `listener`, with up to `connections` connections at once.
 pub(crate) fn serve(
     listener: TcpListener,
     connections: usize,
@@ -71,14 +87,17 @@ pub(crate) fn serve(
 ) -> std::io::Result<Server> {
     let hosts = Arc::new(origin::Hosts(node.http_hosts()));
     let app = move || {
+        let promote = changes::change_member(|node| MembershipRequest::Promote { node });
+        let demote = changes::change_member(|node| MembershipRequest::Demote { node });
+        let remove = changes::change_member(|node| MembershipRequest::Remove { node });
         App::new()
             .app_data(Arc::clone(&hosts))
             .app_data(web::Data::from(Arc::clone(&node)))
             .app_data(web::PayloadConfig::new(BODY_BYTES_MAX))
-            .wrap(from_fn(encoding::refuse_no_text))
-            .wrap(from_fn(request_gate::let_in))
+            .wrap(from_fn(encoding::refuse_invalid_utf8))
+            .wrap(from_fn(request_gate::count_requests))
             .wrap(from_fn(origin::refuse_foreign))
-            .wrap(from_fn(connections::refuse_beyond))
+            .wrap(from_fn(connections::refuse_without_permit))
             .service(page("/livez", get().to(status::livez)))
             .service(page("/readyz", get().to(status::readyz)))
             .service(page("/v1/status", get().to(status::status)))
@@ -89,9 +108,9 @@ pub(crate) fn serve(
                     .route(web::post().to(changes::add))
                     .default_service(web::to(wrong_method)),
             )
-            .service(page("/v1/members/{id}", web::delete().to(changes::remove)))
-            .service(page("/v1/members/{id}/promote", web::post().to(changes::promote)))
-            .service(page("/v1/members/{id}/demote", web::post().to(changes::demote)))
+            .service(page("/v1/members/{id}", web::delete().to(remove)))
+            .service(page("/v1/members/{id}/promote", web::post().to(promote)))
+            .service(page("/v1/members/{id}/demote", web::post().to(demote)))
             .service(page("/v1/members/{id}/replace", web::post().to(changes::replace)))
             .service(
                 web::resource("/v1/decisions/{name}")
@@ -106,6 +125,19 @@ pub(crate) fn serve(
             .service(page("/v1/groups/{group}", get().to(status::group)))
             .service(page("/v1/groups/{group}/commands/{name}", web::post().to(command)))
             .service(page("/v1/groups/{group}/queries/{name}", get().to(query)))
+            .service(page(
+                "/v1/groups/{group}/keys/{key}/commands/{name}",
+                web::post().to(command_for_key),
+            ))
+            .service(page("/v1/groups/{group}/keys/{key}/queries/{name}", get().to(query_for_key)))
+            .service(
+                web::resource("/v1/transactions")
+                    .route(get().to(transactions::list))
+                    .route(web::post().to(transactions::run))
+                    .default_service(web::to(wrong_method)),
+            )
+            .service(page("/v1/transactions/{id}", get().to(transactions::show)))
+            .service(page("/v1/transactions/{id}/{order}", web::post().to(transactions::order)))
             .service(page("/v1/groups/{group}/transfer", web::post().to(admin::transfer)))
             .service(page("/v1/groups/{group}/pass-over", web::post().to(admin::pass_over)))
             .service(
@@ -115,44 +147,71 @@ pub(crate) fn serve(
             .default_service(web::to(unknown_path))
     };
     let server = HttpServer::new(app).workers(1).disable_signals().shutdown_timeout(2);
-    // A few more are let in to be told that they are too many.
+    // Some more connections are accepted, so that their requests can be refused with a message.
     let server = server.max_connections(connections + connections / 8 + 1);
-    let server = server.on_connect(connections::give_place(connections));
+    let server = server.on_connect(connections::assign_permits(connections));
     Ok(server.listen(listener)?.run())
 }
 
-/// Routes GET, and HEAD, which some load balancers send.
+/// Routes GET requests, and HEAD requests, which some load balancers send.
 fn get() -> Route {
     web::route().guard(guard::Any(guard::Get()).or(guard::Head()))
 }
 
-/// Makes a page that refuses all methods but that of its route.
+/// Creates a resource that refuses all methods except that of its route.
 fn page(path: &str, route: Route) -> Resource {
     web::resource(path).route(route).default_service(web::to(wrong_method))
 }
+
+/// The body of a request, or the error with which it was refused.
+type Body = std::result::Result<web::Bytes, actix_web::Error>;
 
 async fn command(
     node: web::Data<Shared>,
     path: web::Path<(String, String)>,
     request: HttpRequest,
-    body: std::result::Result<web::Bytes, actix_web::Error>,
+    body: Body,
 ) -> Result<HttpResponse> {
     let (group, name) = path.into_inner();
-    let group = node.group(&group)?;
-    node.check_part()?;
-    let body = body.map_err(|error| {
+    call_command(&node, (&group, None, &name), &request, body).await
+}
+
+async fn command_for_key(
+    node: web::Data<Shared>,
+    path: web::Path<(String, String, String)>,
+    request: HttpRequest,
+    body: Body,
+) -> Result<HttpResponse> {
+    let (group, key, name) = path.into_inner();
+    call_command(&node, (&group, Some(&key), &name), &request, body).await
+}
+
+async fn call_command(
+    node: &Shared,
+    (group, state, name): (&str, Option<&str>, &str),
+    request: &HttpRequest,
+    body: Body,
+) -> Result<HttpResponse> {
+    let group = node.group_of(group, state)?;
+    node.check_membership()?;
+    let body = read_body(body)?;
+    let arguments = if body.is_empty() {
+        Arguments::Text(url_arguments(request)?)
+    } else {
+        Arguments::Json(json_body(&body)?)
+    };
+    let key = header(request, "Idempotency-Key", Code::InvalidKey)?;
+    let call = NamedCall { state, name, arguments };
+    reply(&group.command(call, key, deadline(request)?)?.await?)
+}
+
+fn read_body(body: Body) -> Result<web::Bytes> {
+    body.map_err(|error| {
         let message = format!(
             "the body cannot be read ({error}); it may have {BODY_BYTES_MAX} bytes at most"
         );
         Error::new(Code::TooLarge, message)
-    })?;
-    let arguments = if body.is_empty() {
-        Arguments::Text(url_arguments(&request)?)
-    } else {
-        Arguments::Json(json_body(&body)?)
-    };
-    let key = header(&request, "Idempotency-Key", Code::InvalidKey)?;
-    reply(&group.command(&name, arguments, key, deadline(&request)?)?.await?)
+    })
 }
 
 async fn query(
@@ -161,14 +220,31 @@ async fn query(
     request: HttpRequest,
 ) -> Result<HttpResponse> {
     let (group, name) = path.into_inner();
-    let group = node.group(&group)?;
-    node.check_part()?;
-    let mut arguments = url_arguments(&request)?;
+    call_query(&node, (&group, None, &name), &request).await
+}
+
+async fn query_for_key(
+    node: web::Data<Shared>,
+    path: web::Path<(String, String, String)>,
+    request: HttpRequest,
+) -> Result<HttpResponse> {
+    let (group, key, name) = path.into_inner();
+    call_query(&node, (&group, Some(&key), &name), &request).await
+}
+
+async fn call_query(
+    node: &Shared,
+    (group, state, name): (&str, Option<&str>, &str),
+    request: &HttpRequest,
+) -> Result<HttpResponse> {
+    let group = node.group_of(group, state)?;
+    node.check_membership()?;
+    let mut arguments = url_arguments(request)?;
     let queries = group.interface().queries;
     let operation = queries.iter().find(|operation| operation.name == name);
-    let reading = reading::reading(&request, operation, &mut arguments)?;
-    let arguments = Arguments::Text(arguments);
-    reply(&group.query(&name, arguments, reading, deadline(&request)?)?.await?)
+    let reading = reading::take_read_level(request, operation, &mut arguments)?;
+    let call = NamedCall { state, name, arguments: Arguments::Text(arguments) };
+    reply(&group.query(call, reading, deadline(request)?)?.await?)
 }
 
 fn reply(replied: &Replied) -> Result<HttpResponse> {
@@ -180,10 +256,20 @@ fn reply(replied: &Replied) -> Result<HttpResponse> {
 }
 
 fn url_arguments(request: &HttpRequest) -> Result<Vec<(String, String)>> {
-    let pairs = web::Query::<Vec<(String, String)>>::from_query(request.query_string());
-    pairs.map(web::Query::into_inner).map_err(|error| {
-        let message =
-            format!("the URL's parameters cannot be read: {error}; write ?name=value&name=value");
+    let pairs = web::Query::from_query(request.query_string());
+    read_parameters(pairs, "?name=value&name=value")
+}
+
+/// The parameters of a URL, or the error in them.
+type Parameters<T> = std::result::Result<web::Query<T>, actix_web::Error>;
+
+/// Returns the parameters of a URL. `wanted` is an example for the error.
+fn read_parameters<T>(
+    parameters: std::result::Result<web::Query<T>, impl std::fmt::Display>,
+    wanted: &str,
+) -> Result<T> {
+    parameters.map(web::Query::into_inner).map_err(|error| {
+        let message = format!("the URL's parameters cannot be read: {error}; write {wanted}");
         Error::new(Code::InvalidArgument, message)
     })
 }
@@ -191,13 +277,13 @@ fn url_arguments(request: &HttpRequest) -> Result<Vec<(String, String)>> {
 fn json_body(body: &[u8]) -> Result<serde_json::Map<String, Value>> {
     let value: Value = serde_json::from_slice(body).map_err(|error| {
         let message =
-            format!("the body is no JSON: {error}; send an object of arguments, as {{\"by\":1}}");
+            format!("the body is not JSON: {error}; send an object of arguments: {{\"by\":1}}");
         Error::new(Code::MalformedBody, message)
     })?;
     if let Value::Object(arguments) = value {
         return Ok(arguments);
     }
-    let message = "the body is JSON but no object; send an object of arguments, as {\"by\":1}";
+    let message = "the body is not a JSON object; send an object of arguments: {\"by\":1}";
     Err(Error::new(Code::MalformedBody, message))
 }
 
@@ -224,12 +310,16 @@ async fn wrong_method(request: HttpRequest) -> HttpResponse {
     let (right, allowed) = match path.strip_prefix("/v1/members") {
         _ if writes => ("POST", "POST"),
         _ if path.starts_with("/v1/sagas/") && path.split('/').count() > 5 => ("POST", "POST"),
+        _ if path == "/v1/transactions" => ("GET or POST", "GET, HEAD, POST"),
+        _ if path.starts_with("/v1/transactions/") && path.split('/').count() > 4 => {
+            ("POST", "POST")
+        }
         _ if path.starts_with("/v1/decisions/") => ("GET or PUT", "GET, HEAD, PUT"),
         Some("") => ("GET or POST", "GET, HEAD, POST"),
         Some(_) => ("DELETE", "DELETE"),
         None => ("GET", "GET, HEAD"),
     };
-    let message = format!("{path} does not take {}; use {right}", request.method());
+    let message = format!("{path} does not accept {}; use {right}", request.method());
     let mut response = Error::new(Code::WrongMethod, message).error_response();
     response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
     response

@@ -1,8 +1,8 @@
-//! Refusing what a web page of somebody else's makes a browser send.
+//! Refuses requests that a foreign web page makes a browser send.
 //!
-//! A node listens on loopback only, but a browser on the same machine reaches it too, on behalf of
-//! any page: with an `Origin` that is not this machine, or, where a name was made to point here,
-//! with a `Host` that is not.
+//! A node listens on loopback only. But a browser on the same machine can reach it, and any web
+//! page can make the browser send requests. Such a request has an `Origin` of another machine. If
+//! the page's host name resolves to this machine, the request has a `Host` of another machine.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use actix_web::{
 
 use crate::error::{Code, Error};
 
-/// The names under which a reverse proxy passes requests on, in small letters.
+/// The host names under which a reverse proxy forwards requests, in lower case.
 pub(super) struct Hosts(pub(super) Vec<String>);
 
-/// Passes a request on unless it comes from elsewhere.
+/// Passes a request on unless it comes from a foreign web page.
 pub(super) async fn refuse_foreign<B: MessageBody>(
     request: ServiceRequest,
     next: Next<B>,
@@ -37,7 +37,7 @@ pub(super) async fn refuse_foreign<B: MessageBody>(
     next.call(request).await
 }
 
-/// Tells whether a header is absent, or names this machine or what a reverse proxy stands for.
+/// Returns whether a header is missing, or names this machine or a host of the reverse proxy.
 fn is_local(request: &ServiceRequest, header: &HeaderName) -> bool {
     let Some(value) = request.headers().get(header) else { return true };
     let Ok(value) = value.to_str() else { return false };
@@ -66,9 +66,9 @@ mod tests {
         )
     }
 
-    // Goal: the names that a reverse proxy stands for are let in, and no part of them.
+    // Goal: the names of a reverse proxy are accepted, and parts of them are not.
     #[test]
-    fn names_of_a_proxy_are_let_in() {
+    fn hosts_of_a_proxy_are_accepted() {
         let hosts = Arc::new(Hosts(vec!["counter.example".to_owned(), String::new()]));
         for (value, expected) in [
             ("counter.example", true),
@@ -83,9 +83,9 @@ mod tests {
         }
     }
 
-    // Goal: this machine is recognized under all its names, and nobody else under theirs.
+    // Goal: all names of this machine are accepted, and names of other machines are not.
     #[test]
-    fn foreign_names_are_told_from_local_ones() {
+    fn foreign_hosts_are_refused() {
         for host in ["localhost:4701", "LOCALHOST", "127.0.0.1:4701", "127.0.0.9", "[::1]:4701"] {
             assert!(local(HOST, host), "{host}");
         }

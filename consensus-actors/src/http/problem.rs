@@ -13,6 +13,7 @@ impl ResponseError for Error {
             | Code::UnknownOperation
             | Code::UnknownPath
             | Code::UnknownSaga
+            | Code::UnknownTransaction
             | Code::Undecided => StatusCode::NOT_FOUND,
             Code::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
             Code::ForeignToken | Code::InvalidArgument | Code::MalformedBody | Code::InvalidKey => {
@@ -25,7 +26,8 @@ impl ResponseError for Error {
                 StatusCode::CONFLICT
             }
             Code::NotAMember => StatusCode::NOT_FOUND,
-            Code::KeyHeld
+            Code::Refused
+            | Code::KeyHeld
             | Code::OrderRefused
             | Code::ChangeUnderWay
             | Code::CatchingUp
@@ -40,6 +42,8 @@ impl ResponseError for Error {
             Code::Busy | Code::TooManyClients => StatusCode::TOO_MANY_REQUESTS,
             Code::StorageFull => StatusCode::INSUFFICIENT_STORAGE,
             Code::NoLeader
+            | Code::Locked
+            | Code::Conflict
             | Code::Deadline
             | Code::TooStale
             | Code::Behind
@@ -75,16 +79,19 @@ impl ResponseError for Error {
         if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
             response.insert_header(("Retry-After", "1"));
         }
-        response.content_type("application/problem+json").body(
-            json!({
-                "type": "about:blank",
-                "title": status.canonical_reason().unwrap_or_default(),
-                "status": status.as_u16(),
-                "code": self.code().as_str(),
-                "outcome": self.outcome(),
-                "detail": self.message(),
-            })
-            .to_string(),
-        )
+        let mut problem = json!({
+            "type": "about:blank",
+            "title": status.canonical_reason().unwrap_or_default(),
+            "status": status.as_u16(),
+            "code": self.code().as_str(),
+            "outcome": self.outcome(),
+            "detail": self.message(),
+        });
+        // Which call has refused a transaction, and its reply.
+        if let Some(call) = self.refused_call() {
+            problem["call"] = (call + 1).into();
+            problem["reply"] = self.refusal_json();
+        }
+        response.content_type("application/problem+json").body(problem.to_string())
     }
 }

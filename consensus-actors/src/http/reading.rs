@@ -1,24 +1,24 @@
-//! At what level a request reads: `?read=stale&max_lag=1s`, or `Consensus-Read: stale 1s`.
+//! The level of a query in an HTTP request: `?read=stale&max_lag=1s`, or
+//! `Consensus-Read: stale 1s`.
 //!
-//! A query's own arguments go first: a parameter of the URL that is an argument of the query says
-//! nothing of the level, which the header can name for any query.
+//! If an argument of the query has the same name as one of these URL parameters, the parameter is
+//! the argument. The header can set the level for any query.
 
 use actix_web::HttpRequest;
 use consensus_core::{CommitToken, Operation, ReadLevel};
 
 use super::header;
 use crate::{
-    call::ReadConsistency,
-    client::IntoDuration,
+    client::{IntoDuration, call::ReadConsistency},
     error::{Code, Error, Result},
 };
 
-/// The header that names a level.
+/// The header that sets the level.
 const HEADER: &str = "Consensus-Read";
-const LEVELS: &str = "linearizable, lease, stale with a max_lag as 250ms, after with a token";
+const LEVELS: &str = "linearizable, lease, stale with a max_lag such as 250ms, after with a token";
 
-/// Returns the level that a request names, if it names one, and takes it out of the parameters.
-pub(super) fn reading(
+/// Returns the level that a request sets, if any, and removes it from the parameters.
+pub(super) fn take_read_level(
     request: &HttpRequest,
     query: Option<&Operation>,
     pairs: &mut Vec<(String, String)>,
@@ -27,25 +27,26 @@ pub(super) fn reading(
         let arguments = query.map(|query| query.arguments).unwrap_or_default();
         arguments.iter().any(|argument| argument.name == name)
     };
-    let mut taken = |name: &str| {
+    let mut take_parameter = |name: &str| {
         let place = pairs.iter().position(|(key, _)| key == name && !is_argument(name))?;
         Some(pairs.remove(place).1)
     };
-    let (read, max_lag, token) = (taken("read"), taken("max_lag"), taken("token"));
+    let (read, max_lag) = (take_parameter("read"), take_parameter("max_lag"));
+    let token = take_parameter("token");
     let named = header(request, HEADER, Code::InvalidArgument)?;
     match (named, read) {
         (Some(named), None) if max_lag.is_none() && token.is_none() => {
             let named = named.trim();
             let (level, bound) = named.split_once(' ').unwrap_or((named, ""));
             let bound = Some(bound.trim()).filter(|bound| !bound.is_empty());
-            level_of(level, bound, bound).map(Some)
+            parse_level(level, bound, bound).map(Some)
         }
         (Some(_), _) => Err(invalid(format!(
-            "both the header {HEADER} and the URL say how to read; leave one out"
+            "both the header {HEADER} and the URL set the read level; use only one of them"
         ))),
-        (None, Some(read)) => level_of(&read, max_lag.as_deref(), token.as_deref()).map(Some),
+        (None, Some(read)) => parse_level(&read, max_lag.as_deref(), token.as_deref()).map(Some),
         (None, None) if max_lag.is_some() || token.is_some() => Err(invalid(
-            "max_lag and token belong to a level; write ?read=stale&max_lag=1s, or \
+            "max_lag and token need a read level; write ?read=stale&max_lag=1s, or \
              ?read=after&token=.."
                 .to_owned(),
         )),
@@ -53,8 +54,8 @@ pub(super) fn reading(
     }
 }
 
-/// Reads a level of what was given for each kind of bound.
-fn level_of(level: &str, max_lag: Option<&str>, token: Option<&str>) -> Result<ReadConsistency> {
+/// Parses a level with its bound.
+fn parse_level(level: &str, max_lag: Option<&str>, token: Option<&str>) -> Result<ReadConsistency> {
     match (level, max_lag, token) {
         ("linearizable", None, None) => Ok(ReadConsistency::At(ReadLevel::Linearizable)),
         ("lease", None, None) => Ok(ReadConsistency::At(ReadLevel::Lease)),
@@ -69,7 +70,7 @@ fn level_of(level: &str, max_lag: Option<&str>, token: Option<&str>) -> Result<R
                 .map_err(|error| Error::new(Code::ForeignToken, error.to_string()))
         }
         _ => Err(invalid(format!(
-            "{level:?}, with what stands beside it, is no level to read at; known are {LEVELS}"
+            "{level:?} with these parameters is not a read level; the read levels are {LEVELS}"
         ))),
     }
 }
@@ -98,14 +99,14 @@ mod tests {
         }
         let request = request.to_http_request();
         let mut pairs = super::super::url_arguments(&request)?;
-        let reading = reading(&request, query, &mut pairs)?;
+        let reading = take_read_level(&request, query, &mut pairs)?;
         Ok(format!("{reading:?} {pairs:?}"))
     }
 
-    // Goal: a level is named by the URL or the header, never by both, and what belongs to the query
-    // is left to it.
+    // Goal: the level is set by the URL or the header, not by both, and the query's own arguments
+    // are left unchanged.
     #[test]
-    fn arguments_of_a_query_say_nothing_of_its_level() {
+    fn arguments_of_a_query_do_not_set_its_level() {
         let read = |url, named, query| read(url, named, query).map_err(|error| error.code());
         assert_eq!(read("/q?key=a", None, None), Ok("None [(\"key\", \"a\")]".into()));
         let stale = Ok("Some(At(Stale { max_lag: 1s })) [(\"key\", \"a\")]".into());
@@ -119,7 +120,7 @@ mod tests {
         let url = format!("/q?read=after&token={token}");
         assert_eq!(read(&url, None, None), after);
 
-        // Its own argument is named as the parameter: it is the query's, and the header helps.
+        // Here an argument of the query has the name of a parameter, so the header sets the level.
         let own = Ok(format!("Some(After({token:?})) [(\"token\", \"mine\")]"));
         let named = format!("after {token}");
         assert_eq!(read("/q?token=mine", Some(&named), Some(&OWN)), own);

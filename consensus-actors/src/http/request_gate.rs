@@ -1,4 +1,4 @@
-//! Letting calls in, until the node is about to end.
+//! Accepts calls until the node shuts down.
 
 use std::{
     pin::Pin,
@@ -20,34 +20,34 @@ use crate::{
     node::{RunningRequest, Shared},
 };
 
-/// Counts a call until its answer is written, and refuses it where the node is about to end. How it
-/// stands is told to the last.
-pub(super) async fn let_in<B: MessageBody + 'static>(
+/// Counts a call until its answer is written, and refuses it if the node is shutting down. Requests
+/// for the status are answered until the end.
+pub(super) async fn count_requests<B: MessageBody + 'static>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<BoxBody>, WebError> {
     let is_call = request.path().starts_with("/v1/groups/");
     let node = request.app_data::<web::Data<Shared>>().filter(|_| is_call);
-    let Some(doors) = node.map(|node| node.doors.clone()) else {
+    let Some(request_gate) = node.map(|node| node.request_gate.clone()) else {
         return next.call(request).await.map(ServiceResponse::map_into_boxed_body);
     };
-    let Some(visit) = doors.enter() else {
+    let Some(running_request) = request_gate.enter() else {
         let mut refused = request.error_response(Error::stopping(Outcome::NotApplied));
-        // Whoever keeps this connection would find it closed.
+        // The client must not reuse this connection, because the node will close it.
         refused.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         return Ok(refused);
     };
     let response = next.call(request).await?.map_into_boxed_body();
-    Ok(response.map_body(|_, body| BoxBody::new(Watched { body, _visit: visit })))
+    Ok(response.map_body(|_, body| BoxBody::new(CountedBody { body, _request: running_request })))
 }
 
-/// The body of an answer: the call is over when it is written.
-struct Watched {
+/// The body of an answer. The call ends when the body is written.
+struct CountedBody {
     body: BoxBody,
-    _visit: RunningRequest,
+    _request: RunningRequest,
 }
 
-impl MessageBody for Watched {
+impl MessageBody for CountedBody {
     type Error = <BoxBody as MessageBody>::Error;
 
     fn size(&self) -> BodySize {

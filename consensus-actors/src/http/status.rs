@@ -1,4 +1,4 @@
-//! How the node and its groups stand.
+//! The state of the node and its groups.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,25 @@ use super::changes;
 use crate::{
     error::Result,
     node::{Group, Shared},
-    transport::{REMOVED, Standing, external_client::GUESTS_MAX},
+    transport::{REMOVED, Standing, external_client::CLIENTS_MAX},
 };
 
-/// Answers as long as the process turns.
+/// Answers as long as the process handles requests.
 pub(super) async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// Answers 200 when the node serves all its groups, 503 with what it cannot do when not.
+/// Answers with 200 if the node serves all its groups, otherwise with 503 and the reason.
 pub(super) async fn readyz(node: web::Data<Shared>) -> HttpResponse {
-    match unready(&node) {
+    match find_unready_reason(&node) {
         None => HttpResponse::Ok().body("ok\n"),
         Some(reason) => HttpResponse::ServiceUnavailable().body(format!("not ready: {reason}\n")),
     }
 }
 
-/// Says why a node does not serve; `None` if it does.
-fn unready(node: &Shared) -> Option<String> {
-    if node.doors.are_closed() {
+/// Returns why a node does not serve all its groups, or `None` if it does.
+fn find_unready_reason(node: &Shared) -> Option<String> {
+    if node.request_gate.is_closed() {
         return Some("the node is stopping".to_owned());
     }
     let groups = node.groups();
@@ -37,12 +37,12 @@ fn unready(node: &Shared) -> Option<String> {
     }
     let stopped = groups.iter().find_map(|(name, group)| Some((name, group.release().stopped?)));
     if let Some((name, reason)) = stopped {
-        return Some(format!("nothing more is applied to {name} here: {reason}"));
+        return Some(format!("this node has stopped applying commands to {name}: {reason}"));
     }
     let leaderless = groups.iter().filter(|(_, group)| group.status().1.leader.is_none());
     let leaderless: Vec<&str> = leaderless.map(|(name, _)| name.as_str()).collect();
     match node.identity.peer_table.standing() {
-        Standing::Waiting => Some(node.identity.wanted()),
+        Standing::Waiting => Some(node.identity.waiting_message()),
         Standing::Removed => Some(REMOVED.to_owned()),
         Standing::Copy(reason) | Standing::OldDisk(reason) => Some(reason),
         Standing::Refused(reason) if !leaderless.is_empty() => Some(reason),
@@ -50,15 +50,15 @@ fn unready(node: &Shared) -> Option<String> {
             Some(format!("no leader known for {}", leaderless.join(", ")))
         }
         Standing::Member | Standing::Refused(_) => {
-            let full = "the disk is full: free space, or what this node leads goes to others";
+            let full = "the disk is full: free space; until then, other nodes lead its groups";
             let is_full = node.records.is_disk_full().then(|| full.to_owned());
-            is_full.or_else(|| behind(&groups))
+            is_full.or_else(|| find_groups_behind(&groups))
         }
     }
 }
 
-/// Says which groups have states here that lack what their leaders have.
-fn behind(groups: &BTreeMap<String, std::sync::Arc<dyn Group>>) -> Option<String> {
+/// Returns a message if the state of some groups on this node is behind that of their leaders.
+fn find_groups_behind(groups: &BTreeMap<String, std::sync::Arc<dyn Group>>) -> Option<String> {
     let behind = groups.iter().filter(|(_, group)| !group.has_caught_up());
     let behind: Vec<String> =
         behind.map(|(name, group)| format!("{name} (at {})", group.status().2)).collect();
@@ -66,7 +66,7 @@ fn behind(groups: &BTreeMap<String, std::sync::Arc<dyn Group>>) -> Option<String
     behind.map(|behind| format!("the state is behind that of the leader: {behind}"))
 }
 
-/// Tells how the node and each of its groups stand.
+/// Returns the state of the node and each of its groups.
 pub(super) async fn status(node: web::Data<Shared>) -> HttpResponse {
     let groups = node.groups();
     let groups: Vec<Value> =
@@ -79,9 +79,12 @@ pub(super) async fn status(node: web::Data<Shared>) -> HttpResponse {
         "refusal": standing.refusal(),
         "address": node.identity.address,
         "version": env!("CARGO_PKG_VERSION"),
-        "stopping": node.doors.are_closed(),
-        "clients": { "connected": node.guests.taken(), "max": GUESTS_MAX },
+        "stopping": node.request_gate.is_closed(),
+        "clients": { "connected": node.client_limit.count(), "max": CLIENTS_MAX },
         "groups": groups,
+        "participants": node.transactions.in_doubt().into_iter().map(|(name, in_doubt)| {
+            json!({ "name": name, "in_doubt": in_doubt })
+        }).collect::<Vec<_>>(),
     }))
 }
 
@@ -92,6 +95,7 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
         (node.number().to_string(), versions.map(|versions| versions.program))
     };
     let versions: BTreeMap<String, Option<u32>> = release.members.iter().map(known).collect();
+    let (transactions, oldest) = group.transaction_status();
     json!({
         "name": name,
         "protocol": protocol,
@@ -109,6 +113,11 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
         "lease": status.lease,
         "lease_held": group.holds_lease(),
         "disk_stalls": status.disk_stalls,
+        "transactions": {
+            "in_doubt": transactions.in_doubt,
+            "oldest_ms": oldest.map(|oldest| oldest.as_millis() as u64),
+            "waiting_for_locks": transactions.waiting,
+        },
         "stopped": release.stopped,
         "version": release.versions.program,
         "program_version": release.program,
@@ -117,7 +126,7 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
     })
 }
 
-/// Tells which settings count, and where each comes from.
+/// Returns the effective settings and their sources.
 pub(super) async fn config(node: web::Data<Shared>) -> HttpResponse {
     HttpResponse::Ok().json(node.configuration())
 }
@@ -128,13 +137,12 @@ pub(super) async fn groups(node: web::Data<Shared>) -> HttpResponse {
     HttpResponse::Ok().json(json!({ "groups": groups.keys().collect::<Vec<_>>() }))
 }
 
-/// Tells what a group offers: its commands and queries with their arguments, and at what level each
-/// query is read.
+/// Returns the commands and queries of a group, with their arguments, and the level of each query.
 pub(super) async fn group(
     node: web::Data<Shared>,
     name: web::Path<String>,
 ) -> Result<HttpResponse> {
-    let group = node.group(&name)?;
+    let group = node.group_or_family(&name)?;
     let interface = group.interface();
     let describe = |operations: &[consensus_core::Operation], are_queries: bool| -> Vec<Value> {
         let describe = |operation: &consensus_core::Operation| {
@@ -143,12 +151,12 @@ pub(super) async fn group(
                 .iter()
                 .map(|argument| BTreeMap::from([("name", argument.name), ("type", argument.kind)]))
                 .collect();
-            let mut told =
+            let mut described =
                 json!({ "name": operation.name, "arguments": arguments, "doc": operation.doc });
             if are_queries {
-                told["read"] = group.read_level(operation.name).to_string().into();
+                described["read"] = group.read_level(operation.name).to_string().into();
             }
-            told
+            described
         };
         operations.iter().map(describe).collect()
     };
@@ -156,7 +164,8 @@ pub(super) async fn group(
         "name": *name,
         "commands": describe(interface.commands, false),
         "queries": describe(interface.queries, true),
-        "members": changes::parts(group.as_ref()),
+        "keyed": node.is_family(&name),
+        "members": changes::member_roles(group.as_ref()),
         "deadline_ms": node.deadline_of(&name).as_millis() as u64,
     })))
 }

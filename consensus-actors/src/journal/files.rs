@@ -13,34 +13,35 @@ use consensus_core::journal::{Disk, DiskError, Operation};
 use super::spare::{self, Spare};
 use crate::descriptors;
 
-/// What is done when a disk has its first file under its final name, before anything else is
-/// written.
-pub(crate) type Begin = Box<dyn FnMut() -> io::Result<()> + Send>;
+/// Called after the first rename on a disk, when a file has its final name and before anything else
+/// is written.
+pub(crate) type OnFirstRename = Box<dyn FnMut() -> io::Result<()> + Send>;
 
 /// A directory of files.
 pub(crate) struct FileDisk {
     directory: PathBuf,
     open: BTreeMap<String, File>,
-    /// Makes ready the file that will be created next, where all are of the same length.
+    /// Prepares the next file, if all files have the same length.
     spare: Option<Spare>,
-    begin: Option<Begin>,
+    on_first_rename: Option<OnFirstRename>,
 }
 
 impl FileDisk {
     /// Makes the disk that keeps its files in `directory`, which must exist.
     pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, open: BTreeMap::new(), spare: None, begin: None }
+        Self { directory, open: BTreeMap::new(), spare: None, on_first_rename: None }
     }
 
-    /// Has the file of `length` that is created next made ready while the present one is written.
+    /// Prepares the next file of `length` while the current one is written.
     pub(crate) fn with_spare(mut self, length: u64) -> Self {
         self.spare = Some(Spare::new(&self.directory, length));
         self
     }
 
-    /// Has something done when the first file is renamed: what must be true once the file is there.
-    pub(crate) fn with_begin(mut self, begin: Begin) -> Self {
-        self.begin = Some(begin);
+    /// Sets the function to call after the first rename. It records what must be true once that
+    /// file exists.
+    pub(crate) fn with_on_first_rename(mut self, on_first_rename: OnFirstRename) -> Self {
+        self.on_first_rename = Some(on_first_rename);
         self
     }
 
@@ -53,19 +54,19 @@ impl FileDisk {
         self.open.get(name).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    /// Creates a file of zeros: written, not merely reserved, so that a later fdatasync has no
-    /// metadata to write.
+    /// Creates a file of zeros. The zeros are written, not only reserved, so that a later fdatasync
+    /// has no metadata to write.
     fn create_zeroed(&mut self, name: &str, length: u64) -> io::Result<()> {
         let path = self.directory.join(name);
         let spare = self.spare.as_mut().and_then(|spare| spare.take(length));
         let file = match spare {
-            Some((file, is)) => {
-                fs::rename(is, &path)?;
+            Some((file, spare_path)) => {
+                fs::rename(spare_path, &path)?;
                 file
             }
             None => {
-                let file = blank(&path)?;
-                zeroed(&file, length, (1 << 20, |_| Ok(())))?;
+                let file = create_empty(&path)?;
+                write_zeros(&file, length, (1 << 20, |_| Ok(())))?;
                 file
             }
         };
@@ -74,16 +75,16 @@ impl FileDisk {
     }
 }
 
-/// Creates an empty file, in the place of one that may be there.
-pub(super) fn blank(path: &Path) -> io::Result<File> {
+/// Creates an empty file. An existing file is replaced.
+pub(super) fn create_empty(path: &Path) -> io::Result<File> {
     descriptors::open(|| {
         OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)
     })
 }
 
-/// Makes an empty file one of so many zeros, and durable; after each piece of so many bytes `pause`
-/// is told how much is done.
-pub(super) fn zeroed(
+/// Writes `length` zeros to an empty file and makes it durable. After each piece of `piece` bytes
+/// it calls `pause` with the number of bytes written.
+pub(super) fn write_zeros(
     mut file: &File,
     length: u64,
     (piece, mut pause): (usize, impl FnMut(u64) -> io::Result<()>),
@@ -104,7 +105,7 @@ pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
     descriptors::open(|| File::open(directory))?.sync_all()
 }
 
-fn failed(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> DiskError {
+fn disk_error(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> DiskError {
     let file = file.to_owned();
     move |error| match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskError::Full,
@@ -115,7 +116,7 @@ fn failed(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> DiskErr
 impl Disk for FileDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {
         let list = || -> io::Result<Vec<String>> {
-            // What is seen here must be there after the next crash too.
+            // Listed files must still exist after the next crash.
             sync_directory(&self.directory)?;
             let mut names = Vec::new();
             for entry in descriptors::open(|| fs::read_dir(&self.directory))? {
@@ -124,13 +125,13 @@ impl Disk for FileDisk {
             }
             Ok(names)
         };
-        list().map_err(failed(Operation::List, "."))
+        list().map_err(disk_error(Operation::List, "."))
     }
 
     fn read(&mut self, name: &str) -> Result<Bytes, DiskError> {
         let path = self.directory.join(name);
         let read = descriptors::open(|| fs::read(&path));
-        read.map(Bytes::from).map_err(failed(Operation::Read, name))
+        read.map(Bytes::from).map_err(disk_error(Operation::Read, name))
     }
 
     fn read_at(&mut self, name: &str, offset: u64, length: usize) -> Result<Bytes, DiskError> {
@@ -139,15 +140,15 @@ impl Disk for FileDisk {
             std::os::unix::fs::FileExt::read_exact_at(disk.file(name)?, &mut bytes, offset)?;
             Ok(Bytes::from(bytes))
         };
-        read(self).map_err(failed(Operation::Read, name))
+        read(self).map_err(disk_error(Operation::Read, name))
     }
 
     fn create(&mut self, name: &str, length: u64) -> Result<(), DiskError> {
         self.create_zeroed(name, length).map_err(|error| {
-            // Half a file would hold the space that its next attempt needs.
+            // An incomplete file would use the space that the next attempt needs.
             self.open.remove(name);
             fs::remove_file(self.directory.join(name)).ok();
-            failed(Operation::Create, name)(error)
+            disk_error(Operation::Create, name)(error)
         })
     }
 
@@ -155,11 +156,11 @@ impl Disk for FileDisk {
         let write = |disk: &mut Self| {
             std::os::unix::fs::FileExt::write_all_at(disk.file(name)?, bytes, offset)?;
             if let Some(spare) = &mut disk.spare {
-                spare.look(offset + bytes.len() as u64);
+                spare.notify_written(offset + bytes.len() as u64);
             }
             Ok(())
         };
-        write(self).map_err(failed(Operation::Write, name))
+        write(self).map_err(disk_error(Operation::Write, name))
     }
 
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
@@ -168,11 +169,11 @@ impl Disk for FileDisk {
             file.seek(io::SeekFrom::End(0))?;
             file.write_all(bytes)
         };
-        append(self).map_err(failed(Operation::Write, name))
+        append(self).map_err(disk_error(Operation::Write, name))
     }
 
     fn sync(&mut self, name: &str) -> Result<(), DiskError> {
-        self.file(name).and_then(File::sync_data).map_err(failed(Operation::Sync, name))
+        self.file(name).and_then(File::sync_data).map_err(disk_error(Operation::Sync, name))
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
@@ -181,19 +182,19 @@ impl Disk for FileDisk {
         let mut rename = || {
             fs::rename(self.directory.join(from), self.directory.join(to))?;
             sync_directory(&self.directory)?;
-            if let Some(begin) = &mut self.begin {
-                begin()?;
+            if let Some(on_first_rename) = &mut self.on_first_rename {
+                on_first_rename()?;
             }
-            self.begin = None;
+            self.on_first_rename = None;
             io::Result::Ok(())
         };
-        rename().map_err(failed(Operation::Rename, from))
+        rename().map_err(disk_error(Operation::Rename, from))
     }
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         self.open.remove(name);
         fs::remove_file(self.directory.join(name))
             .and_then(|()| sync_directory(&self.directory))
-            .map_err(failed(Operation::Remove, name))
+            .map_err(disk_error(Operation::Remove, name))
     }
 }

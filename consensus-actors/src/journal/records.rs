@@ -1,4 +1,4 @@
-//! The way of a group's records to the disk.
+//! The handle through which a group's records reach the disk.
 
 use std::sync::Arc;
 #[cfg(test)]
@@ -9,40 +9,40 @@ use consensus_core::{GroupId, Token, codec::Encode};
 
 use super::{Append, Compact, Durability, Flush, JournalActor, Register, writer::SharedJournal};
 
-/// The most that a thread that has other work writes itself: whoever has more is busy, and gains by
-/// going on meanwhile.
-const AT_ONCE_BYTES: usize = 2 << 10;
+/// The maximum number of bytes that a role's thread writes to the journal itself. With more records
+/// the thread is busy, and should continue its work while the journal's thread writes.
+const DIRECT_WRITE_BYTES_MAX: usize = 2 << 10;
 
-/// Where a group's records go.
+/// The destination of a group's records.
 #[derive(Clone)]
 pub(crate) enum Records {
-    /// To the node's journal.
-    Kept { journal: Addr<JournalActor>, desk: Arc<SharedJournal> },
-    /// Nowhere: whatever they tell goes with the process.
-    Unkept,
+    /// The node's journal.
+    Durable { journal: Addr<JournalActor>, shared: Arc<SharedJournal> },
+    /// None: the records are lost when the process ends.
+    Volatile,
 }
 
 impl Records {
-    /// Lets `durability` hear of a group's records.
+    /// Registers the receiver of notifications about a group's records.
     pub(crate) fn register(&self, group: GroupId, durability: Arc<dyn Durability>) {
-        if let Self::Kept { journal, .. } = self {
+        if let Self::Durable { journal, .. } = self {
             journal.do_send(Register { group, durability });
         }
     }
 
-    /// Makes records durable, in order; returns the last one if they are, or are as durable as they
-    /// will be.
+    /// Makes records durable, in order. Returns the last token if they already are durable, or if
+    /// the node stores no records.
     ///
-    /// Where somebody waits for them (`awaited`), there is little to write, and the journal is
-    /// idle, they are written at once, by this thread: to wake that of the journal, and to be woken
-    /// by it, would take as long again as a quick disk does.
+    /// If a message waits for the records (`awaited`), they are few, and the journal is idle, this
+    /// thread writes them at once. Waking the journal's thread and being woken by it would take as
+    /// long as the write itself on a fast disk.
     pub(crate) fn append(
         &self,
         group: GroupId,
         records: Vec<(Token, impl Encode)>,
         awaited: bool,
     ) -> Option<Token> {
-        let Self::Kept { journal, desk } = self else {
+        let Self::Durable { journal, shared } = self else {
             return records.last().map(|(token, _)| *token);
         };
         let upto = records.last().map(|(token, _)| *token)?;
@@ -50,48 +50,48 @@ impl Records {
         let mut records: Vec<_> = encoded.collect();
         let bytes: usize = records.iter().map(|(_, record)| record.len()).sum();
         if awaited
-            && bytes <= AT_ONCE_BYTES
-            && let Some(mut writer) = desk.idle()
+            && bytes <= DIRECT_WRITE_BYTES_MAX
+            && let Some(mut writer) = shared.try_lock_idle()
         {
             writer.stage(group, &records).ok()?;
             if writer.commit().is_ok() {
                 return Some(upto);
             }
-            // They are staged; a full disk is the actor's to wait for.
+            // The records are staged. If the disk is full, the actor waits for space.
             records.clear();
         }
-        desk.owe();
+        shared.add_unsettled();
         journal.do_send(Append { group, records, upto });
         None
     }
 
-    /// Tells whether the disk is full.
+    /// Returns whether the disk is full.
     pub(crate) fn is_disk_full(&self) -> bool {
         match self {
-            Self::Kept { desk, .. } => desk.is_full(),
-            Self::Unkept => false,
+            Self::Durable { shared, .. } => shared.is_full(),
+            Self::Volatile => false,
         }
     }
 
-    /// Returns the count of the journal's durable batches.
+    /// Returns the counter of the journal's durable batches.
     #[cfg(test)]
     pub(crate) fn durable(&self) -> Arc<AtomicU64> {
         match self {
-            Self::Kept { desk, .. } => desk.durable(),
-            Self::Unkept => Arc::default(),
+            Self::Durable { shared, .. } => shared.durable(),
+            Self::Volatile => Arc::default(),
         }
     }
 
-    /// Waits until all that waits is written.
+    /// Waits until all waiting records are written.
     pub(crate) async fn flush(&self) {
-        if let Self::Kept { journal, .. } = self {
+        if let Self::Durable { journal, .. } = self {
             journal.send(Flush).await.ok();
         }
     }
 
-    /// Gives up a group's records before one.
+    /// Releases the records of a group before `before`.
     pub(crate) fn compact(&self, group: GroupId, before: Token) {
-        if let Self::Kept { journal, .. } = self {
+        if let Self::Durable { journal, .. } = self {
             journal.do_send(Compact { group, before });
         }
     }

@@ -1,5 +1,5 @@
-//! The file that a journal will need next, made ready while it writes the present one: to write
-//! zeros takes a while, and nothing would become durable meanwhile.
+//! The next file of a journal, prepared while the current one is written. Filling a file with zeros
+//! takes time, and no record would become durable meanwhile.
 
 use std::{
     fs::{self, File},
@@ -13,73 +13,77 @@ use std::{
     time::Duration,
 };
 
-use super::files::{blank, zeroed};
+use super::files::{create_empty, write_zeros};
 
-/// What a spare file is called. It holds nothing, and is no part of the journal.
+/// The name of the spare file. It contains no records and is not part of the journal.
 pub(super) const NAME: &str = "spare";
 
-/// How much of a spare file is written at once: what is to be durable meanwhile waits as long as
-/// that takes.
+/// The number of bytes of the spare file that are written at once. Records that must become durable
+/// may wait for one such write.
 const PIECE: usize = 128 << 10;
 
-/// The pause after each piece of a spare file: the disk has more urgent things to do.
+/// The pause after each piece of the spare file, in which more urgent writes can use the disk.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// A file that is being made ready, or is.
+/// The spare file, complete or in preparation.
 #[derive(Debug)]
 pub(super) struct Spare {
     path: PathBuf,
     length: u64,
-    /// How far the present file is written.
+    /// The position up to which the current file is written.
     written: Arc<AtomicU64>,
-    making: Option<JoinHandle<io::Result<File>>>,
+    preparation: Option<JoinHandle<io::Result<File>>>,
 }
 
 impl Spare {
-    /// Begins without one; what a former process left is of unknown state, and goes.
+    /// Starts without a spare file. One that an earlier process left is removed, because its
+    /// content is unknown.
     pub(super) fn new(directory: &Path, length: u64) -> Self {
         let path = directory.join(NAME);
         fs::remove_file(&path).ok();
-        Self { path, length, written: Arc::default(), making: None }
+        Self { path, length, written: Arc::default(), preparation: None }
     }
 
-    /// Takes note how far the present file is written: beyond an eighth of it the next one is made
-    /// ready.
-    pub(super) fn look(&mut self, written: u64) {
+    /// Records how far the current file is written. Beyond an eighth of it, the preparation of the
+    /// next file begins.
+    pub(super) fn notify_written(&mut self, written: u64) {
         self.written.store(written, Ordering::Relaxed);
-        if written > self.length / 8 && self.making.is_none() {
+        if written > self.length / 8 && self.preparation.is_none() {
             self.prepare();
         }
     }
 
     fn prepare(&mut self) {
-        // Opened here: a thread that outlives its journal must not find the file of the next one.
-        let Ok(file) = blank(&self.path) else { return };
+        // The file is opened here, not on the new thread. Otherwise a thread that outlives its
+        // journal could open the spare file of the next journal.
+        let Ok(file) = create_empty(&self.path) else { return };
         let (length, written) = (self.length, Arc::clone(&self.written));
         let make = move || {
             let pause = |done: u64| {
                 file.sync_data()?;
-                // It must be ready when the present one is full, with an eighth to spare.
+                // The spare file must be complete before the last eighth of the current one is
+                // written. If time is short, there is no pause.
                 let room = length.saturating_sub(written.load(Ordering::Relaxed) + length / 8);
                 if length - done <= room {
                     thread::sleep(PAUSE);
                 }
                 Ok(())
             };
-            if let Err(error) = zeroed(&file, length, (PIECE, pause)) {
-                // Half a file would hold the space that others need.
+            if let Err(error) = write_zeros(&file, length, (PIECE, pause)) {
+                // An incomplete file would use space that other files need.
                 file.set_len(0).ok();
                 return Err(error);
             }
             Ok(file)
         };
-        self.making = thread::Builder::new().name("consensus-spare".to_owned()).spawn(make).ok();
+        let thread = thread::Builder::new().name("consensus-spare".to_owned());
+        self.preparation = thread.spawn(make).ok();
     }
 
-    /// Takes the file once it is ready, and the path that it is to be renamed from; `None` if none
-    /// of this length is being made.
+    /// Waits for the spare file. Returns it with its current path, from which the caller renames
+    /// it. Returns `None` if no file of this length is being prepared.
     pub(super) fn take(&mut self, length: u64) -> Option<(File, PathBuf)> {
-        let file = self.making.take()?.join().ok()?.ok()?;
+        let file = self.preparation.take()?.join().ok()?.ok()?;
         (length == self.length).then(|| (file, self.path.clone()))
     }
 }
@@ -91,8 +95,8 @@ mod tests {
     use super::*;
     use crate::journal::FileDisk;
 
-    // Goal: the next file is there when it is asked for, of zeros and of the right length; nobody
-    // sees the one that is being made, and what a former process left of one is not trusted.
+    // Goal: the next file is ready when it is requested, has the right length and contains zeros. A
+    // file in preparation is not listed. A file that an earlier process left is not used.
     #[test]
     fn next_file_is_ready() {
         const LENGTH: u64 = 3 << 20;
@@ -110,7 +114,7 @@ mod tests {
         let mut names = disk.list().unwrap();
         names.sort_unstable();
         assert_eq!(names, ["first", "second"]);
-        // One of another length is made anew.
+        // For another length a new file is created.
         disk.write("second", LENGTH - 7, b"another").unwrap();
         disk.create("third", 512).unwrap();
         assert_eq!(disk.read("third").unwrap().len(), 512);

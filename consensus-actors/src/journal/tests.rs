@@ -12,13 +12,13 @@ use consensus_core::{
 use super::*;
 use crate::sync::lock;
 
-/// What happened, in order.
+/// The recorded events, in order.
 type Events = Arc<Mutex<Vec<&'static str>>>;
 
-/// A disk that notes its syncs, and that so many files find full.
-struct Noted(MemoryDisk, Events, Arc<AtomicUsize>);
+/// A disk that records its syncs. It is full for the given number of attempts to create a file.
+struct RecordingDisk(MemoryDisk, Events, Arc<AtomicUsize>);
 
-impl Disk for Noted {
+impl Disk for RecordingDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {
         self.0.list()
     }
@@ -62,10 +62,9 @@ impl Disk for Noted {
     }
 }
 
-/// Notes what a group is told.
-struct Told(Events);
+/// Records the notifications that a group receives.
+struct RecordingDurability(Events);
 
-/// A record.
 struct Record;
 
 impl Encode for Record {
@@ -74,7 +73,7 @@ impl Encode for Record {
     }
 }
 
-impl Durability for Told {
+impl Durability for RecordingDurability {
     fn persisted(&self, upto: Token) {
         lock(&self.0).push(if upto == Token(2) { "all persisted" } else { "some persisted" });
     }
@@ -88,20 +87,20 @@ impl Durability for Told {
     }
 }
 
-// Goal: records are reported durable after the sync that makes them so, not before, and not while
-// the disk has no room for them.
+// Goal: records are reported as durable after the sync that makes them durable, not earlier, and
+// not while the disk is full.
 #[test]
-fn report_follows_the_sync() {
+fn records_are_reported_after_the_sync() {
     let events = Events::default();
     let disk: NodeDisk =
-        Box::new(Noted(MemoryDisk::new(), Arc::clone(&events), Arc::new(1.into())));
+        Box::new(RecordingDisk(MemoryDisk::new(), Arc::clone(&events), Arc::new(1.into())));
     let (journal, _) = Journal::open(disk, JournalId(1), Config::default()).expect("it is empty");
     let group = GroupId(1);
     actix::System::new().block_on(async {
         tokio::time::pause();
         let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
         let records = actor.launch_here();
-        let durability = Arc::new(Told(Arc::clone(&events)));
+        let durability = Arc::new(RecordingDurability(Arc::clone(&events)));
         records.register(group, durability);
         for token in 1..=2 {
             assert_eq!(records.append(group, vec![(Token(token), Record)], false), None);
@@ -113,46 +112,48 @@ fn report_follows_the_sync() {
     assert_eq!(*lock(&events), expected);
 }
 
-// Goal: what a peer waits for is written at once where the journal is idle and its disk known to be
-// quick, and never before what is on its way; what is much goes to the journal's thread.
+// Goal: records that a peer waits for are written at once if the journal is idle and its disk is
+// known to be fast, but never before records that are on their way to the actor. Large writes are
+// left to the journal's thread.
 #[test]
-fn journal_is_written_in_place_of_its_actor() {
+fn idle_journal_is_written_without_its_actor() {
     let events = Events::default();
-    let disk: NodeDisk = Box::new(Noted(MemoryDisk::new(), Arc::clone(&events), Arc::default()));
+    let disk: NodeDisk =
+        Box::new(RecordingDisk(MemoryDisk::new(), Arc::clone(&events), Arc::default()));
     let (journal, _) = Journal::open(disk, JournalId(1), Config::default()).expect("it is empty");
     let group = GroupId(1);
     actix::System::new().block_on(async {
         tokio::time::pause();
         let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
         let records = actor.launch_here();
-        records.register(group, Arc::new(Told(Arc::clone(&events))));
+        records.register(group, Arc::new(RecordingDurability(Arc::clone(&events))));
         let append = |tokens: std::ops::RangeInclusive<u64>| {
             let all = tokens.map(|token| (Token(token), Record)).collect();
             records.append(group, all, true)
         };
-        let settle = || tokio::time::sleep(Duration::from_millis(20));
+        let wait = || tokio::time::sleep(Duration::from_millis(20));
         assert_eq!(append(1..=1), None, "nobody knows yet how quick the disk is");
-        settle().await;
+        wait().await;
         lock(&events).clear();
         assert_eq!(append(2..=3), Some(Token(3)));
         assert_eq!(*lock(&events), ["synced"], "and nobody else is told");
         assert_eq!(append(4..=33), None, "three kilobytes are much");
         assert_eq!(append(34..=34), None, "what is on its way comes first");
         assert_eq!(*lock(&events), ["synced"]);
-        settle().await;
+        wait().await;
         assert_eq!(append(35..=35), Some(Token(35)));
     });
     let expected = ["synced", "synced", "some persisted", "synced"];
     assert_eq!(*lock(&events), expected);
 }
 
-// Goal: a disk that is full when somebody writes in the actor's place is the actor's to wait for:
-// the group hears of it, and of its records once there is room.
+// Goal: if another thread writes instead of the actor and finds the disk full, the actor waits for
+// space. The group is notified that the disk is full, and later that its records are durable.
 #[test]
-fn full_disk_is_left_to_the_actor() {
+fn actor_waits_until_the_disk_has_space() {
     let events = Events::default();
     let refused = Arc::new(AtomicUsize::new(0));
-    let disk = Noted(MemoryDisk::new(), Arc::clone(&events), Arc::clone(&refused));
+    let disk = RecordingDisk(MemoryDisk::new(), Arc::clone(&events), Arc::clone(&refused));
     let disk: NodeDisk = Box::new(disk);
     let config = Config::builder().segment_bytes(16_384).build().expect("segments may be short");
     let (journal, _) = Journal::open(disk, JournalId(1), config).expect("it is empty");
@@ -161,7 +162,7 @@ fn full_disk_is_left_to_the_actor() {
         tokio::time::pause();
         let actor = JournalActor::new(journal, Box::new(|error| panic!("{error}")));
         let records = actor.launch_here();
-        records.register(group, Arc::new(Told(Arc::clone(&events))));
+        records.register(group, Arc::new(RecordingDurability(Arc::clone(&events))));
         let mut last = 1;
         assert_eq!(records.append(group, vec![(Token(1), Record)], true), None);
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -177,12 +178,12 @@ fn full_disk_is_left_to_the_actor() {
     assert_eq!(*lock(&events), expected);
 }
 
-// Goal: a journal that goes through many files, each made ready beside the one before it, holds at
-// each start whatever was committed and not released, and nothing else.
-// Method: batches of all lengths through short segments, most records released soon; a start over
-// the same directory now and then.
+// Goal: a journal that uses many files, each prepared while the previous one is written, contains
+// after each start exactly the records that were committed and not released.
+// Method: write batches of all lengths to short segments, release most records soon, and open the
+// same directory again from time to time.
 #[test]
-fn journal_goes_through_many_files() {
+fn journal_uses_many_files() {
     const SEGMENT_BYTES: usize = 8 << 10;
     let (directory, group) = (tempfile::tempdir().expect("there is room"), GroupId::named("hits"));
     let open = || {

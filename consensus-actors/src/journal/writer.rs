@@ -1,4 +1,4 @@
-//! The journal, and who may write to it: its actor, or in its place whoever finds it idle.
+//! The journal and its lock. The actor writes, or another thread does if the journal is idle.
 
 use std::{
     sync::{
@@ -14,79 +14,79 @@ use consensus_core::{
 };
 use tokio::time::Instant;
 
-use super::{GiveUp, NodeDisk};
+use super::{NodeDisk, OnFatalError};
 use crate::sync::lock;
 
-/// How long a sync may have taken, the last time, for a thread that has other work to wait for the
-/// next one.
-const QUICK: Duration = Duration::from_millis(1);
+/// A role's thread writes to the journal itself only if the last sync took less than this.
+const FAST_SYNC_MAX: Duration = Duration::from_millis(1);
 
-/// Where the journal is written.
+/// The journal, shared by its actor and the threads of roles.
 pub(crate) struct SharedJournal {
     writer: Mutex<Writer>,
-    /// How many messages are on their way to the actor, or wait for the disk: what they bring comes
-    /// before whatever is new.
+    /// The number of messages that are on their way to the actor, or whose records wait for the
+    /// disk. These records must be written before newer ones.
     unsettled: AtomicUsize,
-    /// How many batches are durable, of all that were ever written.
+    /// The number of durable batches since the creation of the journal.
     durable: Arc<AtomicU64>,
     is_full: AtomicBool,
 }
 
-/// Who holds it writes.
+/// The journal, for the thread that holds the lock.
 pub(crate) struct Writer {
     journal: Journal<NodeDisk>,
-    give_up: GiveUp,
-    /// How long the last sync took; nobody knows before the first.
-    last: Option<Duration>,
+    on_fatal_error: OnFatalError,
+    /// The duration of the last sync. `None` before the first sync.
+    last_sync: Option<Duration>,
     durable: Arc<AtomicU64>,
 }
 
 impl SharedJournal {
-    pub(super) fn new(journal: Journal<NodeDisk>, give_up: GiveUp) -> Self {
+    pub(super) fn new(journal: Journal<NodeDisk>, on_fatal_error: OnFatalError) -> Self {
         let durable = Arc::new(AtomicU64::new(journal.durable_batches()));
         let counted = Arc::clone(&durable);
-        let writer = Mutex::new(Writer { journal, give_up, last: None, durable: counted });
+        let writer = Writer { journal, on_fatal_error, last_sync: None, durable: counted };
+        let writer = Mutex::new(writer);
         Self { writer, unsettled: AtomicUsize::new(0), durable, is_full: AtomicBool::new(false) }
     }
 
-    /// Returns the count of durable batches.
+    /// Returns the counter of durable batches.
     pub(super) fn durable(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.durable)
     }
 
-    /// Notes whether the disk is full; returns whether it was.
+    /// Records whether the disk is full. Returns the previous value.
     pub(super) fn set_full(&self, is_full: bool) -> bool {
         self.is_full.swap(is_full, Ordering::AcqRel)
     }
 
-    /// Tells whether the disk is full.
+    /// Returns whether the disk is full.
     pub(super) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Acquire)
     }
 
-    /// Waits until nobody else writes.
+    /// Waits for the lock and returns the writer.
     pub(super) fn writer(&self) -> MutexGuard<'_, Writer> {
         lock(&self.writer)
     }
 
-    /// Returns the writer if nobody writes, nothing waits, and a sync takes no longer than to wake
-    /// another thread and be woken by it does.
-    pub(super) fn idle(&self) -> Option<MutexGuard<'_, Writer>> {
+    /// Returns the writer if no other thread writes, no records wait, and the last sync was fast:
+    /// no slower than waking another thread and being woken by it.
+    pub(super) fn try_lock_idle(&self) -> Option<MutexGuard<'_, Writer>> {
         if self.unsettled.load(Ordering::Acquire) > 0 {
             return None;
         }
         let writer = self.writer.try_lock().ok()?;
-        let is_quick = writer.last.is_some_and(|last| last < QUICK);
-        (is_quick && writer.journal.staged() == 0).then_some(writer)
+        let is_fast = writer.last_sync.is_some_and(|last_sync| last_sync < FAST_SYNC_MAX);
+        (is_fast && writer.journal.staged() == 0).then_some(writer)
     }
 
-    /// Notes a message that is about to be sent to the actor.
-    pub(super) fn owe(&self) {
+    /// Counts a message that is about to be sent to the actor.
+    pub(super) fn add_unsettled(&self) {
         self.unsettled.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Notes that what so many messages brought is durable.
-    pub(super) fn settle(&self, messages: usize) {
+    /// Subtracts messages whose records have become durable.
+    pub(super) fn subtract_unsettled(&self, messages: usize) {
         self.unsettled.fetch_sub(messages, Ordering::AcqRel);
     }
 }
@@ -95,7 +95,7 @@ impl Writer {
     /// Stages records of a group, in order.
     ///
     /// # Errors
-    /// As [`Journal::append`]; the node is given up then.
+    /// Those of [`Journal::append`]. The node then ends.
     pub(super) fn stage(
         &mut self,
         group: GroupId,
@@ -103,42 +103,43 @@ impl Writer {
     ) -> Result<(), JournalError> {
         for (token, record) in records {
             let staged = self.journal.append(group, *token, record);
-            self.judge(staged)?;
+            self.report_error(staged)?;
         }
         Ok(())
     }
 
-    /// Makes durable what is staged.
+    /// Makes the staged records durable.
     ///
     /// # Errors
-    /// As [`Journal::commit`]; the node is given up unless the disk is full.
+    /// Those of [`Journal::commit`]. The node then ends, unless the disk is full.
     pub(super) fn commit(&mut self) -> Result<(), JournalError> {
         let began = Instant::now();
         let committed = self.journal.commit();
-        self.last = Some(began.elapsed());
+        self.last_sync = Some(began.elapsed());
         self.durable.store(self.journal.durable_batches(), Ordering::Release);
-        self.judge(committed)
+        self.report_error(committed)
     }
 
-    /// Gives up records of a group.
+    /// Releases the records of a group before `before`.
     ///
     /// # Errors
-    /// As [`Journal::release`]; the node is given up then.
+    /// Those of [`Journal::release`]. The node then ends.
     pub(super) fn release(&mut self, group: GroupId, before: Token) -> Result<(), JournalError> {
         let released = self.journal.release(group, before);
-        self.judge(released)
+        self.report_error(released)
     }
 
-    /// Returns which groups need the oldest segment, if too many wait for it.
+    /// Returns the oldest complete segment and the groups that need it, if there are more than
+    /// `segments_max` complete segments.
     pub(super) fn holders(&self, segments_max: usize) -> Option<(u64, Vec<GroupId>)> {
         self.journal.holders(segments_max)
     }
 
-    fn judge(&mut self, result: Result<(), JournalError>) -> Result<(), JournalError> {
+    fn report_error(&mut self, result: Result<(), JournalError>) -> Result<(), JournalError> {
         if let Err(error) = &result
             && !matches!(error, JournalError::Full)
         {
-            (self.give_up)(error);
+            (self.on_fatal_error)(error);
         }
         result
     }

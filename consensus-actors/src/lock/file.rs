@@ -1,4 +1,4 @@
-//! The file in which commands and states are kept, and its history.
+//! The lock file, which lists how commands and states are encoded, with their history.
 //!
 //! ```text
 //! [counter, version 2]
@@ -15,39 +15,42 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 use super::shape::{Key, Lines};
 
 const HEAD: &str = "\
-# What replicated actors read and write, compared with the source by `cargo test`. Keep it with the source.
-# `UPDATE_STATE_LOCK=1 cargo test` writes it. A line begins with the version since which it holds; one
-# that no longer holds also has the version that changed it, and can be deleted when nothing is left of
-# the former one. Names of types are not written anywhere. `not_traced` stands for what reads whatever
-# there is, as untagged enums and flattened fields do: changes in it are not noticed.
+# The formats of the commands and states of replicated actors. `cargo test` compares them with the
+# source. `UPDATE_STATE_LOCK=1 cargo test` writes this file; commit it with the source.
+# A line begins with the version since which it is valid. `1..2` marks a line that was valid before
+# version 2: delete it when no log and no snapshot has data from that time.
+# Names of types are not stored in the data. `not_traced` marks a type that accepts any format, such
+# as an untagged enum or a flattened field: changes in it are not detected.
 ";
 
-/// What the file says, by the names of state machines.
+/// The content of the file, by the names of state machines.
 pub(super) type Sections = BTreeMap<String, Section>;
 
-/// What a state machine reads and writes, and did in former versions.
+/// How the commands and the state of a state machine are encoded, now and in former versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Section {
     pub(super) version: u32,
-    /// What holds, and since which version.
+    /// The lines that are valid, each with the version since which it is.
     pub(super) lines: BTreeMap<Key, (u32, String)>,
-    /// What no longer holds: since when it did, and which version changed it.
-    pub(super) gone: BTreeMap<(Key, u32, u32), String>,
+    /// The lines that are no longer valid, each with the version since which it was and the version
+    /// that changed it.
+    pub(super) former_lines: BTreeMap<(Key, u32, u32), String>,
 }
 
 impl Section {
-    /// Returns what holds.
-    pub(super) fn present(&self) -> Lines {
+    /// Returns the lines that are valid.
+    pub(super) fn current_lines(&self) -> Lines {
         self.lines.iter().map(|(key, (_, text))| (key.clone(), text.clone())).collect()
     }
 
-    /// Takes over what a program of this version reads and writes.
-    pub(super) fn accept(&mut self, version: u32, lines: Lines) {
+    /// Replaces the valid lines by those of a program of this version, and keeps the replaced ones
+    /// as history.
+    pub(super) fn update(&mut self, version: u32, lines: Lines) {
         let former = std::mem::take(&mut self.lines);
         for (key, (since, text)) in &former {
-            // Bodies are only numbers, of which the present one is of use.
+            // A body is only a number, of which former values are of no use.
             if lines.get(key) != Some(text) && !matches!(key, Key::Body(_)) {
-                self.gone.insert((key.clone(), *since, version), text.clone());
+                self.former_lines.insert((key.clone(), *since, version), text.clone());
             }
         }
         let since = |key: &Key, text: &String| match former.get(key) {
@@ -66,7 +69,7 @@ impl Section {
 /// Reads the file.
 ///
 /// # Errors
-/// The first line that is none, in words.
+/// A message about the first line that cannot be read.
 pub(super) fn read(text: &str) -> Result<Sections, String> {
     let mut sections = Sections::new();
     let mut section = None;
@@ -75,7 +78,7 @@ pub(super) fn read(text: &str) -> Result<Sections, String> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let wrong = || format!("line {} makes no sense: {line:?}", at + 1);
+        let wrong = || format!("line {} cannot be read: {line:?}", at + 1);
         if let Some(head) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
             let (name, version) = head.split_once(", version ").ok_or_else(wrong)?;
             let known = sections.entry(name.to_owned()).or_default();
@@ -97,7 +100,7 @@ fn read_line(line: &str, section: &mut Section) -> Option<()> {
     match versions.split_once("..") {
         Some((since, until)) => {
             let place = (key, since.parse().ok()?, until.parse().ok()?);
-            section.gone.insert(place, text);
+            section.former_lines.insert(place, text);
         }
         None => {
             section.lines.insert(key, (versions.parse().ok()?, text));
@@ -109,14 +112,15 @@ fn read_line(line: &str, section: &mut Section) -> Option<()> {
 /// Returns the text of the file.
 pub(super) fn write(sections: &Sections) -> String {
     let mut text = HEAD.to_owned();
-    for (name, Section { version, lines, gone }) in sections {
+    for (name, Section { version, lines, former_lines }) in sections {
         text += &format!("\n[{name}, version {version}]\n");
         let present = lines.iter().map(|(key, (since, text))| (key, since.to_string(), text));
-        let former =
-            gone.iter().map(|((key, since, until), text)| (key, format!("{since}..{until}"), text));
-        // An argument follows its command, and a variant's field the variant.
+        let former = former_lines
+            .iter()
+            .map(|((key, since, until), text)| (key, format!("{since}..{until}"), text));
+        // Sorts arguments after their command, and the fields of a variant after the variant.
         let named = |(key, versions, line): (&Key, String, _)| {
-            (key.part(), key.to_string(), versions, line)
+            (key.sort_order(), key.to_string(), versions, line)
         };
         let mut all: Vec<_> = present.chain(former).map(named).collect();
         all.sort();
@@ -129,8 +133,8 @@ pub(super) fn write(sections: &Sections) -> String {
 }
 
 impl Key {
-    /// Returns the place of the part of a section that the line stands in.
-    fn part(&self) -> u8 {
+    /// Returns the position, within a section, of the lines of this kind.
+    fn sort_order(&self) -> u8 {
         match self {
             Self::Command(_) | Self::Argument(..) => 0,
             Self::Default(..) => 1,

@@ -1,4 +1,4 @@
-//! What a value is encoded as.
+//! The formats in which values are encoded.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -9,13 +9,13 @@ pub(super) struct Id {
     pub(super) variant: Option<&'static str>,
 }
 
-/// What a value is encoded as, as far as that is known yet.
+/// The format of a value, as far as it is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Format {
-    /// Nothing asked for it yet.
+    /// Nothing is known yet.
     #[default]
     Unknown,
-    /// A number, a text and the like, by its name.
+    /// A number, a text or another simple value, by the name of its type.
     Plain(&'static str),
     Option(Box<Self>),
     List(Box<Self>),
@@ -23,12 +23,12 @@ pub(super) enum Format {
     Map(Box<Self>, Box<Self>),
     /// A type with fields or variants, or one that contains itself.
     Type(Id),
-    /// Its type looks first what there is, and says nothing.
+    /// The type accepts values of any format, so its format cannot be found out.
     Untraced,
 }
 
 impl Format {
-    /// Adds what was learnt of the same value at another time.
+    /// Adds what another value of the same type has shown.
     pub(super) fn learn(&mut self, other: Self) {
         match (self, other) {
             (_, Self::Unknown) => {}
@@ -44,18 +44,18 @@ impl Format {
                 these.iter_mut().zip(others).for_each(|(this, other)| this.learn(other));
             }
             (this, other) if *this == other => {}
-            // One type that asks for different things can be told from no other.
+            // A type that asks for different formats cannot be traced.
             (this, _) => *this = Self::Untraced,
         }
     }
 
-    /// Returns it with what was learnt of the same value at another time.
+    /// Returns the format together with what another value of the same type has shown.
     pub(super) fn and(mut self, other: Self) -> Self {
         self.learn(other);
         self
     }
 
-    /// Returns the types that are named in it.
+    /// Returns the types that the format names.
     pub(super) fn types(&self) -> Vec<Id> {
         match self {
             Self::Unknown | Self::Plain(_) | Self::Untraced => Vec::new(),
@@ -66,7 +66,7 @@ impl Format {
         }
     }
 
-    /// Returns it in words, with the names that types have in the file.
+    /// Returns the format as text, with the names that types have in the file.
     pub(super) fn text(&self, labels: &BTreeMap<Id, String>) -> String {
         match self {
             Self::Unknown | Self::Untraced => UNTRACED.to_owned(),
@@ -88,12 +88,12 @@ impl Format {
     }
 }
 
-/// What stands for a value whose type does not say what it reads.
+/// The text for a format that cannot be traced.
 pub(super) const UNTRACED: &str = "not_traced";
 
 impl Id {
-    /// Tells whether it is the name of a variant that stands in a field, by
-    /// `#[serde(tag, content)]`.
+    /// Tells whether this is the tag of an enum that `#[serde(tag, content)]` puts into a field of
+    /// its own.
     pub(super) fn is_tag(&self) -> bool {
         self.name.ends_with("::__Field")
     }
@@ -102,15 +102,16 @@ impl Id {
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some((_, name)) = self.name.split_once(" for ").filter(|_| self.is_tag()) {
-            // `<impl Deserialize for kv::Shape>::deserialize::__Field` is what serde makes of
-            // `Shape`.
+            // serde calls the tag of `Shape`
+            // `<impl Deserialize for kv::Shape>::deserialize::__Field`.
             let name = name.split(['<', '>']).next().unwrap_or_default();
             return write!(f, "{}Tag", name.rsplit("::").next().unwrap_or_default());
         }
         // `kv::Pair<alloc::string::String>` is a `Pair`.
         let plain = self.name.split('<').next().unwrap_or_default();
         let plain = plain.rsplit("::").next().unwrap_or_default();
-        // All other words in the file begin with a small letter.
+        // In the file, names of types begin with a capital letter, and all other words with a small
+        // one.
         let mark = if plain.starts_with(char::is_uppercase) { "" } else { "T_" };
         write!(f, "{mark}{plain}")?;
         self.variant.map_or(Ok(()), |variant| write!(f, "::{variant}"))

@@ -1,8 +1,9 @@
-//! The file that keeps what replicated actors read and write, so that no change of it goes
-//! unnoticed.
+//! The lock file, which records how replicated actors encode their commands and states, so that no
+//! change goes unnoticed.
 //!
-//! A test of the user's own compares the two: what the log and snapshots hold must be read by the
-//! next release, and while releases run side by side, by the former one.
+//! A test in the user's package compares the file with the program. The next release must be able
+//! to read what the log and the snapshots contain. While two releases run side by side, the former
+//! one must be able to read it, too.
 
 use std::{
     fs::{File, OpenOptions},
@@ -13,7 +14,6 @@ use std::{
 use self::changes::Program;
 use crate::replicated::{Commands, Replicated};
 
-mod book;
 mod changes;
 mod file;
 mod format;
@@ -22,19 +22,20 @@ mod shape;
 #[cfg(test)]
 mod tests;
 mod tracer;
+mod type_traces;
 
-/// Compares what `S` reads and writes with the file, or writes that if the environment says
-/// `UPDATE_STATE_LOCK=1`.
+/// Compares the commands and the state of `S` with the file. Writes the file instead if the
+/// environment has `UPDATE_STATE_LOCK=1`.
 ///
 /// # Panics
-/// Panics with all that has changed.
+/// Panics with a list of all changes.
 pub(crate) fn check<S: Commands + Replicated>(path: &Path) {
     let update = std::env::var_os("UPDATE_STATE_LOCK").is_some_and(|value| value == "1");
     let program = Program {
         version: S::VERSION,
         form: S::FORM,
         since: S::since,
-        lines: shape::of::<S>(<S as Commands>::BODIES, <S as Commands>::defaults()),
+        lines: shape::describe::<S>(<S as Commands>::BODIES, <S as Commands>::defaults()),
     };
     if let Err(problem) = compare(<S as Replicated>::NAME, program, path, update) {
         panic!("{problem}");
@@ -47,8 +48,8 @@ fn compare(name: &str, mut program: Program, path: &Path, update: bool) -> Resul
         open(path, update).map_err(|error| format!("{shown} cannot be opened: {error}"))?;
     let unlocked = || {
         format!(
-            "`{name}` is not in {shown}; run `UPDATE_STATE_LOCK=1 cargo test` once, and keep the file \
-             with the source"
+            "`{name}` is not in {shown}; run `UPDATE_STATE_LOCK=1 cargo test` once, and commit the \
+             file"
         )
     };
     let Some(mut opened) = opened else { return Err(unlocked()) };
@@ -56,29 +57,30 @@ fn compare(name: &str, mut program: Program, path: &Path, update: bool) -> Resul
     opened.read_to_string(&mut text).map_err(|error| format!("{shown} cannot be read: {error}"))?;
     let mut sections = file::read(&text).map_err(|error| format!("{shown}: {error}"))?;
     if let Some(locked) = sections.get(name) {
-        program.lines = shape::relabel(program.lines, &locked.present());
+        program.lines = shape::restore_type_names(program.lines, &locked.current_lines());
     }
     if update {
         let section = sections.entry(name.to_owned()).or_default();
-        section.accept(program.version, program.lines);
+        section.update(program.version, program.lines);
         return write(&mut opened, &text, &file::write(&sections))
             .map_err(|error| format!("{shown} cannot be written: {error}"));
     }
     let locked = sections.get(name).ok_or_else(unlocked)?;
-    let changes = changes::between(locked, &program);
+    let changes = changes::find_changes(locked, &program);
     if changes.is_empty() {
         return Ok(());
     }
     let listed: Vec<String> = changes.iter().map(ToString::to_string).collect();
     Err(format!(
-        "`{name}` is no longer what {shown} says, which is of version {}:\n\n{}\n\nOnce it is as it \
-         should be, run `UPDATE_STATE_LOCK=1 cargo test`, and keep the file with the source.",
+        "`{name}` differs from {shown}, which describes version {}:\n\n{}\n\nWhen all changes are \
+         safe, run `UPDATE_STATE_LOCK=1 cargo test`, and commit the file.",
         locked.version,
         listed.join("\n")
     ))
 }
 
-/// Opens the file and keeps other tests from it; `None` if there is none and none is to be made.
+/// Opens the file and locks it against other tests. Returns `None` if there is no file and `update`
+/// is false.
 fn open(path: &Path, update: bool) -> io::Result<Option<File>> {
     match OpenOptions::new().read(true).write(update).create(update).truncate(false).open(path) {
         Ok(file) => {

@@ -1,4 +1,4 @@
-//! The parts of made-up values: elements, entries, fields and variants.
+//! The parts of sample values: elements, entries, fields and variants.
 
 use serde::de::{
     DeserializeSeed, EnumAccess, IntoDeserializer, MapAccess, SeqAccess, VariantAccess, Visitor,
@@ -6,16 +6,16 @@ use serde::de::{
 };
 
 use super::{
-    book::{Book, Refusal},
     format::{Format, Id},
-    tracer::{Tracer, within},
+    tracer::{Tracer, build_value},
+    type_traces::{Refusal, TypeTraces},
 };
 
 /// The elements of a list or a tuple.
 pub(super) struct Elements<'a> {
-    pub(super) book: &'a mut Book,
+    pub(super) traces: &'a mut TypeTraces,
     pub(super) left: usize,
-    /// What they are encoded as.
+    /// The formats of the elements that were read.
     pub(super) formats: &'a mut Vec<Format>,
 }
 
@@ -28,9 +28,10 @@ impl<'de> SeqAccess<'de> for Elements<'_> {
     ) -> Result<Option<T::Value>, Refusal> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
-        let (made, said) = within(self.book, |book| seed.deserialize(Tracer::of(book)));
-        self.formats.push(said);
-        made.map(Some)
+        let (built, format) =
+            build_value(self.traces, |traces| seed.deserialize(Tracer::of(traces)));
+        self.formats.push(format);
+        built.map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -40,9 +41,9 @@ impl<'de> SeqAccess<'de> for Elements<'_> {
 
 /// The entry of a map, if it has one.
 pub(super) struct Entries<'a> {
-    pub(super) book: &'a mut Book,
+    pub(super) traces: &'a mut TypeTraces,
     pub(super) is_left: bool,
-    /// What the key and the value are encoded as.
+    /// The formats of the key and the value.
     pub(super) formats: &'a mut (Format, Format),
     /// Set if the key is the name of a field.
     pub(super) names_field: &'a mut bool,
@@ -59,56 +60,57 @@ impl<'de> MapAccess<'de> for Entries<'_> {
             return Ok(None);
         }
         let names_field = &mut *self.names_field;
-        let make = |book: &mut Book| seed.deserialize(Tracer::of_key(book, names_field));
-        let (made, said) = within(self.book, make);
-        self.formats.0 = said;
-        made.map(Some)
+        let make = |traces: &mut TypeTraces| seed.deserialize(Tracer::of_key(traces, names_field));
+        let (built, format) = build_value(self.traces, make);
+        self.formats.0 = format;
+        built.map(Some)
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Refusal> {
-        let (made, said) = within(self.book, |book| seed.deserialize(Tracer::of(book)));
-        self.formats.1 = said;
-        made
+        let (built, format) =
+            build_value(self.traces, |traces| seed.deserialize(Tracer::of(traces)));
+        self.formats.1 = format;
+        built
     }
 }
 
 /// The fields that a struct or a variant is given, by name.
-pub(super) struct Given<'a> {
-    book: &'a mut Book,
+pub(super) struct StructFields<'a> {
+    traces: &'a mut TypeTraces,
     id: Id,
     names: std::vec::IntoIter<&'static str>,
     /// The field that was given last.
     last: &'a mut Option<&'static str>,
 }
 
-impl<'a> Given<'a> {
-    /// Makes the struct or variant up with `visit`; `listed` are the names that serde takes.
+impl<'a> StructFields<'a> {
+    /// Builds the struct or variant with `visit`. `listed` are the names that serde accepts.
     pub(super) fn visit<T>(
-        book: &'a mut Book,
+        traces: &'a mut TypeTraces,
         id: Id,
         listed: &[&'static str],
-        visit: impl FnOnce(Given<'_>) -> Result<T, Refusal>,
+        visit: impl FnOnce(StructFields<'_>) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        let fields = book.structs.entry(id).or_default();
+        let fields = traces.structs.entry(id).or_default();
         if fields.listed.is_empty() {
             fields.listed = listed.to_vec();
         }
-        let (names, is_probe) = book.choose_fields(id);
-        let (news, outer, mut last) = (book.news, book.tag.take(), None);
-        book.stack.push(id);
+        let (names, is_probe) = traces.choose_fields(id);
+        let (facts_before, outer, mut last) = (traces.facts_learnt, traces.tag.take(), None);
+        traces.stack.push(id);
         let names = names.into_iter();
-        let made = visit(Given { book: &mut *book, id, names, last: &mut last });
-        book.stack.pop();
-        book.said = Format::Type(id);
-        let made = book.note_fields(id, is_probe, last, made);
-        match std::mem::replace(&mut book.tag, outer) {
-            Some((tag, name)) => book.note_variant(tag, name, news, made),
-            None => made,
+        let built = visit(StructFields { traces: &mut *traces, id, names, last: &mut last });
+        traces.stack.pop();
+        traces.last_format = Format::Type(id);
+        let built = traces.record_fields(id, is_probe, last, built);
+        match std::mem::replace(&mut traces.tag, outer) {
+            Some((tag, name)) => traces.record_variant(tag, name, facts_before, built),
+            None => built,
         }
     }
 }
 
-impl<'de> MapAccess<'de> for Given<'_> {
+impl<'de> MapAccess<'de> for StructFields<'_> {
     type Error = Refusal;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
@@ -122,25 +124,26 @@ impl<'de> MapAccess<'de> for Given<'_> {
     }
 
     fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Refusal> {
-        let (made, said) = within(self.book, |book| seed.deserialize(Tracer::of(book)));
-        if let (Some(last), Some(fields)) = (*self.last, self.book.structs.get_mut(&self.id)) {
-            fields.formats.entry(last).or_default().learn(said);
+        let (built, format) =
+            build_value(self.traces, |traces| seed.deserialize(Tracer::of(traces)));
+        if let (Some(last), Some(fields)) = (*self.last, self.traces.structs.get_mut(&self.id)) {
+            fields.formats.entry(last).or_default().learn(format);
         }
-        made
+        built
     }
 }
 
 /// A variant of an enum.
 pub(super) struct Variant<'a> {
-    pub(super) book: &'a mut Book,
+    pub(super) traces: &'a mut TypeTraces,
     pub(super) id: Id,
     pub(super) name: &'static str,
 }
 
 impl Variant<'_> {
-    fn learn(&mut self, said: Format) {
-        if let Some(variants) = self.book.enums.get_mut(&self.id) {
-            variants.formats.entry(self.name).or_default().learn(said);
+    fn learn(&mut self, format: Format) {
+        if let Some(variants) = self.traces.enums.get_mut(&self.id) {
+            variants.formats.entry(self.name).or_default().learn(format);
         }
     }
 }
@@ -167,9 +170,10 @@ impl<'de> VariantAccess<'de> for Variant<'_> {
         mut self,
         seed: T,
     ) -> Result<T::Value, Refusal> {
-        let (made, said) = within(self.book, |book| seed.deserialize(Tracer::of(book)));
-        self.learn(said);
-        made
+        let (built, format) =
+            build_value(self.traces, |traces| seed.deserialize(Tracer::of(traces)));
+        self.learn(format);
+        built
     }
 
     fn tuple_variant<V: Visitor<'de>>(
@@ -178,11 +182,11 @@ impl<'de> VariantAccess<'de> for Variant<'_> {
         visitor: V,
     ) -> Result<V::Value, Refusal> {
         let mut formats = Vec::new();
-        let made =
-            visitor.visit_seq(Elements { book: &mut *self.book, left, formats: &mut formats });
+        let built =
+            visitor.visit_seq(Elements { traces: &mut *self.traces, left, formats: &mut formats });
         formats.resize(left, Format::Unknown);
         self.learn(Format::Tuple(formats));
-        made
+        built
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -191,8 +195,9 @@ impl<'de> VariantAccess<'de> for Variant<'_> {
         visitor: V,
     ) -> Result<V::Value, Refusal> {
         let id = Id { variant: Some(self.name), ..self.id };
-        let made = Given::visit(&mut *self.book, id, fields, |given| visitor.visit_map(given));
+        let built =
+            StructFields::visit(&mut *self.traces, id, fields, |access| visitor.visit_map(access));
         self.learn(Format::Type(id));
-        made
+        built
     }
 }

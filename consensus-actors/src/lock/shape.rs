@@ -1,29 +1,30 @@
-//! What a state machine reads and writes, as lines: `add.by = i64`, `state = Counter`.
+//! The commands and the state of a state machine as lines of text: `add.by = i64`,
+//! `state = Counter`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use consensus_core::StateMachine;
 
 use super::{
-    book::Book,
     format::{Format, Id, UNTRACED},
     tracer::trace,
+    type_traces::TypeTraces,
 };
 
-/// A line of a shape: what it is about.
+/// What a line is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
     /// A command.
     Command(String),
     /// An argument of a command.
     Argument(String, String),
-    /// What an argument is that is left out.
+    /// The value that an argument has if it is left out.
     Default(String, String),
-    /// What a command does: a number made of its method's body.
+    /// What a command does: a number computed from its method's body.
     Body(String),
     /// The state.
     State,
-    /// A type that contains itself, or has more than its fields tell.
+    /// A type that contains itself, has no fields, or has fields that cannot be traced.
     Type(String),
     /// A variant of a type.
     Variant(String, String),
@@ -31,38 +32,38 @@ pub(super) enum Key {
     Field(String, String),
 }
 
-/// What a state machine reads and writes.
+/// The lines of a state machine: its commands, its state and their types.
 pub(super) type Lines = BTreeMap<Key, String>;
 
-/// What follows the format of an argument or a field that may be missing.
+/// The end of the format of an argument or a field that may be missing.
 pub(super) const OPTIONAL: &str = ", optional";
 
-/// Traces the commands and the state of `S`; `bodies` are the numbers of what its commands do, and
-/// `defaults` what their arguments are that are left out.
-pub(super) fn of<S: StateMachine>(
+/// Traces the commands and the state of `S`. `bodies` are the numbers computed from the methods of
+/// its commands. `defaults` are the values of arguments that are left out.
+pub(super) fn describe<S: StateMachine>(
     bodies: &[(&str, &str)],
     defaults: Vec<(&str, &str, String)>,
 ) -> Lines {
     let mut shape = Shape::default();
-    let commands = trace::<S::Command>(&mut shape.book);
-    let state = trace::<S>(&mut shape.book);
+    let commands = trace::<S::Command>(&mut shape.traces);
+    let state = trace::<S>(&mut shape.traces);
     if let Format::Type(id) = commands {
-        shape.commands::<S>(id);
+        shape.add_commands::<S>(id);
     }
     let state = shape.text(&state);
     shape.lines.insert(Key::State, state);
-    shape.types();
-    let bodies = bodies.iter().map(|(name, body)| (Key::Body(word(name)), (*body).to_owned()));
+    shape.add_types();
+    let bodies = bodies.iter().map(|(name, body)| (Key::Body(escape(name)), (*body).to_owned()));
     shape.lines.extend(bodies);
     let defaults = defaults.into_iter();
-    let defaults = defaults.map(|(of, name, text)| (Key::Default(word(of), word(name)), text));
+    let defaults = defaults.map(|(of, name, text)| (Key::Default(escape(of), escape(name)), text));
     shape.lines.extend(defaults);
     shape.lines
 }
 
 #[derive(Default)]
 struct Shape {
-    book: Book,
+    traces: TypeTraces,
     lines: Lines,
     labels: BTreeMap<Id, String>,
     /// The types that have a label and no lines yet.
@@ -70,17 +71,17 @@ struct Shape {
 }
 
 impl Shape {
-    fn commands<S: StateMachine>(&mut self, id: Id) {
-        let Some(commands) = self.book.enums.get(&id) else { return };
+    fn add_commands<S: StateMachine>(&mut self, id: Id) {
+        let Some(commands) = self.traces.enums.get(&id) else { return };
         let formats = commands.formats.clone();
         for (name, format) in formats {
-            self.lines.insert(Key::Command(word(name)), String::new());
+            self.lines.insert(Key::Command(escape(name)), String::new());
             let optional = S::optional_arguments(name);
             match format {
-                Format::Type(id) if self.book.structs.contains_key(&id) => {
+                Format::Type(id) if self.traces.structs.contains_key(&id) => {
                     for (argument, format, _) in self.fields(id) {
                         let optional = if optional.contains(&argument) { OPTIONAL } else { "" };
-                        let key = Key::Argument(word(name), word(argument));
+                        let key = Key::Argument(escape(name), escape(argument));
                         let text = self.text(&format) + optional;
                         self.lines.insert(key, text);
                     }
@@ -88,21 +89,21 @@ impl Shape {
                 Format::Plain("nothing") => {}
                 format => {
                     let text = self.text(&format);
-                    self.lines.insert(Key::Argument(word(name), "0".to_owned()), text);
+                    self.lines.insert(Key::Argument(escape(name), "0".to_owned()), text);
                 }
             }
         }
     }
 
-    /// Adds the lines of all types that others name.
-    fn types(&mut self) {
+    /// Adds the lines of all types that other lines name.
+    fn add_types(&mut self) {
         while let Some(id) = self.next.pop_front() {
             let label = self.labels.get(&id).cloned().unwrap_or_default();
-            if let Some(format) = self.book.aliases.get(&id).cloned() {
+            if let Some(format) = self.traces.aliases.get(&id).cloned() {
                 let text = self.text(&format);
                 self.lines.insert(Key::Type(label.clone()), text);
             }
-            if let Some(variants) = self.book.enums.get(&id) {
+            if let Some(variants) = self.traces.enums.get(&id) {
                 let formats = variants.formats.clone();
                 for (name, format) in formats {
                     let text = match format {
@@ -113,19 +114,19 @@ impl Shape {
                     if text == "fields" {
                         self.label(Id { variant: Some(name), ..id });
                     }
-                    self.lines.insert(Key::Variant(label.clone(), word(name)), text);
+                    self.lines.insert(Key::Variant(label.clone(), escape(name)), text);
                 }
             }
-            if let Some(fields) = self.book.structs.get(&id) {
-                let (is_open, is_empty) = (fields.is_open, fields.listed.is_empty());
-                if is_open || (is_empty && id.variant.is_none()) {
-                    let text = if is_open { UNTRACED } else { "nothing" };
+            if let Some(fields) = self.traces.structs.get(&id) {
+                let (has_flattened, is_empty) = (fields.has_flattened, fields.listed.is_empty());
+                if has_flattened || (is_empty && id.variant.is_none()) {
+                    let text = if has_flattened { UNTRACED } else { "nothing" };
                     self.lines.insert(Key::Type(label.clone()), text.to_owned());
                 }
                 for (name, format, is_optional) in self.fields(id) {
                     let optional = if is_optional { OPTIONAL } else { "" };
                     let text = self.text(&format) + optional;
-                    self.lines.insert(Key::Field(label.clone(), word(name)), text);
+                    self.lines.insert(Key::Field(label.clone(), escape(name)), text);
                 }
             }
         }
@@ -133,7 +134,7 @@ impl Shape {
 
     /// Returns the fields of a struct, and whether they may be missing.
     fn fields(&self, id: Id) -> Vec<(&'static str, Format, bool)> {
-        let Some(fields) = self.book.structs.get(&id) else { return Vec::new() };
+        let Some(fields) = self.traces.structs.get(&id) else { return Vec::new() };
         let names = fields.listed.iter().filter(|name| !fields.aliases.contains(*name));
         let field = |name: &&'static str| {
             let format = fields.formats.get(name).cloned().unwrap_or_default();
@@ -142,7 +143,7 @@ impl Shape {
         names.map(field).collect()
     }
 
-    /// Returns a format in words; the types in it get labels.
+    /// Returns a format as text, and gives labels to the types in it.
     fn text(&mut self, format: &Format) -> String {
         format.types().into_iter().for_each(|id| self.label(id));
         format.text(&self.labels)
@@ -153,10 +154,10 @@ impl Shape {
             return;
         }
         let plain = match (id.variant, self.labels.get(&Id { variant: None, ..id })) {
-            (Some(variant), Some(of)) => format!("{of}::{}", word(variant)),
+            (Some(variant), Some(of)) => format!("{of}::{}", escape(variant)),
             _ => id.to_string(),
         };
-        // Types of one name are told apart by numbers.
+        // Types with the same name get different numbers.
         let is_free = |label: &String| !self.labels.values().any(|other| other == label);
         let numbered = (2..).map(|number| format!("{plain}_{number}"));
         let label = std::iter::once(plain.clone()).chain(numbered).find(is_free);
@@ -165,8 +166,8 @@ impl Shape {
     }
 }
 
-/// Returns a name as it stands in a line, which has meanings for some signs.
-fn word(name: &str) -> String {
+/// Returns a name as it is written in a line. Signs that have a meaning there are escaped.
+fn escape(name: &str) -> String {
     let sign = |letter: char| match letter {
         '_' | '-' | '$' | '@' => letter.to_string(),
         letter if letter.is_alphanumeric() => letter.to_string(),
@@ -175,14 +176,14 @@ fn word(name: &str) -> String {
     name.chars().map(sign).collect()
 }
 
-/// Returns the names of types in the text of a line; all other words begin with a small letter.
-fn labels(text: &str) -> impl Iterator<Item = &str> {
+/// Returns the names of types in the text of a line. All other words begin with a small letter.
+fn type_names_in(text: &str) -> impl Iterator<Item = &str> {
     let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
     words.filter(|word| word.starts_with(char::is_uppercase))
 }
 
 impl Key {
-    /// Returns the name of the type that the line tells of.
+    /// Returns the name of the type that the line is about.
     pub(super) fn label(&self) -> Option<&str> {
         match self {
             Self::Type(of) | Self::Variant(of, _) | Self::Field(of, _) => Some(of),
@@ -219,9 +220,9 @@ impl Key {
     }
 }
 
-/// Gives types the names that they have in `locked`, if they stand in the same places: what a type
-/// is called is not written anywhere.
-pub(super) fn relabel(lines: Lines, locked: &Lines) -> Lines {
+/// Gives types the names that they have in `locked`, if they are used in the same places. Renaming
+/// a type is no change, since logs and snapshots do not contain the names of types.
+pub(super) fn restore_type_names(lines: Lines, locked: &Lines) -> Lines {
     let mut names: BTreeMap<String, String> = BTreeMap::new();
     let mut next: VecDeque<String> = VecDeque::new();
     let mut places: Vec<&Key> =
@@ -230,10 +231,10 @@ pub(super) fn relabel(lines: Lines, locked: &Lines) -> Lines {
         for place in places.drain(..) {
             let old = locked.get(&place.renamed(&names));
             let (Some(new), Some(old)) = (lines.get(place), old) else { continue };
-            if labels(new).count() != labels(old).count() {
+            if type_names_in(new).count() != type_names_in(old).count() {
                 continue;
             }
-            for (new, old) in labels(new).zip(labels(old)) {
+            for (new, old) in type_names_in(new).zip(type_names_in(old)) {
                 if !names.contains_key(new) && !names.values().any(|name| name == old) {
                     names.insert(new.to_owned(), old.to_owned());
                     next.push_back(new.to_owned());
@@ -245,14 +246,14 @@ pub(super) fn relabel(lines: Lines, locked: &Lines) -> Lines {
     }
     name_new_types(&lines, locked, &mut names);
     let rename = |(key, text): (Key, String)| match key {
-        // It is data.
+        // The text is a value and contains no names of types.
         Key::Default(..) => (key, text),
-        key => (key.renamed(&names), replace(&text, &names)),
+        key => (key.renamed(&names), replace_type_names(&text, &names)),
     };
     lines.into_iter().map(rename).collect()
 }
 
-/// Gives the types that have no place in `locked` names that no others have there.
+/// Gives the types that are not in `locked` names that `locked` does not use.
 fn name_new_types(lines: &Lines, locked: &Lines, names: &mut BTreeMap<String, String>) {
     let outer = |label: &str| label.split("::").next().unwrap_or_default().to_owned();
     let new: BTreeSet<String> = lines.keys().filter_map(Key::label).map(outer).collect();
@@ -271,9 +272,9 @@ fn name_new_types(lines: &Lines, locked: &Lines, names: &mut BTreeMap<String, St
 }
 
 /// Returns the text of a line with other names of types.
-fn replace(text: &str, names: &BTreeMap<String, String>) -> String {
+fn replace_type_names(text: &str, names: &BTreeMap<String, String>) -> String {
     let (mut replaced, mut rest) = (String::new(), text);
-    for label in labels(text) {
+    for label in type_names_in(text) {
         if let Some((before, after)) = rest.split_once(label) {
             replaced = replaced + before + names.get(label).map_or(label, String::as_str);
             rest = after;
@@ -283,17 +284,20 @@ fn replace(text: &str, names: &BTreeMap<String, String>) -> String {
 }
 
 /// Returns the types that can be reached from the lines that `is_root` accepts.
-pub(super) fn reached(lines: &Lines, is_root: impl Fn(&Key) -> bool) -> BTreeSet<String> {
+pub(super) fn find_reachable_types(
+    lines: &Lines,
+    is_root: impl Fn(&Key) -> bool,
+) -> BTreeSet<String> {
     let mut reached = BTreeSet::new();
     let roots = lines.iter().filter(|(key, _)| is_root(key));
     let mut next: Vec<String> =
-        roots.flat_map(|(_, text)| labels(text)).map(str::to_owned).collect();
+        roots.flat_map(|(_, text)| type_names_in(text)).map(str::to_owned).collect();
     while let Some(label) = next.pop() {
         if reached.contains(&label) {
             continue;
         }
         let within = lines.iter().filter(|(key, _)| key.is_within(&label));
-        next.extend(within.flat_map(|(_, text)| labels(text)).map(str::to_owned));
+        next.extend(within.flat_map(|(_, text)| type_names_in(text)).map(str::to_owned));
         reached.insert(label);
     }
     reached

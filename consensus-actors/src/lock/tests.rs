@@ -1,4 +1,4 @@
-//! Types of all kinds, traced; and what is said of changes.
+//! Tests of tracing types, and of judging changes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::{
     changes::{self, Program, Verdict},
     compare, file,
-    shape::{self, Lines, relabel},
+    shape::{self, Lines, restore_type_names},
 };
 
-/// A state machine whose one command and whose state are of any types.
+/// A state machine with any type as its state, and any type as the argument of its one command.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(transparent)]
 struct Of<S, A>(S, #[serde(skip)] std::marker::PhantomData<fn() -> A>);
@@ -48,7 +48,7 @@ impl<S: Any + Clone + Default, A: Any + Clone> StateMachine for Of<S, A> {
 
 /// Returns the lines of a state, without those of the command.
 fn traced<S: Any + Clone + Default>() -> Vec<String> {
-    let lines = shape::of::<Of<S, u8>>(&[], Vec::new());
+    let lines = shape::describe::<Of<S, u8>>(&[], Vec::new());
     let lines = lines.iter().map(|(key, text)| format!("{key} = {text}"));
     lines.filter(|line| !line.starts_with("command")).collect()
 }
@@ -87,8 +87,9 @@ enum Order {
 #[derive(Clone, Serialize, Deserialize)]
 struct Id(String);
 
-// Goal: the types within types are seen as they are encoded, down to numbers and texts.
-// Method: a state with all that serde's derive knows; one type has two parameters side by side.
+// Goal: all types within a state are traced as they are encoded, down to numbers and texts.
+// Method: a state with everything that serde's derive supports. One generic type is used with two
+// parameters.
 #[test]
 fn types_are_traced_to_their_leaves() {
     let expected = [
@@ -166,7 +167,7 @@ many!(
     E8, E9, F0, F1, F2, F3, F4, F5, F6, F7, F8, F9, G0, G1, G2, G3, G4, G5, G6, G7, G8, G9,
 );
 
-// Goal: types that contain themselves end, and no variant of an enum is missed for that.
+// Goal: tracing a type that contains itself ends, and still finds all variants of an enum.
 #[test]
 fn recursive_types_and_all_variants_are_traced() {
     let lines = traced::<Tree>();
@@ -246,10 +247,10 @@ struct Strict {
     last: Wrapped<u64>,
 }
 
-// Goal: a type that refuses made-up values hides nothing that stands beside it.
-// Method: types that want one value of many, and one that wants none, in options and without.
+// Goal: a type that refuses sample values does not hide the fields next to it.
+// Method: types that accept few values, and one that accepts none, in options and outside.
 #[test]
-fn types_that_refuse_values_hide_nothing() {
+fn types_that_refuse_values_hide_no_fields() {
     let lines = traced::<Guarded>();
     let has = |line: &str| assert!(lines.contains(&line.to_owned()), "{line} is not in {lines:#?}");
     has("Guarded.first = option<text>, optional");
@@ -306,7 +307,7 @@ struct Other {
     text: String,
 }
 
-// Goal: what cannot be seen is said, and what stands beside it is seen.
+// Goal: a type that cannot be traced is marked as such, and the fields next to it are traced.
 #[test]
 fn untraceable_types_are_named() {
     let lines = traced::<Odd>();
@@ -323,11 +324,11 @@ fn untraceable_types_are_named() {
     has("Odd.unit = list<nothing>");
 }
 
-/// Returns what a section says, as the lines of a program.
+/// Returns the lines of a section, given as text.
 fn lines(text: &str) -> Lines {
     let text = format!("[a, version 1]\n{}", text.replace("; ", "\n"));
     let sections = file::read(&text.replace('\n', "\n1 ").replacen("1 [", "[", 1)).unwrap();
-    sections["a"].present()
+    sections["a"].current_lines()
 }
 
 fn program(version: u32, form: u32, text: &str) -> Program {
@@ -335,7 +336,7 @@ fn program(version: u32, form: u32, text: &str) -> Program {
     Program { version, form, since, lines: lines(text) }
 }
 
-// Goal: of each change it is said whether it is safe, and what makes it safe.
+// Goal: for each change, the result is right: whether it is safe, and what makes it safe.
 // Method: a locked version 1, and programs that differ from it in one thing each.
 #[test]
 fn each_change_is_judged() {
@@ -345,14 +346,14 @@ fn each_change_is_judged() {
     let cases = [
         (1, 1, "; command late", "", Verdict::SafeIf, "`#[command(since = 2)]`"),
         (1, 1, "; command late", "", Verdict::SafeIf, "`#[replica(version = 2)]`"),
-        (2, 1, "; command late", "", Verdict::Safe, "once the group goes by version 2"),
+        (2, 1, "; command late", "", Verdict::Safe, "once the group uses version 2"),
         (2, 1, "; command soon", "", Verdict::SafeIf, "mark it `#[command(since = 2)]`"),
         (1, 1, "; command add.x = u8", "", Verdict::Unsafe, "`#[arg(default)]`"),
-        (1, 1, "; command add.x = u8, optional", "", Verdict::Safe, "left out"),
+        (1, 1, "; command add.x = u8, optional", "", Verdict::Safe, "omit it"),
         (1, 1, "", "; command add.by = u32", Verdict::Unsafe, "add another command"),
         (1, 1, "; command add.by = u64", "; command add.by = u32", Verdict::SafeIf, "larger"),
         (1, 1, "; command add.by = text", "; command add.by = u32", Verdict::Unsafe, "the log has"),
-        (1, 1, "; default add.of = \"B\"", "; default add.of = \"A\"", Verdict::Unsafe, "lack the"),
+        (1, 1, "; default add.of = \"B\"", "; default add.of = \"A\"", Verdict::Unsafe, "omit the"),
         (1, 1, "; body add = 2", "; body add = 1", Verdict::SafeIf, "raise the version"),
         (
             2,
@@ -381,42 +382,42 @@ fn each_change_is_judged() {
             Verdict::Unsafe,
             "rename = \"Old\"",
         ),
-        (2, 1, "", "", Verdict::Safe, "once all members run a release of it"),
+        (2, 1, "", "", Verdict::Safe, "once all members that store commands run this"),
     ];
     let locked = |version| {
         let mut section = file::Section::default();
-        section.accept(version, lines(OLD));
+        section.update(version, lines(OLD));
         section
     };
     for (version, form, new, gone, verdict, words) in cases {
         let text = OLD.replacen(gone, "", 1) + new;
-        let changes = changes::between(&locked(1), &program(version, form, &text));
+        let changes = changes::find_changes(&locked(1), &program(version, form, &text));
         let found =
             changes.iter().any(|it| it.verdict == verdict && it.to_string().contains(words));
         assert!(found, "{new} {gone} {version}: {changes:#?}");
         assert!(!gone.is_empty() || verdict == Verdict::Unsafe || changes[0].verdict >= verdict);
     }
-    assert_eq!(changes::between(&locked(1), &program(1, 1, OLD)), []);
-    let lowered = changes::between(&locked(3), &program(2, 1, OLD));
+    assert_eq!(changes::find_changes(&locked(1), &program(1, 1, OLD)), []);
+    let lowered = changes::find_changes(&locked(3), &program(2, 1, OLD));
     assert_eq!(lowered[0].verdict, Verdict::Unsafe, "{lowered:?}");
     let renamed = OLD.replace("command add", "command plus").replace("body add", "body plus");
-    let renamed = changes::between(&locked(1), &program(1, 1, &renamed));
-    assert!(renamed[0].to_string().contains("(is it `plus` now?)"), "{renamed:#?}");
+    let renamed = changes::find_changes(&locked(1), &program(1, 1, &renamed));
+    assert!(renamed[0].to_string().contains("(to `plus`?)"), "{renamed:#?}");
 }
 
-// Goal: what a type is called does not matter, only what it is encoded as.
+// Goal: renaming a type is no change as long as it is encoded in the same way.
 #[test]
 fn types_may_be_renamed() {
     const OLD: &str =
         "state = Kv; Kv.a = list<Item>; Item::B = fields; Item::B.c = Item; Item::D = Kv";
     let renamed = OLD.replace("Item", "Entry").replace("Kv", "Item");
-    assert_eq!(relabel(lines(&OLD.replace("Kv", "Store")), &lines(OLD)), lines(OLD));
-    assert_eq!(relabel(lines(&OLD.replace("Item", "Entry")), &lines(OLD)), lines(OLD));
-    assert_eq!(relabel(lines(&renamed), &lines(OLD)), lines(OLD), "names that move on");
+    assert_eq!(restore_type_names(lines(&OLD.replace("Kv", "Store")), &lines(OLD)), lines(OLD));
+    assert_eq!(restore_type_names(lines(&OLD.replace("Item", "Entry")), &lines(OLD)), lines(OLD));
+    assert_eq!(restore_type_names(lines(&renamed), &lines(OLD)), lines(OLD), "names that move on");
 }
 
-// Goal: the file says what it is asked to keep, and the history of versions stays in it.
-// Method: three versions of one state machine beside another one.
+// Goal: the file records a state machine only on request, and keeps the history of its versions.
+// Method: three versions of one state machine, next to another state machine.
 #[test]
 fn versions_are_kept() {
     let folder = tempfile::tempdir().unwrap();
@@ -443,9 +444,9 @@ fn versions_are_kept() {
         assert!(after.lines().any(|other| other == line), "{line} is not in {after}");
     }
     let again = compare("kv", of(3, third), &path, false).unwrap_err();
-    assert!(again.contains("before version 2 it was `text`"), "{again}");
+    assert!(again.contains("before version 2, this name had the format `text`"), "{again}");
     compare("other", of(7, first), &path, false).unwrap();
     std::fs::write(&path, after + "nonsense\n").unwrap();
     let damaged = compare("kv", of(2, second), &path, true).unwrap_err();
-    assert!(damaged.contains("makes no sense: \"nonsense\""), "{damaged}");
+    assert!(damaged.contains("cannot be read: \"nonsense\""), "{damaged}");
 }

@@ -1,7 +1,8 @@
-//! Finds out what a type is encoded as: it is given made-up values, and what it asks for is noted.
+//! Finds out how a type is encoded: it builds sample values of the type, and records which formats
+//! `Deserialize` asks for.
 //!
-//! `Deserialize` tells what it wants only while it is given a value, and is given one variant of
-//! each enum at a time. So a type is made up many times, until nothing new is learnt.
+//! `Deserialize` asks for formats only while it reads a value, and reads one variant of an enum at
+//! a time. So many values are built, until nothing new is learnt.
 
 use std::any::type_name;
 
@@ -11,30 +12,34 @@ use serde::{
 };
 
 use super::{
-    book::{Book, Refusal, Variants},
     format::{Format, Id},
-    parts::{Elements, Entries, Given, Variant},
+    parts::{Elements, Entries, StructFields, Variant},
+    type_traces::{Refusal, TypeTraces, Variants},
 };
 
-/// How often a type is made up; a state with a thousand variants and fields needs a few thousand.
+/// The greatest number of values that are built of a type in one pass. A state with a thousand
+/// variants and fields needs a few thousand.
 const ROOTS_MAX: usize = 100_000;
-/// How deep a value may be; recursive types end long before.
+/// How deeply values may be nested. Recursive types end long before this.
 const DEPTH_MAX: usize = 100;
 
-/// Learns what `T` is encoded as, and all types within it.
-pub(super) fn trace<T: DeserializeOwned>(book: &mut Book) -> Format {
+/// Finds out the format of `T` and of all types within it.
+pub(super) fn trace<T: DeserializeOwned>(traces: &mut TypeTraces) -> Format {
     let mut format = Format::Unknown;
-    for probes in [false, true] {
-        book.begin(probes);
-        let mut without_news = 0;
+    for is_probing in [false, true] {
+        traces.begin_pass(is_probing);
+        let mut rounds_without_news = 0;
         for _ in 0..ROOTS_MAX {
-            let news = book.news;
-            book.begin_root();
-            let (_, said) = within(book, |book| T::deserialize(Tracer::of(book)));
-            format.learn(said);
-            without_news = if book.news > news { 0 } else { without_news + 1 };
-            // What refuses all values takes turns, in each struct that it is in.
-            if without_news > (book.most_refused() + 1).pow(2) {
+            let facts_before = traces.facts_learnt;
+            traces.begin_root();
+            let (_, sample_format) =
+                build_value(traces, |traces| T::deserialize(Tracer::of(traces)));
+            format.learn(sample_format);
+            rounds_without_news =
+                if traces.facts_learnt > facts_before { 0 } else { rounds_without_news + 1 };
+            // In each struct, the fields that refuse all values take turns at being tried first. So
+            // the loop ends only after several values without new facts.
+            if rounds_without_news > (traces.refused_fields_max() + 1).pow(2) {
                 break;
             }
         }
@@ -42,39 +47,39 @@ pub(super) fn trace<T: DeserializeOwned>(book: &mut Book) -> Format {
     format
 }
 
-/// Makes a value up, and returns what it asked for beside it.
-pub(super) fn within<T>(
-    book: &mut Book,
-    make: impl FnOnce(&mut Book) -> Result<T, Refusal>,
+/// Builds a value. Returns it with the format that it asked for.
+pub(super) fn build_value<T>(
+    traces: &mut TypeTraces,
+    make: impl FnOnce(&mut TypeTraces) -> Result<T, Refusal>,
 ) -> (Result<T, Refusal>, Format) {
-    if book.within.len() >= DEPTH_MAX {
+    if traces.type_names.len() >= DEPTH_MAX {
         return (Err(Refusal::Refused), Format::Unknown);
     }
     let name = type_name::<T>();
-    book.said = Format::Unknown;
-    book.within.push(name);
-    let made = make(book);
-    book.within.pop();
-    let said = std::mem::take(&mut book.said);
-    (made.map_err(|refusal| book.blame(name, refusal)), said)
+    traces.last_format = Format::Unknown;
+    traces.type_names.push(name);
+    let built = make(traces);
+    traces.type_names.pop();
+    let sample_format = std::mem::take(&mut traces.last_format);
+    (built.map_err(|refusal| traces.count_refusal(name, refusal)), sample_format)
 }
 
-/// Gives a type what it asks for.
+/// A deserializer that gives a type the values that it asks for, and records their formats.
 pub(super) struct Tracer<'a> {
-    book: &'a mut Book,
-    /// Set if it is the key of an entry, and that is the name of a field.
+    traces: &'a mut TypeTraces,
+    /// Present for the key of a map entry. Set to true if the key is the name of a field.
     names_field: Option<&'a mut bool>,
 }
 
 impl<'a> Tracer<'a> {
-    /// Gives a value what it asks for.
-    pub(super) fn of(book: &'a mut Book) -> Self {
-        Self { book, names_field: None }
+    /// Creates the deserializer for a value.
+    pub(super) fn of(traces: &'a mut TypeTraces) -> Self {
+        Self { traces, names_field: None }
     }
 
-    /// Gives a key what it asks for.
-    pub(super) fn of_key(book: &'a mut Book, names_field: &'a mut bool) -> Self {
-        Self { book, names_field: Some(names_field) }
+    /// Creates the deserializer for the key of a map entry.
+    pub(super) fn of_key(traces: &'a mut TypeTraces, names_field: &'a mut bool) -> Self {
+        Self { traces, names_field: Some(names_field) }
     }
 }
 
@@ -107,18 +112,19 @@ const TEXTS: [&str; 24] = [
 ];
 const LENGTHS: [usize; 8] = [1, 16, 0, 4, 32, 20, 12, 64];
 
-/// Returns one of `choices`: the first, and others when that was refused.
-fn choice<T: Copy + Default>(choices: &[T], (attempt, made): (usize, usize)) -> T {
-    // Types that compare their fields want unlike ones after a while.
-    let at = if attempt < choices.len() { attempt } else { attempt + made };
+/// Returns one of `choices`: the first one at first, and others after it was refused.
+fn choose_sample<T: Copy + Default>(choices: &[T], (attempt, built): (usize, usize)) -> T {
+    // Some types compare their fields and refuse equal ones. So later attempts give each field
+    // another value.
+    let at = if attempt < choices.len() { attempt } else { attempt + built };
     choices.get(at % choices.len().max(1)).copied().unwrap_or_default()
 }
 
-macro_rules! whole {
+macro_rules! integers {
     ($($ask:ident $visit:ident $kind:ident),* $(,)?) => {
         $(fn $ask<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-            self.book.said = Format::Plain(stringify!($kind));
-            let number = choice(&NUMBERS, self.book.attempt());
+            self.traces.last_format = Format::Plain(stringify!($kind));
+            let number = choose_sample(&NUMBERS, self.traces.count_attempt());
             visitor.$visit($kind::try_from(number).unwrap_or($kind::MAX))
         })*
     };
@@ -127,7 +133,7 @@ macro_rules! whole {
 impl<'de> Deserializer<'de> for Tracer<'_> {
     type Error = Refusal;
 
-    whole!(
+    integers!(
         deserialize_i8 visit_i8 i8,
         deserialize_i16 visit_i16 i16,
         deserialize_i32 visit_i32 i32,
@@ -141,28 +147,28 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     );
 
     fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        self.book.said = Format::Plain("f32");
-        visitor.visit_f32(choice(&NUMBERS, self.book.attempt()) as f32)
+        self.traces.last_format = Format::Plain("f32");
+        visitor.visit_f32(choose_sample(&NUMBERS, self.traces.count_attempt()) as f32)
     }
 
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        self.book.said = Format::Plain("f64");
-        visitor.visit_f64(choice(&NUMBERS, self.book.attempt()) as f64)
+        self.traces.last_format = Format::Plain("f64");
+        visitor.visit_f64(choose_sample(&NUMBERS, self.traces.count_attempt()) as f64)
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        self.book.said = Format::Plain("bool");
-        visitor.visit_bool(choice(&[true, false], self.book.attempt()))
+        self.traces.last_format = Format::Plain("bool");
+        visitor.visit_bool(choose_sample(&[true, false], self.traces.count_attempt()))
     }
 
     fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        self.book.said = Format::Plain("char");
-        visitor.visit_char(choice(&['a', '1', 'A', ' ', '-'], self.book.attempt()))
+        self.traces.last_format = Format::Plain("char");
+        visitor.visit_char(choose_sample(&['a', '1', 'A', ' ', '-'], self.traces.count_attempt()))
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        self.book.said = Format::Plain("text");
-        visitor.visit_str(choice(&TEXTS, self.book.attempt()))
+        self.traces.last_format = Format::Plain("text");
+        visitor.visit_str(choose_sample(&TEXTS, self.traces.count_attempt()))
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
@@ -170,8 +176,8 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_bytes<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        self.book.said = Format::Plain("bytes");
-        visitor.visit_byte_buf(vec![0; choice(&LENGTHS, self.book.attempt())])
+        self.traces.last_format = Format::Plain("bytes");
+        visitor.visit_byte_buf(vec![0; choose_sample(&LENGTHS, self.traces.count_attempt())])
     }
 
     fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
@@ -179,7 +185,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        self.book.said = Format::Plain("nothing");
+        self.traces.last_format = Format::Plain("nothing");
         visitor.visit_unit()
     }
 
@@ -192,20 +198,20 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        let (book, name) = (self.book, type_name::<V::Value>());
-        let (news, mut contents) = (book.news, Format::Unknown);
-        let made = if book.is_left_empty(name) {
+        let (traces, name) = (self.traces, type_name::<V::Value>());
+        let (facts_before, mut contents) = (traces.facts_learnt, Format::Unknown);
+        let built = if traces.is_left_empty(name) {
             visitor.visit_none()
         } else {
-            book.within.push(name);
-            let made = visitor.visit_some(Tracer::of(book));
-            book.within.pop();
-            contents = std::mem::take(&mut book.said);
-            made
+            traces.type_names.push(name);
+            let built = visitor.visit_some(Tracer::of(traces));
+            traces.type_names.pop();
+            contents = std::mem::take(&mut traces.last_format);
+            built
         };
-        let (contents, made) = book.note_contents(name, news, contents, made);
-        book.said = Format::Option(Box::new(contents));
-        made
+        let (contents, built) = traces.record_contents(name, facts_before, contents, built);
+        traces.last_format = Format::Option(Box::new(contents));
+        built
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
@@ -213,34 +219,35 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         _: &'static str,
         visitor: V,
     ) -> Result<V::Value, Refusal> {
-        let book = self.book;
+        let traces = self.traces;
         let id = Id { name: type_name::<V::Value>(), variant: None };
-        let is_within_itself = book.stack.contains(&id);
-        book.stack.push(id);
-        let made = visitor.visit_newtype_struct(Tracer::of(book));
-        book.stack.pop();
-        // It is encoded as what is in it, and needs no name unless that is itself.
+        let is_within_itself = traces.stack.contains(&id);
+        traces.stack.push(id);
+        let built = visitor.visit_newtype_struct(Tracer::of(traces));
+        traces.stack.pop();
+        // A newtype struct is encoded as its content. It needs a name only if it contains itself.
         if is_within_itself {
-            book.aliases.entry(id).or_default();
-            book.said = Format::Type(id);
-        } else if let Some(alias) = book.aliases.get_mut(&id) {
-            alias.learn(std::mem::replace(&mut book.said, Format::Type(id)));
+            traces.aliases.entry(id).or_default();
+            traces.last_format = Format::Type(id);
+        } else if let Some(alias) = traces.aliases.get_mut(&id) {
+            alias.learn(std::mem::replace(&mut traces.last_format, Format::Type(id)));
         }
-        made
+        built
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        let (book, name) = (self.book, type_name::<V::Value>());
-        let (news, mut formats) = (book.news, Vec::new());
-        let left = match book.is_left_empty(name) {
+        let (traces, name) = (self.traces, type_name::<V::Value>());
+        let (facts_before, mut formats) = (traces.facts_learnt, Vec::new());
+        let left = match traces.is_left_empty(name) {
             true => 0,
-            false => choice(&[1, 2, 0, 3], book.attempt()),
+            false => choose_sample(&[1, 2, 0, 3], traces.count_attempt()),
         };
-        let made = visitor.visit_seq(Elements { book: &mut *book, left, formats: &mut formats });
+        let built =
+            visitor.visit_seq(Elements { traces: &mut *traces, left, formats: &mut formats });
         let contents = formats.into_iter().fold(Format::Unknown, Format::and);
-        let (contents, made) = book.note_contents(name, news, contents, made);
-        book.said = Format::List(Box::new(contents));
-        made
+        let (contents, built) = traces.record_contents(name, facts_before, contents, built);
+        traces.last_format = Format::List(Box::new(contents));
+        built
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(
@@ -248,11 +255,12 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         left: usize,
         visitor: V,
     ) -> Result<V::Value, Refusal> {
-        let (book, mut formats) = (self.book, Vec::new());
-        let made = visitor.visit_seq(Elements { book: &mut *book, left, formats: &mut formats });
+        let (traces, mut formats) = (self.traces, Vec::new());
+        let built =
+            visitor.visit_seq(Elements { traces: &mut *traces, left, formats: &mut formats });
         formats.resize(left, Format::Unknown);
-        book.said = Format::Tuple(formats);
-        made
+        traces.last_format = Format::Tuple(formats);
+        built
     }
 
     fn deserialize_tuple_struct<V: Visitor<'de>>(
@@ -265,32 +273,32 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        let (book, name) = (self.book, type_name::<V::Value>());
+        let (traces, name) = (self.traces, type_name::<V::Value>());
         let id = Id { name, variant: None };
-        if book.structs.contains_key(&id) {
-            return Given::visit(book, id, &[], |given| visitor.visit_map(given));
+        if traces.structs.contains_key(&id) {
+            return StructFields::visit(traces, id, &[], |access| visitor.visit_map(access));
         }
-        let (news, is_left) = (book.news, !book.is_left_empty(name));
+        let (facts_before, is_left) = (traces.facts_learnt, !traces.is_left_empty(name));
         let (mut formats, mut names_field) = ((Format::Unknown, Format::Unknown), false);
-        let made = visitor.visit_map(Entries {
-            book: &mut *book,
+        let built = visitor.visit_map(Entries {
+            traces: &mut *traces,
             is_left,
             formats: &mut formats,
             names_field: &mut names_field,
         });
         if names_field {
-            // It is a struct with a flattened field: the next time it is given fields.
-            book.structs.entry(id).or_default().is_open = true;
-            book.news += 1;
-            return Err(Refusal::Again);
+            // This is a struct with a flattened field. Next time it is given fields.
+            traces.structs.entry(id).or_default().has_flattened = true;
+            traces.facts_learnt += 1;
+            return Err(Refusal::Retry);
         }
         let contents = match formats {
             (Format::Unknown, _) => Format::Unknown,
             (key, value) => Format::Map(Box::new(key), Box::new(value)),
         };
-        let (contents, made) = book.note_contents(name, news, contents, made);
-        book.said = contents;
-        made
+        let (contents, built) = traces.record_contents(name, facts_before, contents, built);
+        traces.last_format = contents;
+        built
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -300,7 +308,7 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         visitor: V,
     ) -> Result<V::Value, Refusal> {
         let id = Id { name: type_name::<V::Value>(), variant: None };
-        Given::visit(self.book, id, fields, |given| visitor.visit_map(given))
+        StructFields::visit(self.traces, id, fields, |access| visitor.visit_map(access))
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -309,29 +317,29 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Refusal> {
-        let book = self.book;
+        let traces = self.traces;
         let id = Id { name: type_name::<V::Value>(), variant: None };
-        let (news, is_within_itself) = (book.news, book.stack.contains(&id));
-        let known = book.enums.entry(id).or_insert_with(|| Variants::new(variants));
+        let (facts_before, is_within_itself) = (traces.facts_learnt, traces.stack.contains(&id));
+        let known = traces.enums.entry(id).or_insert_with(|| Variants::new(variants));
         // An enum without variants has no values.
-        let name = known.choose(is_within_itself).ok_or(Refusal::Never)?;
-        book.stack.push(id);
-        let made = visitor.visit_enum(Variant { book: &mut *book, id, name });
-        book.stack.pop();
-        book.said = Format::Type(id);
-        if id.is_tag() && made.is_ok() {
-            // What comes with the name stands in another field, and is not seen yet.
-            book.tag = Some((id, name));
-            return made;
+        let name = known.choose_variant(is_within_itself).ok_or(Refusal::RefusesAll)?;
+        traces.stack.push(id);
+        let built = visitor.visit_enum(Variant { traces: &mut *traces, id, name });
+        traces.stack.pop();
+        traces.last_format = Format::Type(id);
+        if id.is_tag() && built.is_ok() {
+            // The content of the variant is in another field, which has not been read yet.
+            traces.tag = Some((id, name));
+            return built;
         }
-        book.note_variant(id, name, news, made)
+        traces.record_variant(id, name, facts_before, built)
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refusal> {
-        self.book.said = Format::Untraced;
-        match self.book.attempt() {
+        self.traces.last_format = Format::Untraced;
+        match self.traces.count_attempt() {
             (0, _) => visitor.visit_unit(),
-            (attempt, made) => match (attempt + made) % 4 {
+            (attempt, built) => match (attempt + built) % 4 {
                 0 => visitor.visit_bool(true),
                 1 => visitor.visit_u64(1),
                 2 => visitor.visit_str("a"),
@@ -348,14 +356,14 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
         match self.names_field {
             Some(names_field) => {
                 *names_field = true;
-                Err(Refusal::Again)
+                Err(Refusal::Retry)
             }
             None => self.deserialize_any(visitor),
         }
     }
 
     fn is_human_readable(&self) -> bool {
-        // The encoding of logs and snapshots is not.
+        // Logs and snapshots have an encoding that is not human-readable.
         false
     }
 }

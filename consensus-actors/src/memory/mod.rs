@@ -1,7 +1,7 @@
-//! Clusters in this process, on one thread, with everything in memory: for tests of a service, and
-//! for state that may go with the process.
+//! Clusters in memory, on one thread of this process. They are for tests of a service, and for
+//! state that may be lost when the process ends.
 
-mod shelf;
+mod shared_disk;
 
 use std::{
     collections::BTreeMap,
@@ -19,28 +19,29 @@ use consensus_core::{
 };
 use tokio::sync::oneshot;
 
+use self::shared_disk::SharedDisk;
 use crate::{
     archive::{Archive, SnapshotDisks, Workers},
-    clock::{NodeCalendar, NodeClock},
+    clock::{NodeClock, NodeTimeSource},
     error::{Code, Error, Result},
     journal::Records,
     node::{
         Node, NodeBuilder, Shared,
-        launch::{NodeDeps, assemble, tick_period, work},
+        launch::{NodeDeps, assemble, run_on_new_thread, tick_period},
     },
     replicated::Replicated,
     sync::lock,
     transport::{
-        Clearance, Disks, FailureDetector, Features, Identity, Links, Nowhere, Peer, PeerTable,
+        Clearance, Disks, FailureDetector, Features, Identity, Links, NoNetwork, Peer, PeerTable,
         Reports, Store,
     },
 };
 
-/// A cluster whose nodes live on one thread of this process and keep everything in memory.
+/// A cluster whose nodes run on one thread of this process and keep all data in memory.
 ///
-/// It is the same protocol, replica and client as in a cluster of processes, without disks and
-/// sockets in between: a service that is tested against it meets elections, sessions and snapshots.
-/// Nothing survives its end.
+/// Its protocol, replicas and clients are those of a cluster of processes, without disks and
+/// sockets. So tests of a service with this cluster include elections, sessions and snapshots. All
+/// data is lost when the cluster ends.
 ///
 /// ```
 /// # use consensus_actors::prelude::*;
@@ -72,13 +73,13 @@ impl MemoryCluster {
     /// Starts a cluster of nodes with the ids from 1 to `nodes`.
     ///
     /// # Errors
-    /// [`Code::Config`] unless there are 1 to 9 of them, and if the system gives no thread.
+    /// [`Code::Config`] unless `nodes` is 1 to 9. Also fails if the system cannot start a thread.
     pub fn start(nodes: u64) -> Result<Self> {
         Self::configured(nodes, |node| node)
     }
 
-    /// Starts a cluster whose nodes are configured by `configure`; what concerns files and ports
-    /// counts for nothing.
+    /// Starts a cluster whose nodes are configured by `configure`. Settings for files and ports
+    /// have no effect.
     ///
     /// # Errors
     /// As [`MemoryCluster::start`], and [`Code::Config`] with the rule that a value breaks.
@@ -105,12 +106,13 @@ impl MemoryCluster {
         Ok(Self { nodes, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// Returns the nodes, by their ids.
+    /// Returns the nodes, in the order of their ids.
     pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
-    /// Hosts the group `name` on every node, and returns the client of each, in their order.
+    /// Hosts the group `name` on every node. Returns one client for each node, in the order of
+    /// their ids.
     ///
     /// # Errors
     /// As [`Node::host`].
@@ -137,15 +139,16 @@ impl Drop for MemoryCluster {
 /// Starts the nodes' actors on this thread, each with links to the others.
 fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
     let ids: Vec<_> = settings.iter().map(|settings| settings.id).collect();
-    let presences: BTreeMap<_, _> =
+    let failure_detectors: BTreeMap<_, _> =
         ids.iter().map(|id| (*id, FailureDetector::new(Duration::MAX))).collect();
     settings
         .into_iter()
         .map(|settings| {
             let node = settings.id;
-            let failure_detector = presences.get(&node).cloned().expect("each node has one");
-            let links = Links::within(node, &presences);
-            let time = NodeClock::start(Arc::new(NodeCalendar));
+            let failure_detector = failure_detectors.get(&node).cloned();
+            let failure_detector = failure_detector.expect("each node has one");
+            let links = Links::in_process(node, &failure_detectors);
+            let time = NodeClock::start(Arc::new(NodeTimeSource));
             // These nodes have no disks, and send no greetings.
             let disks = Disks::new(Greeting { process: Process(0), began: 0 }, BTreeMap::new());
             let identity = Identity {
@@ -153,14 +156,14 @@ fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
                 node,
                 incarnation: u128::from(node.number()),
                 address: None,
-                peer_table: PeerTable::new(node, true, BTreeMap::new(), Box::new(Unkept)),
+                peer_table: PeerTable::new(node, true, BTreeMap::new(), Box::new(NoStore)),
                 failure_detector,
                 features: Features::of_this_build(ids.iter().copied()),
                 reports: Reports::new(time.clone(), Arc::default(), disks),
                 clearance: Clearance::new(Duration::ZERO),
             };
             assemble(
-                parts(settings, (identity, time), links, &ids),
+                node_deps(settings, (identity, time), links, &ids),
                 None::<tokio::net::TcpListener>,
             )
             .expect("with nothing recovered nothing is damaged")
@@ -169,16 +172,16 @@ fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
         .collect()
 }
 
-fn parts(
+fn node_deps(
     settings: crate::config::Settings,
     (identity, time): (Identity, NodeClock),
     links: Links,
     ids: &[NodeId],
 ) -> NodeDeps {
-    let workers: Workers = Arc::new(work);
+    let workers: Workers = Arc::new(run_on_new_thread);
     let disks = Arc::new(Mutex::new(BTreeMap::new()));
-    let shelves: SnapshotDisks = Arc::new(move |group| {
-        let disk = lock(&disks).entry(group).or_insert_with(shelf::Shared::default).clone();
+    let snapshot_disks: SnapshotDisks = Arc::new(move |group| {
+        let disk = lock(&disks).entry(group).or_insert_with(SharedDisk::default).clone();
         Ok(Box::new(disk) as _)
     });
     NodeDeps {
@@ -188,21 +191,21 @@ fn parts(
         settings,
         identity,
         recovered: Recovered::default(),
-        records: Records::Unkept,
-        archive: Archive::new(shelves, Arc::clone(&workers)).start(),
+        records: Records::Volatile,
+        archive: Archive::new(snapshot_disks, Arc::clone(&workers)).start(),
         workers,
         time,
-        network: Arc::new(Nowhere),
+        network: Arc::new(NoNetwork),
         links,
         draw: Box::new(|| getrandom::u64().map_err(io::Error::other)),
         http: None,
     }
 }
 
-/// Keeps nothing of a peer table.
-struct Unkept;
+/// Stores no peer table.
+pub(crate) struct NoStore;
 
-impl Store for Unkept {
+impl Store for NoStore {
     fn store(&mut self, _: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
         Ok(())
     }

@@ -17,13 +17,14 @@ use crate::{
     },
     decisions::DecisionProtocol,
     error::{Error, Result},
-    replicated::Protocol,
+    group::protocols::Protocol,
 };
 
-/// Configures a [`Node`]: every value has a default that makes a single node on loopback.
+/// Configures a [`Node`]. Every value has a default, and the defaults give a single node on
+/// loopback.
 ///
-/// What is set here goes before what [`NodeBuilder::environment`] and [`NodeBuilder::file`] bring;
-/// without these two nothing but code counts.
+/// Values that are set here override those of [`NodeBuilder::environment`] and
+/// [`NodeBuilder::file`]. Without these two calls, only the values that are set in code count.
 #[derive(Clone, Debug)]
 pub struct NodeBuilder {
     layers: Layers,
@@ -41,8 +42,9 @@ impl Default for NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// Takes what code does not set from the variables `CONSENSUS_..` and, below them, from the
-    /// file that `CONSENSUS_CONFIG` names, or `consensus.toml` if it is there.
+    /// Reads values that are not set in code from the variables `CONSENSUS_..`. Values that are not
+    /// set there either come from the file that `CONSENSUS_CONFIG` names, or from `consensus.toml`
+    /// if it exists.
     ///
     /// # Errors
     /// [`Code::Config`](crate::Code::Config) with the first value that is unknown or cannot work.
@@ -50,8 +52,8 @@ impl NodeBuilder {
         self.take(&Sources::default())
     }
 
-    /// Takes what code does not set from the variables `CONSENSUS_..` and, below them, from this
-    /// file.
+    /// Reads values that are not set in code from the variables `CONSENSUS_..`. Values that are not
+    /// set there either come from this file.
     ///
     /// # Errors
     /// As [`NodeBuilder::environment`], and if the file cannot be read.
@@ -60,7 +62,7 @@ impl NodeBuilder {
     }
 
     fn take(mut self, sources: &Sources) -> Result<Self> {
-        self.layers.extend(sources.read().map_err(crate::config::first)?);
+        self.layers.extend(sources.read().map_err(crate::config::first_error)?);
         Ok(self)
     }
 
@@ -80,36 +82,38 @@ impl NodeBuilder {
     /// Adds a founder of the cluster and the address of its peer port. This node must be among
     /// them.
     ///
-    /// It says who the first members are, once: later starts may leave it out, and
-    /// [`NodeBuilder::join`] is for nodes that come later. Without either the node founds a cluster
-    /// of its own.
+    /// The founders are the first members of the cluster. The node remembers them, so later starts
+    /// may leave them out. [`NodeBuilder::join`] is for nodes that come later. Without either call,
+    /// the node founds a cluster of its own.
     #[must_use]
     pub fn peer(mut self, id: u64, address: impl Into<String>) -> Self {
-        self.layers.give_peer(id, address.into(), Origin::Code);
+        self.layers.add_peer(id, address.into(), Origin::Code);
         self
     }
 
-    /// Names the peer ports of nodes of a cluster that this one is to join; it waits until it is
-    /// added there. It needs an address of its own: [`NodeBuilder::listen`].
+    /// Sets the addresses of peer ports in the cluster that this node is to join. The node waits
+    /// until it is added to that cluster. It needs an address of its own: [`NodeBuilder::listen`].
     #[must_use]
     pub fn join(self, addresses: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let addresses = addresses.into_iter().map(Into::into).collect();
         self.set(&JOIN, Addresses(addresses))
     }
 
-    /// Listens to peers on this address. Default: what [`NodeBuilder::peer`] says of this node.
+    /// Listens to peers on this address. Default: the address that [`NodeBuilder::peer`] gives for
+    /// this node.
     #[must_use]
     pub fn listen(self, address: impl Into<String>) -> Self {
         self.set(&LISTEN, Address(address.into()))
     }
 
-    /// Tells peers to reach this node there, under another address or name than it listens on.
+    /// Sets the address or name at which peers reach this node, if it is not the one that the node
+    /// listens on.
     #[must_use]
     pub fn advertise(self, address: impl Into<String>) -> Self {
         self.set(&ADVERTISE, Address(address.into()))
     }
 
-    /// Serves HTTP on this address. Default: not at all.
+    /// Serves HTTP on this address. Default: no HTTP.
     #[must_use]
     pub fn http(self, address: impl Into<String>) -> Self {
         self.set(&HTTP, Address(address.into()))
@@ -121,7 +125,7 @@ impl NodeBuilder {
         self.set(&DATA, directory.into())
     }
 
-    /// Sets the cluster's name, which nodes, data directories and connections are checked against.
+    /// Sets the cluster's name. Nodes, data directories and connections are checked against it.
     #[must_use]
     pub fn cluster(self, name: impl Into<String>) -> Self {
         self.set(&CLUSTER, name.into())
@@ -133,48 +137,51 @@ impl NodeBuilder {
         self.set(&ELECTION_TIMEOUT, timeout)
     }
 
-    /// Sets how often a leader is heard. Default 100 ms; at most a third of the election timeout.
+    /// Sets how often a leader sends heartbeats. Default 100 ms; at most a third of the election
+    /// timeout.
     #[must_use]
     pub fn heartbeat(self, interval: Duration) -> Self {
         self.set(&HEARTBEAT, interval)
     }
 
-    /// Sets the deadline of calls that name none. Default 5 s.
+    /// Sets the deadline of calls that have none of their own. Default 5 s.
     #[must_use]
     pub fn deadline(self, deadline: Duration) -> Self {
         self.set(&DEADLINE, deadline)
     }
 
-    /// Sets how much this node is to be preferred as a leader, from 0 to 255. Default 100.
+    /// Sets this node's priority as a leader, from 0 to 255. Default 100.
     ///
     /// Without a leader, a node of priority 100 campaigns after one to two election timeouts. A
-    /// higher priority narrows that, to 1.25 at 255; a lower one delays it, by a hundredth of an
-    /// election timeout for each step; a node of priority 0 campaigns after five to six, when no
-    /// other has. And a leader hands over to a node of higher priority that has caught up, and has
-    /// been heard of for ten election timeouts without a gap.
+    /// higher priority narrows this range: at 255, it ends at 1.25 election timeouts. A lower
+    /// priority delays the campaign, by a hundredth of an election timeout for each step. A node of
+    /// priority 0 campaigns after five to six election timeouts, if no other node has.
+    ///
+    /// A leader also hands over to a node of higher priority. That node must have caught up, and
+    /// must have been in contact for ten election timeouts without a gap.
     #[must_use]
     pub fn priority(self, priority: u8) -> Self {
         self.set(&PRIORITY, u64::from(priority))
     }
 
-    /// Sets whether this node's replicas keep leases, by which leaders answer queries that are read
-    /// so ([`Call::lease`](crate::Call::lease)) from their own state. Default false. All nodes
-    /// should have the same.
+    /// Sets whether this node's replicas keep leases. With a lease, a leader answers queries that
+    /// allow it ([`Call::lease`](crate::Call::lease)) from its own state. Default false. All nodes
+    /// should have the same value.
     #[must_use]
     pub fn lease(self, keeps: bool) -> Self {
         self.set(&LEASE, keeps)
     }
 
-    /// Sets the protocol that replicates the groups of this node, but for those of which code says
-    /// something else ([`Hosting::protocol`](crate::Hosting::protocol)). All nodes should have the
-    /// same, and a group keeps its protocol for as long as it has data.
+    /// Sets the protocol that replicates the groups of this node. Code can set another one for a
+    /// group ([`Hosting::protocol`](crate::Hosting::protocol)). All nodes should have the same
+    /// protocol, and a group keeps its protocol for as long as it has data.
     #[must_use]
     pub fn protocol(self, protocol: Protocol) -> Self {
         self.set(&PROTOCOL, protocol)
     }
 
-    /// Sets where this node has the roles of its groups under Multi-Paxos, but for those of which
-    /// code says something else ([`Hosting::placement`](crate::Hosting::placement)). Default
+    /// Sets where this node runs the roles of its groups under Multi-Paxos. Code can set another
+    /// placement for a group ([`Hosting::placement`](crate::Hosting::placement)). Default
     /// [`Placement::Together`].
     #[must_use]
     pub fn placement(self, placement: Placement) -> Self {
@@ -182,25 +189,26 @@ impl NodeBuilder {
     }
 
     /// Sets the protocol by which the cluster makes decisions ([`Node::decide`]). Default Basic
-    /// Paxos. All nodes must have the same, and it stays for as long as there are decisions.
+    /// Paxos. All nodes must have the same protocol, and it must not change for as long as there
+    /// are decisions.
     #[must_use]
     pub fn decisions_protocol(self, protocol: DecisionProtocol) -> Self {
         self.set(&DECISIONS_PROTOCOL, protocol)
     }
 
-    /// Sets how long the node may take to end once it is asked to: to hand over what it leads, to
-    /// answer what is in flight, and to write what waits for the disk. Default 5 s.
+    /// Sets how long a graceful shutdown may take. In this time the node hands over the groups that
+    /// it leads, answers requests in flight, and writes what is queued for the disk. Default 5 s.
     #[must_use]
     pub fn shutdown_grace(self, grace: Duration) -> Self {
         self.set(&SHUTDOWN_GRACE, grace)
     }
 
-    /// Starts the node; it hosts nothing yet.
+    /// Starts the node. It hosts no groups yet.
     ///
     /// # Errors
     /// [`Code::Config`](crate::Code::Config) with the rule that a value breaks,
     /// [`Code::AddressInUse`](crate::Code::AddressInUse),
-    /// [`Code::NotLoopback`](crate::Code::NotLoopback), and what the data directory has to say:
+    /// [`Code::NotLoopback`](crate::Code::NotLoopback), and the errors of the data directory:
     /// [`Code::OtherCluster`](crate::Code::OtherCluster),
     /// [`Code::OtherNode`](crate::Code::OtherNode),
     /// [`Code::DirectoryInUse`](crate::Code::DirectoryInUse),

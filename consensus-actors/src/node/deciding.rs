@@ -16,24 +16,26 @@ use crate::{
     clock,
     config::table::{DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT},
     decisions::{
-        Chosen, DecisionEffectSink, DecisionInput, DecisionProtocol, DecisionWaiters, Makes,
+        Chosen, DecisionEffectSink, DecisionInput, DecisionProtocol, DecisionRole, DecisionWaiters,
         OtherProtocolInput,
     },
     error::{Code, Error, Result},
-    role::{Labels, RoleContext},
-    role_slot::RoleSlot,
+    group::{
+        role::{Labels, RoleContext},
+        role_slot::RoleSlot,
+    },
     transport::{Arena, GroupReceiver},
 };
 
 impl Node {
-    /// Has the cluster decide on a value, once and for all: returns the value that is chosen under
-    /// `name`, this one or another's that came before. It is chosen by
-    /// [Basic Paxos](consensus_core::paxos), or by [Fast Paxos](consensus_core::fast_paxos) if the
-    /// setting `decisions.protocol` says so.
+    /// Has the cluster decide on a value, once and for all. Returns the value that is chosen under
+    /// `name`, which may be one that was proposed before this one. It is chosen by [Basic
+    /// Paxos](consensus_core::paxos), or by [Fast Paxos](consensus_core::fast_paxos) if the setting
+    /// `decisions.protocol` says so.
     ///
-    /// Every caller on every node gets the same, whatever fails meanwhile, as long as a majority of
-    /// the nodes that founded the cluster is there. What was decided stays: there is no way to take
-    /// it back, nor to forget a name, of which there may be 65,536. To repeat it is always safe.
+    /// Every caller on every node gets the same value, whatever fails in the meantime, as long as a
+    /// majority of the founders of the cluster is up. A decision is final: it cannot be changed,
+    /// and its name cannot be deleted. There may be 65,536 names. Repeating a call is always safe.
     ///
     /// ```no_run
     /// # use consensus_actors::prelude::*;
@@ -44,48 +46,49 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// [`Code::Deadline`] when no majority answers in time: the value may still be decided.
-    /// [`Code::NoPart`] on a node that has not founded the cluster, and [`Code::Undecodable`] where
-    /// what was decided is of another type.
+    /// [`Code::Deadline`] when no majority answers in time: the value may still be chosen.
+    /// [`Code::NoPart`] on a node that has not founded the cluster, and [`Code::Undecodable`] if
+    /// the chosen value is of another type.
     pub fn decide<T: Serialize + DeserializeOwned>(
         &self,
         name: impl AsRef<str>,
         value: &T,
     ) -> Deciding<T> {
-        let asked = checked(name.as_ref()).and_then(|name| Ok((name, Some(encode(value)?))));
-        Deciding::new(self, asked)
+        let name = check_decision_name(name.as_ref());
+        let request = name.and_then(|name| Ok((name, Some(encode(value)?))));
+        Deciding::new(self, request)
     }
 
-    /// Returns what was decided under `name`, linearizably; `None` if nothing had been when it was
-    /// asked.
+    /// Returns the value that was chosen under `name`, linearizably. Returns `None` if none had
+    /// been chosen when the call began.
     ///
     /// # Errors
-    /// As [`Node::decide`]; nothing is changed by it.
+    /// As [`Node::decide`]. The call changes nothing.
     pub fn decided<T: DeserializeOwned>(&self, name: impl AsRef<str>) -> Decided<T> {
-        Decided(Deciding::new(self, checked(name.as_ref()).map(|name| (name, None))))
+        Decided(Deciding::new(self, check_decision_name(name.as_ref()).map(|name| (name, None))))
     }
 }
 
-/// A decision about to be asked for: `.await` gives the value that is chosen.
+/// A decision that has not been requested yet: `.await` requests it and returns the chosen value.
 #[must_use = "nothing is decided until this is awaited"]
 pub struct Deciding<T> {
     shared: Arc<Shared>,
-    asked: Result<(Arc<str>, Option<Bytes>)>,
+    request: Result<(Arc<str>, Option<Bytes>)>,
     deadline: Option<Result<Duration>>,
     value: PhantomData<fn() -> T>,
 }
 
-/// A question about to be asked: `.await` gives what was decided, if anything was.
+/// A read of a decision that has not begun yet: `.await` returns the chosen value, if there is one.
 #[must_use = "nothing is asked until this is awaited"]
 pub struct Decided<T>(Deciding<T>);
 
 impl<T> Deciding<T> {
-    fn new(node: &Node, asked: Result<(Arc<str>, Option<Bytes>)>) -> Self {
+    fn new(node: &Node, request: Result<(Arc<str>, Option<Bytes>)>) -> Self {
         let shared = Arc::clone(&node.shared);
-        Self { shared, asked, deadline: None, value: PhantomData }
+        Self { shared, request, deadline: None, value: PhantomData }
     }
 
-    /// Sets how long to wait, instead of what the setting `deadline` says.
+    /// Sets how long to wait, instead of the time in the setting `deadline`.
     pub fn deadline(mut self, deadline: impl IntoDuration) -> Self {
         self.deadline = Some(deadline.into_duration());
         self
@@ -93,13 +96,13 @@ impl<T> Deciding<T> {
 
     async fn encoded(self) -> Result<Option<Bytes>> {
         let deadline = self.deadline.transpose()?;
-        let (name, value) = self.asked?;
+        let (name, value) = self.request?;
         self.shared.decide(name, value, deadline).await
     }
 }
 
 impl<T> Decided<T> {
-    /// Sets how long to wait, instead of what the setting `deadline` says.
+    /// Sets how long to wait, instead of the time in the setting `deadline`.
     pub fn deadline(self, deadline: impl IntoDuration) -> Self {
         Self(self.0.deadline(deadline))
     }
@@ -107,7 +110,7 @@ impl<T> Decided<T> {
 
 impl<T> std::fmt::Debug for Deciding<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Deciding").field("asked", &self.asked).finish_non_exhaustive()
+        f.debug_struct("Deciding").field("request", &self.request).finish_non_exhaustive()
     }
 }
 
@@ -124,7 +127,7 @@ impl<T: DeserializeOwned + 'static> IntoFuture for Deciding<T> {
     fn into_future(self) -> Self::IntoFuture {
         let encoded = self.encoded();
         Box::pin(async move {
-            let chosen = encoded.await?.expect("whoever proposes is told what is chosen");
+            let chosen = encoded.await?.expect("a proposer receives the chosen value");
             decode(&chosen)
         })
     }
@@ -140,20 +143,21 @@ impl<T: DeserializeOwned + 'static> IntoFuture for Decided<T> {
     }
 }
 
-/// Checks what a decision is to be called.
-pub(crate) fn checked(name: &str) -> Result<Arc<str>> {
+/// Checks the name of a decision.
+pub(crate) fn check_decision_name(name: &str) -> Result<Arc<str>> {
     if is_name(name) {
         return Ok(name.into());
     }
     let message = format!(
-        "{name:?} is no name for a decision; take 1 to {NAME_BYTES_MAX} bytes without control \
-         characters"
+        "{name:?} is not a valid name for a decision; use 1 to {NAME_BYTES_MAX} bytes without \
+         control characters"
     );
     Err(Error::new(Code::InvalidArgument, message))
 }
 
 impl Shared {
-    /// Has something chosen, `value` if one is given; else asks what is.
+    /// Proposes `value` if there is one, and returns the chosen value. Without `value`, only asks
+    /// for it.
     pub(crate) async fn decide(
         &self,
         name: Arc<str>,
@@ -162,15 +166,15 @@ impl Shared {
     ) -> Result<Option<Bytes>> {
         let Some(waiters) = &self.decision_waiters else {
             let message = format!(
-                "node {} joined its cluster later, and decisions are made among those that founded \
-                 it; call one of them",
+                "node {} cannot make decisions, because it joined its cluster later; call one of \
+                 the nodes that founded the cluster",
                 self.id.number()
             );
             return Err(Error::new(Code::NoPart, message));
         };
-        self.check_part()?;
+        self.check_membership()?;
         let proposes = value.is_some();
-        let doubt = if proposes { Outcome::Unknown } else { Outcome::NotApplied };
+        let outcome = if proposes { Outcome::Unknown } else { Outcome::NotApplied };
         let mut waiter = match value {
             Some(value) => waiters.decide(Arc::clone(&name), value),
             None => waiters.read(Arc::clone(&name)),
@@ -181,34 +185,34 @@ impl Shared {
                 Ok(answered) => answered,
                 Err(_) => {
                     let then = if proposes {
-                        "the value may still be chosen: ask again, which is safe"
+                        "the value may still be chosen; it is safe to call again"
                     } else {
-                        "ask again"
+                        "call again"
                     };
                     let message = format!(
-                        "no majority of the nodes that founded the cluster answered about the \
-                         decision {name:?} within {deadline:?}; {then}"
+                        "fewer than a majority of the nodes that founded the cluster answered \
+                         about the decision {name:?} within {deadline:?}; {then}"
                     );
-                    let message = match waiters.discord() {
-                        Some(discord) => format!("{message}. And {discord}"),
+                    let message = match waiters.protocol_mismatch() {
+                        Some(mismatch) => format!("{message}. Also, {mismatch}"),
                         None => message,
                     };
-                    return Err(Error::new(Code::Deadline, message).with_outcome(doubt));
+                    return Err(Error::new(Code::Deadline, message).with_outcome(outcome));
                 }
             };
         match answered {
             Ok(Ok(chosen)) => Ok(chosen),
             Ok(Err(error)) => {
-                let message = format!("the decision {name:?} is not taken up: {error}");
+                let message = format!("the node cannot accept the decision {name:?} now: {error}");
                 Err(Error::new(Code::Busy, message))
             }
-            Err(_) => Err(Error::stopping(doubt)),
+            Err(_) => Err(Error::stopping(outcome)),
         }
     }
 }
 
 impl NodeActor {
-    /// Starts what this node has of decisions, if it takes part in any.
+    /// Starts this node's part in decisions, if it has one.
     pub(super) fn start_decisions(&mut self) -> Result<Option<Arc<DecisionWaiters>>> {
         let founders = Members::new(self.founders.keys().copied());
         let founders = founders.filter(|founders| founders.is_voter(self.settings.id));
@@ -221,14 +225,17 @@ impl NodeActor {
         Ok(Some(waiters))
     }
 
-    fn start_decisions_by<R: Makes>(&mut self, founders: Members) -> Result<Arc<DecisionWaiters>> {
+    fn start_decisions_by<R: DecisionRole>(
+        &mut self,
+        founders: Members,
+    ) -> Result<Arc<DecisionWaiters>> {
         let (group, other) = (R::PROTOCOL.group(), R::PROTOCOL.other());
-        let of_other = self.recovered.records.get(&other.group());
-        if of_other.is_some_and(|records| !records.is_empty()) {
+        let other_records = self.recovered.records.get(&other.group());
+        if other_records.is_some_and(|records| !records.is_empty()) {
             let message = format!(
-                "this data directory holds decisions that were made by {0}, and the node is to \
-                 make them by {1}; set `decisions.protocol` to {0} as it was, since what was decided \
-                 stays, and so does how",
+                "this data directory has decisions that were made with {0}, but the node is \
+                 configured for {1}; set `decisions.protocol` to {0}: it cannot change while there \
+                 are decisions",
                 other.name(),
                 R::PROTOCOL.name()
             );
@@ -236,9 +243,9 @@ impl NodeActor {
         }
         let retry = self.settings.get(&HEARTBEAT) * 2;
         let pause_max = self.settings.get(&ELECTION_TIMEOUT) * 4;
-        let common = R::common(self.settings.id, founders, retry, pause_max);
-        let (process, durable) = self.recover::<Decisions<R>>(common, "decisions", group)?;
-        let slot = Arc::new(RoleSlot::vacant());
+        let config = R::configure(self.settings.id, founders, retry, pause_max);
+        let (process, durable) = self.recover::<Decisions<R>>(config, "decisions", group)?;
+        let slot = Arc::new(RoleSlot::empty());
         let waiters = Arc::new(DecisionWaiters::new(&slot));
         self.records.register(group, Arc::clone(&slot) as _);
         let sink = Box::new(DecisionEffectSink {
@@ -248,12 +255,12 @@ impl NodeActor {
             arena: Arena::default(),
         });
         let labels = Labels { node: self.settings.id, group: "decisions".into() };
-        RoleContext::take(process, Arc::clone(&slot), self.time.clone(), durable, sink, labels);
+        RoleContext::start(process, Arc::clone(&slot), self.time.clone(), durable, sink, labels);
         let receiver = Arc::new(DecisionInput { slot, waiters: Arc::clone(&waiters) });
         self.dispatch.add(group, Arc::clone(&receiver) as Arc<dyn GroupReceiver>);
-        let elsewhere =
+        let other_protocol_input =
             OtherProtocolInput { waiters: Arc::clone(&waiters), links: self.links.clone() };
-        self.dispatch.add(other.group(), Arc::new(elsewhere));
+        self.dispatch.add(other.group(), Arc::new(other_protocol_input));
         self.clock.do_send(clock::Register(receiver));
         Ok(waiters)
     }

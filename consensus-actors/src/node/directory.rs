@@ -1,11 +1,10 @@
-//! The data directory: whose it is, and that only one process uses it.
+//! The data directory: which node it belongs to, and the lock that keeps other processes out.
 //!
-//! The data directory says whose it is (`identity.json`: cluster, node, incarnation, the founders
-//! of the cluster, and the peer table of peers) and is locked. The founders are named once, by
-//! `--peers`: under other ones the node does not start, since two sets of founders may have
-//! majorities that do not meet. A node that joined has none, and never founds a cluster. It also
-//! says whether there is a journal, from the moment on at which the first file of it has its name,
-//! and before anything is written to that: a node without its journal does not start.
+//! `identity.json` names the cluster, the node, its incarnation, the founders of the cluster, and
+//! the peers. The founders are named once, by `--peers`. With other founders the node does not
+//! start, since two sets of founders may have majorities that do not overlap. A node that joined
+//! has no founders, and never founds a cluster. The file also says whether there is a journal. It
+//! says so before the first record is written. So a node whose journal is gone does not start.
 
 use std::{
     collections::BTreeMap,
@@ -16,34 +15,38 @@ use std::{
 };
 
 use consensus_core::NodeId;
+use serde::Serialize;
 
 use super::{
-    evidence,
-    identity_file::{Begun, IdentityFile},
+    identity_file::{IdentityFile, JournalState},
+    missing_journal,
 };
 use crate::{
     config::Settings,
+    descriptors,
     error::{Code, Error, Result},
     journal::sync_directory,
     sync::lock,
     transport::{Peer, Store},
 };
 
+const IDENTITY: &str = "identity.json";
+
 /// A data directory that this process holds.
 #[derive(Debug)]
 pub(super) struct Directory {
-    shared: Notes,
+    shared: IdentityStore,
     /// Where peers reached the node in its former life, if that was elsewhere.
-    former: Option<String>,
+    previous_address: Option<String>,
     /// Locked as long as the process lives.
     _lock: File,
 }
 
-/// What stands on a directory's card, for all parts that write it; clones share it.
+/// Writes `identity.json`. Clones share one copy of its content.
 #[derive(Clone, Debug)]
-pub(super) struct Notes {
+pub(super) struct IdentityStore {
     path: PathBuf,
-    card: Arc<Mutex<IdentityFile>>,
+    identity_file: Arc<Mutex<IdentityFile>>,
 }
 
 impl Directory {
@@ -74,53 +77,65 @@ impl Directory {
         }
 
         let found = IdentityFile::read(path)?;
-        if let Some(card) = &found {
-            check(path, card, settings)?;
-            // It was made before the card.
+        if let Some(identity_file) = &found {
+            check_settings(path, identity_file, settings)?;
+            // The journal directory is made before the file.
             if !path.join("journal").is_dir() {
-                return Err(evidence::journal_gone(card, settings, "there is no such directory"));
+                return Err(missing_journal::create_error(
+                    identity_file,
+                    settings,
+                    "there is no such directory",
+                ));
             }
         }
         create_durably(&path.join("journal")).map_err(failed)?;
         create_durably(&path.join("snapshots")).map_err(failed)?;
-        let mut card = match &found {
-            Some(card) => card.clone(),
+        let mut identity_file = match &found {
+            Some(identity_file) => identity_file.clone(),
             None => {
                 let incarnation = draw_incarnation().map_err(failed)?;
                 refuse_orphaned_journal(path)?;
-                let mut card = IdentityFile::new(&settings.cluster, settings.id, incarnation);
+                let mut identity_file =
+                    IdentityFile::new(&settings.cluster, settings.id, incarnation);
                 if settings.join.is_empty() {
-                    card.founders = settings.founders();
+                    identity_file.founders = settings.founders();
                 }
-                card
+                identity_file
             }
         };
-        let former = card.address.clone();
-        card.configure(settings);
-        let former = former.filter(|former| card.address.as_ref() != Some(former));
-        if card.journal.is_none() {
-            let has_begun = evidence::wrote(path, &card)?;
-            card.journal = Some(if has_begun { Begun::Begun } else { Begun::NotYet });
+        let previous_address = identity_file.address.clone();
+        identity_file.configure(settings);
+        let previous_address =
+            previous_address.filter(|address| identity_file.address.as_ref() != Some(address));
+        if identity_file.journal.is_none() {
+            let has_begun = missing_journal::has_written_journal(path, &identity_file)?;
+            identity_file.journal = Some(match has_begun {
+                true => JournalState::Begun,
+                false => JournalState::NotYet,
+            });
         }
-        if found.as_ref() != Some(&card) {
-            store(path, &card).map_err(failed)?;
+        if found.as_ref() != Some(&identity_file) {
+            replace_file(path, IDENTITY, &identity_file).map_err(failed)?;
         }
-        let shared = Notes { path: path.clone(), card: Arc::new(Mutex::new(card)) };
-        Ok(Self { shared, former, _lock: lock })
+        let shared = IdentityStore {
+            path: path.clone(),
+            identity_file: Arc::new(Mutex::new(identity_file)),
+        };
+        Ok(Self { shared, previous_address, _lock: lock })
     }
 
-    /// Returns what the directory says of itself.
-    pub(super) fn card(&self) -> IdentityFile {
-        lock(&self.shared.card).clone()
+    /// Returns the content of `identity.json`.
+    pub(super) fn identity_file(&self) -> IdentityFile {
+        lock(&self.shared.identity_file).clone()
     }
 
     /// Returns where peers reached the node in its former life, if that was elsewhere.
-    pub(super) fn former_address(&self) -> Option<String> {
-        self.former.clone()
+    pub(super) fn previous_address(&self) -> Option<String> {
+        self.previous_address.clone()
     }
 
-    /// Returns the notes of the directory.
-    pub(super) fn notes(&self) -> Notes {
+    /// Returns what writes `identity.json`.
+    pub(super) fn identity_store(&self) -> IdentityStore {
         self.shared.clone()
     }
 
@@ -135,24 +150,24 @@ impl Directory {
     }
 
     /// Returns the path of the file with what is remembered of the peers' disks.
-    pub(super) fn memory(&self) -> PathBuf {
+    pub(super) fn peer_disk_file(&self) -> PathBuf {
         self.shared.path.join("peers")
     }
 }
 
-impl Notes {
+impl IdentityStore {
     /// Makes durable that there is a journal from now on.
     pub(super) fn begin_journal(&self) -> io::Result<()> {
-        self.change(|card| card.journal = Some(Begun::Begun))
+        self.change(|identity_file| identity_file.journal = Some(JournalState::Begun))
     }
 
     fn change(&self, change: impl FnOnce(&mut IdentityFile)) -> io::Result<()> {
-        let mut card = lock(&self.card);
-        let mut changed = card.clone();
+        let mut identity_file = lock(&self.identity_file);
+        let mut changed = identity_file.clone();
         change(&mut changed);
-        if *card != changed {
-            store(&self.path, &changed)?;
-            *card = changed;
+        if *identity_file != changed {
+            replace_file(&self.path, IDENTITY, &changed)?;
+            *identity_file = changed;
         }
         Ok(())
     }
@@ -161,70 +176,70 @@ impl Notes {
 impl Store for Directory {
     fn store(&mut self, peers: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
         let peers = peers.iter().map(|(node, peer)| (*node, peer.clone().into())).collect();
-        self.shared.change(|card| card.peers = peers)
+        self.shared.change(|identity_file| identity_file.peers = peers)
     }
 
     fn retire(&mut self, reason: &str) -> io::Result<()> {
-        self.shared.change(|card| card.retire(reason))
+        self.shared.change(|identity_file| identity_file.retire(reason))
     }
 
-    fn outgrow_first_release(&mut self) -> io::Result<()> {
-        self.shared.change(IdentityFile::outgrow_first_release)
+    fn require_newer_release(&mut self) -> io::Result<()> {
+        self.shared.change(IdentityFile::require_newer_release)
     }
 }
 
 /// Checks that a directory is that of the node that is to use it.
-fn check(path: &Path, card: &IdentityFile, settings: &Settings) -> Result {
+fn check_settings(path: &Path, identity_file: &IdentityFile, settings: &Settings) -> Result {
     let (cluster, node, path) = (&settings.cluster, settings.id, path.display());
-    if card.cluster != *cluster {
+    if identity_file.cluster != *cluster {
         let message = format!(
             "the data directory {path} belongs to cluster {:?}, but this node is configured for \
              {cluster:?}; set --cluster {} or give it another --data",
-            card.cluster, card.cluster
+            identity_file.cluster, identity_file.cluster
         );
         return Err(Error::new(Code::OtherCluster, message));
     }
-    if card.node != node {
+    if identity_file.node != node {
         let message = format!(
             "the data directory {path} belongs to node {}, but this is node {}; set --id {} or \
              give it another --data",
-            card.node.number(),
+            identity_file.node.number(),
             node.number(),
-            card.node.number()
+            identity_file.node.number()
         );
         return Err(Error::new(Code::OtherNode, message));
     }
     let list = |members: &mut dyn Iterator<Item = &NodeId>| {
         members.map(|member| member.number().to_string()).collect::<Vec<_>>().join(", ")
     };
-    let founders = list(&mut card.founders.keys());
-    if !settings.join.is_empty() && !card.founders.is_empty() {
+    let founders = list(&mut identity_file.founders.keys());
+    if !settings.join.is_empty() && !identity_file.founders.is_empty() {
         let message = format!(
-            "the data directory {path} is that of a node that founded a cluster (of the nodes \
-             {founders}); --join is for a node that enters one: give it another --data, or leave \
-             --join out"
+            "the data directory {path} belongs to a node that founded a cluster (of the nodes \
+             {founders}), and --join is for a node that joins one; leave --join out, or give the \
+             node another --data"
         );
         return Err(Error::new(Code::Config, message));
     }
-    let is_outsider = card.founders.is_empty() && !settings.peers.contains_key(&node);
-    let is_same = settings.peers.keys().eq(card.founders.keys());
+    let is_outsider = identity_file.founders.is_empty() && !settings.peers.contains_key(&node);
+    let is_same = settings.peers.keys().eq(identity_file.founders.keys());
     if settings.peers.is_empty() || is_outsider || is_same {
         return Ok(());
     }
     let configured = list(&mut settings.peers.keys());
-    let message = if card.founders.is_empty() {
+    let message = if identity_file.founders.is_empty() {
         format!(
-            "the data directory {path} is that of a node that joined its cluster, but this node is \
-             configured to found one of the nodes {configured}; leave --peers out, or give it \
-             another --data"
+            "the data directory {path} belongs to a node that joined its cluster, and --peers is \
+             for a node that founds one (of the nodes {configured}); leave --peers out, or give \
+             the node another --data"
         )
     } else {
         // Two sets of founders have majorities that do not meet: one would lose what the other has
         // acknowledged.
         format!(
             "the data directory {path} belongs to a cluster of the nodes {founders}, but this node \
-             is configured for {configured}: --peers says who founded the cluster, and `add`, \
-             `remove` and `replace` change who belongs to it; leave --peers out, or give the node \
+             is configured for {configured}: --peers lists the nodes that founded the cluster, and \
+             `add`, `remove` and `replace` change its members; leave --peers out, or give the node \
              another --data"
         )
     };
@@ -247,11 +262,12 @@ pub(super) fn create_durably(path: &Path) -> io::Result<()> {
     }
 }
 
-/// A journal whose card is gone must not be given a new identity: its votes are somebody else's.
+/// A journal without `identity.json` must not get a new identity: it holds the votes of another
+/// node.
 fn refuse_orphaned_journal(path: &Path) -> Result {
-    if !evidence::is_empty(&path.join("journal"))? {
+    if !missing_journal::is_empty(&path.join("journal"))? {
         let message = format!(
-            "{} holds a journal but no identity.json; restore that file, or give the node an empty \
+            "{} has a journal but no identity.json; restore that file, or give the node an empty \
              --data",
             path.display()
         );
@@ -260,14 +276,18 @@ fn refuse_orphaned_journal(path: &Path) -> Result {
     Ok(())
 }
 
-/// Replaces the card in one: a crash leaves the old one or the new one.
-fn store(path: &Path, card: &IdentityFile) -> io::Result<()> {
-    let (draft, file) = (path.join("identity.json.new"), path.join("identity.json"));
-    let mut written = crate::descriptors::open(|| File::create(&draft))?;
-    written.write_all(&serde_json::to_vec_pretty(card)?)?;
+/// Replaces a JSON file atomically: a crash leaves the old one or the new one.
+pub(super) fn replace_file(
+    directory: &Path,
+    name: &str,
+    content: &impl Serialize,
+) -> io::Result<()> {
+    let draft = directory.join(format!("{name}.new"));
+    let mut written = descriptors::open(|| File::create(&draft))?;
+    written.write_all(&serde_json::to_vec_pretty(content)?)?;
     written.sync_all()?;
-    fs::rename(&draft, &file)?;
-    sync_directory(path)
+    fs::rename(&draft, directory.join(name))?;
+    sync_directory(directory)
 }
 
 fn draw_incarnation() -> io::Result<u128> {

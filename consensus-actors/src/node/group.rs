@@ -1,10 +1,10 @@
-//! A hosted group as tools see it: commands and queries by name, arguments as JSON or as text.
+//! A hosted group as tools use it: commands and queries by name, arguments as JSON or as text.
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use consensus_core::{
-    CommitToken, Index, NodeId, Operation, Outcome, ReadLevel, StateMachine, Status,
-    client::{Admin, Ask, Attempted, Whereabouts},
+    CommitToken, Index, Interface, NodeId, Operation, Outcome, ReadLevel, StateMachine, Status,
+    client::{Admin, Ask, Attempted, ClusterInfo},
     codec::Encode,
     replica::GroupCommand,
     snapshot::{Manifest, Saved},
@@ -14,107 +14,135 @@ use serde_json::Value;
 use tokio::sync::{broadcast, oneshot};
 
 use crate::{
-    Protocol, arguments,
-    call::{self, Call, ReadConsistency},
-    client::{self, Client},
+    Protocol,
+    arguments::{self, OperationName},
+    client::{
+        self, Client,
+        call::{self, Call, ReadConsistency},
+    },
     error::{Code, Error, Result},
-    group_status::{GroupStatus, ReleaseStatus},
-    replica::{Idle, Inspect, Origin, Requests, Resign, TakeSnapshot},
+    group::{
+        replica::{
+            FollowerProgress, NotifyWhenIdle, Origin, ReportTransactions, Requests, Resign,
+            TakeSnapshot, TransactionReport,
+        },
+        status::{GroupStatus, ReleaseStatus, TransactionStatus},
+    },
     replicated::Replicated,
     suggest::{did_you_mean, listed},
+    transaction::PlannedCall,
     transport::{
         Identity,
-        external_client::{ClientEndpoint, Guest},
+        external_client::{ClientEndpoint, ExternalClient},
     },
 };
 
-/// The arguments of a command or query, as a tool has them.
+/// The arguments of a command or query, as a tool sends them.
 #[derive(Clone, Debug)]
 pub(crate) enum Arguments {
     /// A JSON object.
     Json(serde_json::Map<String, Value>),
-    /// Names and texts, as in a URL; each text is read as the type that is wanted.
+    /// Names and texts, as in a URL. Each text is read as the type that the operation expects.
     Text(Vec<(String, String)>),
 }
 
-/// What a group replied, as JSON, and the token of the state that it comes from.
+/// A call as a tool sends it.
+#[derive(Clone, Debug)]
+pub(crate) struct NamedCall<'a> {
+    /// The key of the state, if the group belongs to a family.
+    pub(crate) state: Option<&'a str>,
+    /// The command or query.
+    pub(crate) name: &'a str,
+    pub(crate) arguments: Arguments,
+}
+
+/// The reply of a group as JSON, and the token of the state that it comes from.
 pub(crate) struct Replied {
     pub(crate) reply: Value,
     pub(crate) token: Option<CommitToken>,
 }
 
-/// The answer of a group, when it comes.
+/// The future answer of a group.
 pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<Replied>> + Send>>;
 
-/// The snapshot that was taken, when it is durable.
-pub(crate) type Taken = Pin<Box<dyn Future<Output = Result<Saved>> + Send>>;
+/// The future result of taking a snapshot. It is ready when the snapshot is durable.
+pub(crate) type SnapshotResult = Pin<Box<dyn Future<Output = Result<Saved>> + Send>>;
 
-/// A group that this node hosts, whatever its state machine.
+/// A group that this node hosts, with any state machine.
 pub(crate) trait Group: ClientEndpoint {
-    /// Applies a command, once for `key` if there is one.
+    /// Applies a command. Commands with the same `key` are applied only once.
     fn command(
         &self,
-        name: &str,
-        arguments: Arguments,
+        call: NamedCall<'_>,
         key: Option<&str>,
         deadline: Option<Duration>,
     ) -> Result<Answer>;
 
-    /// Answers a query, at the level that it is declared with or at another.
+    /// Answers a query, at the given consistency level or else at the one that the query declares.
     fn query(
         &self,
-        name: &str,
-        arguments: Arguments,
+        call: NamedCall<'_>,
         reading: Option<ReadConsistency>,
         deadline: Option<Duration>,
     ) -> Result<Answer>;
 
-    /// Does what an operator asks of the group's protocol.
+    /// Returns a call as a part of a transaction.
+    fn planned(&self, call: NamedCall<'_>) -> Result<PlannedCall>;
+
+    /// Returns the transactions that the group has not finished, as far as this node knows, and
+    /// the number of requests that wait for locks here.
+    fn transactions(&self) -> oneshot::Receiver<TransactionReport>;
+
+    /// Sends an operator's request to the group's protocol.
     fn admin(&self, admin: Admin, deadline: Option<Duration>) -> Answer;
 
-    /// Hands the lead over before the node ends; tells whether nothing is left to do.
+    /// Hands over leadership before the node ends. Returns whether nothing is left to do.
     fn resign(&self) -> oneshot::Receiver<bool>;
 
-    /// Tells when no caller of this node's waits for an answer.
+    /// Returns a receiver that is ready when no caller on this node waits for an answer.
     fn idle(&self) -> oneshot::Receiver<()>;
 
-    /// Tells how far the log of each follower is known to agree, if this node leads.
+    /// Returns up to which index the log of each follower is known to match, if this node leads.
     fn followers(&self) -> oneshot::Receiver<Vec<(NodeId, Index)>>;
 
     /// Returns the stable name of the state machine.
     fn machine(&self) -> &'static str;
 
     /// Returns the group's commands and queries.
-    fn interface(&self) -> consensus_core::Interface;
+    fn interface(&self) -> Interface;
 
     /// Returns the arguments of the command or query of this name that may be missing.
     fn optional_arguments(&self, operation: &str) -> &'static [&'static str];
 
-    /// Returns what the query of this name is promised unless its caller asks for something else.
+    /// Returns the consistency level of a query whose caller does not choose another.
     fn read_level(&self, query: &str) -> ReadLevel;
 
-    /// Takes a snapshot of what is applied here, and tells which it is.
-    fn take_snapshot(&self) -> Taken;
+    /// Takes a snapshot of the state that this node has applied, and returns which snapshot it is.
+    fn take_snapshot(&self) -> SnapshotResult;
 
-    /// Tells which snapshots of the group are on this node, oldest first.
+    /// Returns the group's snapshots on this node, oldest first.
     fn snapshots(&self) -> Vec<Manifest>;
 
     /// Tells whether this replica leads and holds a lease now.
     fn holds_lease(&self) -> bool;
 
-    /// Follows what is applied here.
+    /// Returns a receiver that is notified when this node has applied something.
     fn follow_applied(&self) -> broadcast::Receiver<()>;
 
-    /// Tells how the releases of the members stand.
+    /// Returns the versions of the group and of its members' programs.
     fn release(&self) -> ReleaseStatus;
 
-    /// Tells whether the state here has what was committed while there was no leader.
+    /// Returns what the group's transactions do, and for how long the oldest is in doubt.
+    fn transaction_status(&self) -> (TransactionStatus, Option<Duration>);
+
+    /// Tells whether this node's state has caught up with the group since the node's start, or
+    /// since the group last had no leader.
     fn has_caught_up(&self) -> bool;
 
-    /// Has all replicas pass over the entry at `index`, which no program can read.
+    /// Makes all replicas skip the entry at `index`, which no program can read.
     fn pass_over(&self, index: Index, deadline: Option<Duration>) -> Answer;
 
-    /// Tells how the group stands: its protocol's name, its status, and what is applied.
+    /// Returns the name of the group's protocol, the group's status, and the last applied index.
     fn status(&self) -> (&'static str, Status, Index);
 }
 
@@ -143,13 +171,13 @@ impl<S: Replicated> HostedGroup<S> {
         reading: Option<ReadConsistency>,
         deadline: Option<Duration>,
     ) -> Answer {
-        let call: Call<bytes::Bytes> = self.client.start(Ok(ask)).reading(reading);
+        let call: Call<bytes::Bytes> = self.client.start(Ok(ask)).with_consistency(reading);
         let call = match deadline {
             Some(deadline) => call.deadline(deadline),
             None => call,
         };
         Box::pin(async move {
-            let call::Answer { reply, token } = call.raw().await?;
+            let call::Answer { reply, token } = call.encoded_answer().await?;
             Ok(Replied { reply: arguments::to_json(&reply)?, token })
         })
     }
@@ -158,34 +186,62 @@ impl<S: Replicated> HostedGroup<S> {
 impl<S: Replicated> Group for HostedGroup<S> {
     fn command(
         &self,
-        name: &str,
-        arguments: Arguments,
+        call: NamedCall<'_>,
         key: Option<&str>,
         deadline: Option<Duration>,
     ) -> Result<Answer> {
-        let operations = S::INTERFACE;
-        let operation = find(&self.name, "command", name, operations.commands, operations.queries)?;
-        let command: S::Command = parse(operation, arguments)?;
+        let Interface { commands, queries } = S::INTERFACE;
+        let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
+        let command: S::Command = parse(operation, call)?;
         let ask = match key {
-            Some(key) => client::keyed(key, &command)?,
-            None => client::once(&command)?,
+            Some(key) => client::keyed_command_request(key, &command)?,
+            None => client::command_request(&command)?,
         };
         Ok(self.answer(ask, None, deadline))
     }
 
     fn query(
         &self,
-        name: &str,
-        arguments: Arguments,
+        call: NamedCall<'_>,
         reading: Option<ReadConsistency>,
         deadline: Option<Duration>,
     ) -> Result<Answer> {
-        let operations = S::INTERFACE;
-        let operation = find(&self.name, "query", name, operations.queries, operations.commands)?;
-        let query: S::Query = parse(operation, arguments)?;
-        let answer = self.answer(client::question::<S>(&query)?, reading, deadline);
-        // Whatever becomes of a query, it changes nothing.
+        let Interface { commands, queries } = S::INTERFACE;
+        let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
+        let query: S::Query = parse(operation, call)?;
+        let answer = self.answer(client::query_request::<S>(&query)?, reading, deadline);
+        // Queries change nothing, so a failed one has certainly not been applied.
         Ok(Box::pin(async { answer.await.map_err(|e| e.with_outcome(Outcome::NotApplied)) }))
+    }
+
+    fn planned(&self, call: NamedCall<'_>) -> Result<PlannedCall> {
+        let Interface { commands, queries } = S::INTERFACE;
+        let sink = self.client.sink();
+        if queries.iter().any(|query| query.name == call.name) {
+            let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
+            let query: S::Query = parse(operation, call)?;
+            return Ok(PlannedCall::Group { sink, ask: client::query_request::<S>(&query)? });
+        }
+        let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
+        if !S::is_transactional(operation.name) {
+            let can = commands.iter().map(|it| it.name).filter(|name| S::is_transactional(name));
+            let message = format!(
+                "the command {:?} of {:?} cannot be part of a transaction: its method is not \
+                 marked `#[command(tx)]`; those that are: {}",
+                operation.name,
+                self.name,
+                listed(can)
+            );
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        let command: S::Command = parse(operation, call)?;
+        Ok(PlannedCall::Group { sink, ask: client::command_request(&command)? })
+    }
+
+    fn transactions(&self) -> oneshot::Receiver<TransactionReport> {
+        let (report, reported) = oneshot::channel();
+        self.client.addr().do_send(ReportTransactions(report));
+        reported
     }
 
     fn admin(&self, admin: Admin, deadline: Option<Duration>) -> Answer {
@@ -200,13 +256,13 @@ impl<S: Replicated> Group for HostedGroup<S> {
 
     fn idle(&self) -> oneshot::Receiver<()> {
         let (waits, idle) = oneshot::channel();
-        self.client.addr().do_send(Idle(waits));
+        self.client.addr().do_send(NotifyWhenIdle(waits));
         idle
     }
 
     fn followers(&self) -> oneshot::Receiver<Vec<(NodeId, Index)>> {
         let (answer, answered) = oneshot::channel();
-        self.client.addr().do_send(Inspect(answer));
+        self.client.addr().do_send(FollowerProgress(answer));
         answered
     }
 
@@ -214,7 +270,7 @@ impl<S: Replicated> Group for HostedGroup<S> {
         S::NAME
     }
 
-    fn interface(&self) -> consensus_core::Interface {
+    fn interface(&self) -> Interface {
         <S as StateMachine>::INTERFACE
     }
 
@@ -226,7 +282,7 @@ impl<S: Replicated> Group for HostedGroup<S> {
         S::read_level(query)
     }
 
-    fn take_snapshot(&self) -> Taken {
+    fn take_snapshot(&self) -> SnapshotResult {
         let client = self.client.clone();
         let (node, name) = (self.identity.node, self.name.clone());
         let is_witness = self.group_status.read().0.membership.is_witness(node);
@@ -261,12 +317,17 @@ impl<S: Replicated> Group for HostedGroup<S> {
         self.group_status.release()
     }
 
+    fn transaction_status(&self) -> (TransactionStatus, Option<Duration>) {
+        let (status, now) = (self.group_status.transactions(), self.group_status.voter_time());
+        (status, status.oldest.map(|oldest| now.since(oldest)))
+    }
+
     fn has_caught_up(&self) -> bool {
         self.group_status.has_caught_up()
     }
 
     fn pass_over(&self, index: Index, deadline: Option<Duration>) -> Answer {
-        // Under a key, since a group that has stopped opens no session.
+        // The command has a key, since a group that has stopped opens no session.
         let key = format!("pass over {index}").into_bytes().into();
         let command = GroupCommand::PassOver { index }.encoded().into();
         let answer = self.answer(Ask::Keyed { key, command }, None, deadline);
@@ -275,8 +336,8 @@ impl<S: Replicated> Group for HostedGroup<S> {
             answer.await.map_err(|error| match error.code() {
                 Code::InvalidArgument => {
                     let message = format!(
-                        "the leader of {name:?} has not stopped at entry {index}: it can read it, so \
-                         start its release on the nodes that cannot"
+                        "the leader of {name:?} can read entry {index}, so the entry is not \
+                         skipped; start the leader's release on the nodes that cannot read it"
                     );
                     Error::new(Code::OrderRefused, message)
                 }
@@ -292,16 +353,16 @@ impl<S: Replicated> Group for HostedGroup<S> {
 }
 
 impl<S: Replicated> ClientEndpoint for HostedGroup<S> {
-    fn ask(&self, guest: Guest, requests: Vec<Attempted>) {
-        self.client.addr().do_send(Requests(Origin::Guest(guest), requests));
+    fn handle_requests(&self, client: ExternalClient, requests: Vec<Attempted>) {
+        self.client.addr().do_send(Requests(Origin::ExternalClient(client), requests));
     }
 
-    fn whereabouts(&self) -> Whereabouts {
+    fn cluster_info(&self) -> ClusterInfo {
         let (Status { leader, membership, .. }, _) = self.group_status.read();
         let addresses = self.identity.addresses();
         let contact = |member| Some((member, addresses.get(&member)?.clone()));
         let members = membership.members().filter_map(contact).collect();
-        Whereabouts { leader, members }
+        ClusterInfo { leader, members }
     }
 
     fn follow(&self) -> broadcast::Receiver<()> {
@@ -309,8 +370,8 @@ impl<S: Replicated> ClientEndpoint for HostedGroup<S> {
     }
 }
 
-/// Finds an operation by name, or says what there is.
-fn find(
+/// Finds an operation by name. If there is none, the error lists the known operations.
+fn find_operation(
     group: &str,
     kind: &str,
     name: &str,
@@ -327,7 +388,7 @@ fn find(
         };
         format!("{name:?} is a {other} of {group:?}, not a {kind}; use {way}")
     } else {
-        // A caller who does not know what it is meant perhaps one of the other kind.
+        // The caller may have meant an operation of the other kind.
         let names = |of: &'static [Operation]| of.iter().map(|operation| operation.name);
         let meant = did_you_mean(name, names(operations).chain(names(others)));
         let (known, known_others) = (listed(names(operations)), listed(names(others)));
@@ -343,11 +404,15 @@ fn find(
     Err(Error::new(Code::UnknownOperation, message))
 }
 
-/// Makes a command or query of its name and arguments.
-fn parse<T: DeserializeOwned>(operation: &Operation, arguments: Arguments) -> Result<T> {
+/// Builds a command or query from its name and arguments.
+fn parse<T: DeserializeOwned>(
+    operation: &Operation,
+    NamedCall { state, arguments, .. }: NamedCall<'_>,
+) -> Result<T> {
+    let name = OperationName { name: operation.name, key: state };
     let parsed = match arguments {
-        Arguments::Json(json) => arguments::from_json(operation.name, json),
-        Arguments::Text(pairs) => arguments::from_text(operation.name, pairs),
+        Arguments::Json(json) => arguments::from_json(name, json),
+        Arguments::Text(pairs) => arguments::from_text(name, pairs),
     };
     parsed.map_err(|reason| {
         let wanted: Vec<_> = operation

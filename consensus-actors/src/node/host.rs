@@ -1,4 +1,4 @@
-//! Hosting a group: its replica, its role, and their start.
+//! Hosts groups: starts their replicas and roles.
 
 use std::{
     collections::BTreeMap, future::IntoFuture, io, marker::PhantomData, pin::Pin, sync::Arc,
@@ -7,13 +7,14 @@ use std::{
 
 use actix::{Actor, Addr, ArbiterHandle, Context, Handler, Message};
 use consensus_core::{
-    GroupId, Members, Membership, NodeId,
-    journal::Recovered,
-    multi_paxos,
-    raft::{self, Raft},
+    GroupId, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
 };
 
-use super::{Shared, group::HostedGroup, start_group::Started};
+use super::{
+    Shared,
+    group::HostedGroup,
+    start_group::{StartGroup, Started},
+};
 use crate::{
     Placement, Protocol,
     abort::AbortOnPanic,
@@ -30,67 +31,69 @@ use crate::{
     },
     decisions::DecisionWaiters,
     error::{Code, Error, Result},
+    group::protocols::with_protocol,
     journal::Records,
-    multi_paxos::MultiPaxos,
     replicated::Replicated,
+    transaction::{TransactionServices, atomic_commit::RoleRequests},
     transport::{Dispatch, FailureDetector, Features, Links, Network, PeerTable, Reports},
 };
 
-/// A group about to be hosted: `.await` hosts it and gives its typed client.
+/// A group about to be hosted: `.await` hosts it and returns its typed client.
 #[must_use = "a group is hosted once this is awaited"]
 pub struct Hosting<S> {
     shared: Arc<Shared>,
     name: String,
-    /// What code says of the group.
-    said: Result<Layers>,
-    /// Where the state lives, if code says so.
+    /// The settings of the group that are set in code.
+    layers: Result<Layers>,
+    /// The arbiter that the state runs on, if it is set in code.
     arbiter: Option<ArbiterHandle>,
     state: PhantomData<fn() -> S>,
 }
 
 impl<S: Replicated> Hosting<S> {
     pub(super) fn new(shared: Arc<Shared>, name: String) -> Self {
-        Self { shared, name, said: Ok(Layers::default()), arbiter: None, state: PhantomData }
+        Self { shared, name, layers: Ok(Layers::default()), arbiter: None, state: PhantomData }
     }
 
-    /// Sets the deadline of calls that name none, whatever flags, environment and file say.
+    /// Sets the deadline of calls that have none of their own. Overrides flags, environment and
+    /// file.
     pub fn deadline(self, deadline: Duration) -> Self {
         self.set(&DEADLINE, deadline)
     }
 
-    /// Gives the group's state a thread of its own, whatever flags, environment and file say: one
-    /// that is large to copy, or slow to apply, then holds up nothing but its own callers.
+    /// Runs the group's state on a thread of its own. Overrides flags, environment and file. If the
+    /// state is large to copy or slow to apply, it then delays only its own callers.
     pub fn own_thread(self) -> Self {
         self.set(&OWN_THREAD, true)
     }
 
-    /// Keeps the group's state on this arbiter, which may be that of other states, or of actors
+    /// Runs the group's state on this arbiter. Other states may run there too, and so may actors
     /// that call the group often.
     pub fn on_arbiter(mut self, arbiter: ArbiterHandle) -> Self {
         self.arbiter = Some(arbiter);
         self
     }
 
-    /// Sets the protocol that replicates the group, whatever flags, environment and file say.
+    /// Sets the protocol that replicates the group. Overrides flags, environment and file.
     pub fn protocol(self, protocol: Protocol) -> Self {
         self.set(&PROTOCOL, protocol)
     }
 
-    /// Sets where this node has the group's roles, whatever flags, environment and file say.
+    /// Sets where this node runs the group's roles. Overrides flags, environment and file.
     pub fn placement(self, placement: Placement) -> Self {
         self.set(&PLACEMENT, placement)
     }
 
-    /// Sets after how many entries a snapshot is taken, whatever flags, environment and file say.
+    /// Sets after how many entries a snapshot is taken. Overrides flags, environment and file.
     pub fn snapshot_every(self, entries: u64) -> Self {
         self.set(&SNAPSHOT_EVERY, entries)
     }
 
     fn set<T: Typed>(mut self, setting: &'static Setting<T>, value: T) -> Self {
-        if let Ok(said) = &mut self.said
-            && let Err(error) = said.set_of_group(&self.name, setting, value)
+        if let Ok(layers) = &mut self.layers
+            && let Err(error) = layers.set_for_group(&self.name, setting, value)
         {
-            self.said = Err(error);
+            self.layers = Err(error);
         }
         self
     }
@@ -108,27 +111,30 @@ impl<S: Replicated> IntoFuture for Hosting<S> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Self { shared, name, said, arbiter, .. } = self;
+            let Self { shared, name, layers, arbiter, .. } = self;
             if name.is_empty()
                 || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
             {
                 let message = format!(
-                    "{name:?} is no name for a group; use letters, digits, '-', '_' and '.', since \
-                     it stands in URLs"
+                    "{name:?} is not a valid name for a group; use letters, digits, '-', '_' and \
+                     '.', since the name is part of URLs"
                 );
                 return Err(Error::new(Code::Config, message));
             }
-            let mut said = said?;
-            said.set_of_type(&name, S::SETTINGS)?;
+            let mut layers = layers?;
+            layers.set_from_attribute(&name, S::SETTINGS)?;
             if S::PROTOCOL != Protocol::Raft {
-                said.set_of_type(&name, &[(PROTOCOL.key.name, S::PROTOCOL.name())])?;
+                layers.set_from_attribute(&name, &[(PROTOCOL.key.name, S::PROTOCOL.name())])?;
             }
-            let (name_there, said_there) = (name.clone(), said.clone());
-            let host =
-                Host::<S> { name: name_there, said: said_there, arbiter, state: PhantomData };
+            let host = Host::<S> {
+                name: name.clone(),
+                layers: layers.clone(),
+                arbiter,
+                state: PhantomData,
+            };
             let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
             let (client, group_status) = shared.actor.send(host).await.map_err(|_| stopped())??;
-            shared.configure(&name, said)?;
+            shared.configure(&name, layers)?;
             let protocol = shared.protocol_of(&name);
             let (label, identity) = (name.clone(), shared.identity.clone());
             let group = HostedGroup::new((label, protocol), client.clone(), group_status, identity);
@@ -138,15 +144,15 @@ impl<S: Replicated> IntoFuture for Hosting<S> {
     }
 }
 
-/// Takes a bound; one beyond what the machine can address bounds nothing.
-fn usize_of(bound: u64) -> usize {
+/// Converts a limit. A limit beyond the machine's address space becomes the largest possible one.
+fn to_usize(bound: u64) -> usize {
     usize::try_from(bound).unwrap_or(usize::MAX)
 }
 
-/// Draws a random number that nobody has drawn before.
+/// Draws a random number, which must differ from all numbers drawn before.
 pub(crate) type Draw = Box<dyn FnMut() -> io::Result<u64> + Send>;
 
-/// The actor that starts and wires the actors of groups.
+/// The actor that starts the actors of groups and connects them.
 pub(crate) struct NodeActor {
     pub(super) settings: Settings,
     pub(super) founders: BTreeMap<NodeId, String>,
@@ -166,6 +172,9 @@ pub(crate) struct NodeActor {
     pub(super) reports: Reports,
     pub(super) hosted: Vec<RunningGroup>,
     pub(super) decision_waiters: Option<Arc<DecisionWaiters>>,
+    pub(super) transactions: Arc<TransactionServices>,
+    /// The roles for transactions whose decisions are stored outside of groups.
+    pub(super) commit_roles: Vec<Arc<dyn RoleRequests>>,
 }
 
 /// A group that this node hosts.
@@ -173,12 +182,12 @@ pub(super) struct RunningGroup {
     pub(super) id: GroupId,
     pub(super) name: String,
     /// Ends the actors of its roles.
-    pub(super) vacate: Box<dyn FnOnce()>,
+    pub(super) end_actors: Box<dyn FnOnce()>,
 }
 
 struct Host<S> {
     name: String,
-    said: Layers,
+    layers: Layers,
     arbiter: Option<ArbiterHandle>,
     state: PhantomData<fn() -> S>,
 }
@@ -207,16 +216,20 @@ impl<S: Replicated> Handler<Host<S>> for NodeActor {
         let group = GroupId::named(&name);
         if let Some(other) = self.hosted.iter().find(|hosted| hosted.id == group) {
             let message = format!(
-                "this node hosts a group {:?} already; give {name:?} a name of its own",
+                "this node already hosts a group {:?}; use another name than {name:?}",
                 other.name
             );
             return Err(Error::new(Code::GroupExists, message));
         }
-        self.settings.add(&name, host.said)?;
-        match self.settings.group(&name).get(&PROTOCOL) {
-            Protocol::Raft => self.host_raft(name, group, host.arbiter),
-            Protocol::MultiPaxos => self.host_multi_paxos(name, group, host.arbiter),
-        }
+        self.settings.add(&name, host.layers)?;
+        let config = self.log_config(&name, group)?;
+        let settings = self.settings.group(&name);
+        let placement = settings.get(&PLACEMENT);
+        with_protocol!(settings.get(&PROTOCOL), P => {
+            let config = P::configure(&config)
+                .map_err(|error| Error::new(Code::Config, format!("group {name:?}: {error}")))?;
+            P::start_group::<S>(self, config, placement, (name, group), host.arbiter)
+        })
     }
 }
 
@@ -225,78 +238,37 @@ impl Handler<Shutdown> for NodeActor {
 
     fn handle(&mut self, _: Shutdown, _: &mut Self::Context) {
         let _guard = AbortOnPanic("node");
-        self.hosted.drain(..).for_each(|group| (group.vacate)());
+        self.hosted.drain(..).for_each(|group| (group.end_actors)());
         self.decision_waiters.iter().for_each(|decision_waiters| decision_waiters.close());
+        self.commit_roles.iter().for_each(|roles| roles.close());
     }
 }
 
 impl NodeActor {
-    fn host_raft<S: Replicated>(
-        &mut self,
-        name: String,
-        group: GroupId,
-        arbiter: Option<ArbiterHandle>,
-    ) -> Result<Started<S>> {
-        let reads_from = self.draw()? >> 1;
-        let settings = self.settings.group(&name);
-        let config = raft::Config::builder(self.settings.id, group, self.first_membership())
-            .reads_from(reads_from)
-            .election_timeout(settings.get(&ELECTION_TIMEOUT))
-            .heartbeat(settings.get(&HEARTBEAT))
-            .pre_vote(settings.get(&PRE_VOTE))
-            .check_quorum(settings.get(&CHECK_QUORUM))
-            .lease(settings.get(&LEASE))
-            .clock_drift(u8::try_from(settings.get(&CLOCK_DRIFT)).unwrap_or(u8::MAX))
-            .rests(settings.get(&REST))
-            .priority(u8::try_from(settings.get(&PRIORITY)).unwrap_or(u8::MAX))
-            .append_bytes_max(usize_of(settings.get(&APPEND_BYTES_MAX).0))
-            .append_window(usize_of(settings.get(&APPEND_WINDOW)))
-            .append_window_bytes(usize_of(settings.get(&APPEND_WINDOW_BYTES).0))
-            .proposals_max(usize_of(settings.get(&PROPOSALS_MAX)))
-            .proposals_bytes_max(usize_of(settings.get(&PROPOSALS_BYTES_MAX).0))
-            .catch_up_slack(settings.get(&CATCH_UP_SLACK))
-            .snapshot_entries(settings.get(&SNAPSHOT_EVERY))
-            .snapshot_bytes(usize_of(settings.get(&SNAPSHOT_BYTES).0))
-            .build()
-            .map_err(|error| Error::new(Code::Config, error.to_string()))?;
-        self.start_on_one_slot::<S, Raft>(config, (name, group), arbiter)
-    }
-
-    fn host_multi_paxos<S: Replicated>(
-        &mut self,
-        name: String,
-        group: GroupId,
-        arbiter: Option<ArbiterHandle>,
-    ) -> Result<Started<S>> {
-        let invalid =
-            |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
-        let membership = self.first_membership();
-        let reads_from = self.draw()? >> 1;
-        let settings = self.settings.group(&name);
-        let placement = settings.get(&PLACEMENT);
-        let quorum = |setting| settings.find(setting).map(usize_of);
-        let config = multi_paxos::Config::builder(self.settings.id, group, membership)
-            .quorum_sizes(quorum(&PHASE1), quorum(&PHASE2))
-            .catch_up_slack(settings.get(&CATCH_UP_SLACK))
-            .reads_from(reads_from)
-            .election_timeout(settings.get(&ELECTION_TIMEOUT))
-            .heartbeat(settings.get(&HEARTBEAT))
-            .lease(settings.get(&LEASE))
-            .clock_drift(u8::try_from(settings.get(&CLOCK_DRIFT)).unwrap_or(u8::MAX))
-            .priority(u8::try_from(settings.get(&PRIORITY)).unwrap_or(u8::MAX))
-            .accept_bytes_max(usize_of(settings.get(&APPEND_BYTES_MAX).0))
-            .accept_window(usize_of(settings.get(&APPEND_WINDOW)))
-            .accept_window_bytes(usize_of(settings.get(&APPEND_WINDOW_BYTES).0))
-            .proposals_max(usize_of(settings.get(&PROPOSALS_MAX)))
-            .proposals_bytes_max(usize_of(settings.get(&PROPOSALS_BYTES_MAX).0))
-            .snapshot_entries(settings.get(&SNAPSHOT_EVERY))
-            .snapshot_bytes(usize_of(settings.get(&SNAPSHOT_BYTES).0))
-            .build()
-            .map_err(|error| invalid(error.to_string()))?;
-        match placement.parts() {
-            [] => self.start_on_one_slot::<S, MultiPaxos>(config, (name, group), arbiter),
-            parts => self.start_on_several_slots((config, parts), (name, group), arbiter),
-        }
+    /// Returns the configuration of this node's part of a group.
+    fn log_config(&mut self, name: &str, group: GroupId) -> Result<LogConfig> {
+        let mut config = LogConfig::new(self.settings.id, group, self.first_membership());
+        config.reads_from = self.draw()? >> 1;
+        let settings = self.settings.group(name);
+        config.election_timeout = settings.get(&ELECTION_TIMEOUT);
+        config.heartbeat = settings.get(&HEARTBEAT);
+        config.pre_vote = settings.get(&PRE_VOTE);
+        config.check_quorum = settings.get(&CHECK_QUORUM);
+        config.lease = settings.get(&LEASE);
+        config.clock_drift = u8::try_from(settings.get(&CLOCK_DRIFT)).unwrap_or(u8::MAX);
+        config.rests = settings.get(&REST);
+        config.priority = u8::try_from(settings.get(&PRIORITY)).unwrap_or(u8::MAX);
+        config.phase1 = settings.find(&PHASE1).map(to_usize);
+        config.phase2 = settings.find(&PHASE2).map(to_usize);
+        config.append_bytes_max = to_usize(settings.get(&APPEND_BYTES_MAX).0);
+        config.append_window = to_usize(settings.get(&APPEND_WINDOW));
+        config.append_window_bytes = to_usize(settings.get(&APPEND_WINDOW_BYTES).0);
+        config.proposals_max = to_usize(settings.get(&PROPOSALS_MAX));
+        config.proposals_bytes_max = to_usize(settings.get(&PROPOSALS_BYTES_MAX).0);
+        config.catch_up_slack = settings.get(&CATCH_UP_SLACK);
+        config.snapshot_entries = settings.get(&SNAPSHOT_EVERY);
+        config.snapshot_bytes = to_usize(settings.get(&SNAPSHOT_BYTES).0);
+        Ok(config)
     }
 
     pub(super) fn draw(&mut self) -> Result<u64> {
@@ -305,8 +277,8 @@ impl NodeActor {
         })
     }
 
-    /// Returns the membership that groups begin with: of the founders, or, on a node that joins
-    /// them, of nobody.
+    /// Returns the first membership of a group: the founders, or no members on a node that joins
+    /// them.
     fn first_membership(&self) -> Membership {
         let Some(founders) = Members::new(self.founders.keys().copied()) else {
             return Membership::default();

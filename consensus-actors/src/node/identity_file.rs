@@ -1,4 +1,4 @@
-//! What a data directory says of itself, in `identity.json`.
+//! `identity.json`: which node of which cluster a data directory belongs to.
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
@@ -14,49 +14,49 @@ use crate::{
 /// The format that is written.
 const FORMAT: u32 = 2;
 
-/// The format of a card that the first release must not read, as it passes over what it does not
-/// know: the node takes part never again, or its groups go by rules that came later.
+/// The format of a file that the first release must not read, since it would ignore a field that it
+/// does not know: the node was removed for good, or its groups follow later rules.
 const NOT_FOR_FIRST_RELEASE: u32 = 3;
 
-/// The card of a data directory.
+/// The content of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct IdentityFile {
     format: u32,
     pub(super) cluster: String,
     pub(super) node: NodeId,
-    /// Drawn when the directory was made; a wiped disk comes back as another incarnation.
+    /// Drawn when the directory was made. So an emptied disk gives the node another incarnation.
     #[serde(with = "hex")]
     pub(super) incarnation: u128,
-    /// The nodes that founded the cluster, this one included, with their addresses then; none if
-    /// this node joined it.
+    /// The nodes that founded the cluster, this one included, with their addresses at that time.
+    /// Empty if this node joined later.
     pub(super) founders: BTreeMap<NodeId, String>,
-    /// Whom to ask for the cluster's nodes, until this one is a member.
+    /// The nodes to ask for the cluster's nodes, until this one is a member.
     pub(super) join: Vec<String>,
-    /// Where this node listens to its peers, if it does.
+    /// The address at which this node listens to its peers, if it does.
     pub(super) listen: Option<String>,
-    /// Where its peers reach it.
+    /// The address at which its peers reach this node.
     pub(super) address: Option<String>,
-    pub(super) peers: BTreeMap<NodeId, Noted>,
-    /// Whether the node ever wrote to its journal; not told by the first release.
+    pub(super) peers: BTreeMap<NodeId, SavedPeer>,
+    /// Whether the node ever wrote to its journal. The first release does not write this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) journal: Option<Begun>,
-    /// Why the node takes part never again.
+    pub(super) journal: Option<JournalState>,
+    /// Why the node may not take part again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     retired: Option<String>,
 }
 
-/// Whether something was begun.
+/// Whether the journal was begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Begun {
+pub(super) enum JournalState {
     NotYet,
     Begun,
 }
 
-/// A peer, as it stands on the card.
+/// A peer, as the file names it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Noted {
+pub(super) struct SavedPeer {
     address: String,
     configured: String,
     contact: String,
@@ -64,19 +64,8 @@ pub(super) struct Noted {
     removed: bool,
 }
 
-/// The card as it was before members could change.
-#[derive(Debug, Deserialize)]
-struct Former {
-    cluster: String,
-    node: NodeId,
-    #[serde(with = "hex")]
-    incarnation: u128,
-    members: Vec<NodeId>,
-    peers: BTreeMap<NodeId, String>,
-}
-
 impl IdentityFile {
-    /// Makes the card of a new directory.
+    /// Makes the file of a new directory.
     pub(super) fn new(cluster: &str, node: NodeId, incarnation: u128) -> Self {
         Self {
             format: FORMAT,
@@ -88,27 +77,27 @@ impl IdentityFile {
             listen: None,
             address: None,
             peers: BTreeMap::new(),
-            journal: Some(Begun::NotYet),
+            journal: Some(JournalState::NotYet),
             retired: None,
         }
     }
 
-    /// Notes why the node takes part never again.
+    /// Records why the node may not take part again.
     pub(super) fn retire(&mut self, reason: &str) {
         (self.format, self.retired) = (NOT_FOR_FIRST_RELEASE, Some(reason.to_owned()));
     }
 
-    /// Notes that the node cannot go back to the first release.
-    pub(super) fn outgrow_first_release(&mut self) {
+    /// Records that the node cannot go back to the first release.
+    pub(super) fn require_newer_release(&mut self) {
         self.format = NOT_FOR_FIRST_RELEASE;
     }
 
-    /// Returns why the node takes part never again, if a peer has said so.
+    /// Returns why the node may not take part again, if a peer has said so.
     pub(super) fn retired(&self) -> Option<&String> {
         self.retired.as_ref()
     }
 
-    /// Reads the card of a directory, if it has one.
+    /// Reads the file of a directory, if it has one.
     ///
     /// # Errors
     /// [`Code::Disk`] when it cannot be read, is damaged, or is of another format.
@@ -116,7 +105,7 @@ impl IdentityFile {
         let file = directory.join("identity.json");
         let bytes = match fs::read(&file) {
             Ok(bytes) => bytes,
-            // Nothing is there; whether it can be made is not the question here.
+            // There is no file yet. Whether one can be made shows later.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -139,26 +128,25 @@ impl IdentityFile {
             format: u32,
         }
         let Format { format } = serde_json::from_slice(&bytes).map_err(|e| damaged(&e))?;
-        let card = match format {
-            1 => serde_json::from_slice::<Former>(&bytes).map(Self::from),
+        let identity_file = match format {
             FORMAT | NOT_FOR_FIRST_RELEASE => serde_json::from_slice(&bytes),
             _ => {
                 let message = format!(
-                    "the data directory {} is of format {format}, and this build reads formats up \
-                     to {NOT_FOR_FIRST_RELEASE}; use the release that wrote it",
+                    "the data directory {} is of format {format}, and this build reads formats \
+                     {FORMAT} to {NOT_FOR_FIRST_RELEASE}; use the release that wrote it",
                     directory.display()
                 );
                 return Err(Error::new(Code::Disk, message));
             }
         };
-        let card: Self = card.map_err(|error| damaged(&error))?;
-        if let Some(text) = card.peers.values().find_map(Noted::wrong_incarnation) {
-            return Err(damaged(&format!("{text:?} is no incarnation")));
+        let identity_file: Self = identity_file.map_err(|error| damaged(&error))?;
+        if let Some(text) = identity_file.peers.values().find_map(SavedPeer::wrong_incarnation) {
+            return Err(damaged(&format!("{text:?} is not an incarnation")));
         }
-        Ok(Some(card))
+        Ok(Some(identity_file))
     }
 
-    /// Takes over what is configured anew, and leaves what is not as it stands here.
+    /// Takes the settings that are given, and keeps the others as they are in the file.
     pub(super) fn configure(&mut self, settings: &Settings) {
         if !settings.join.is_empty() {
             self.join.clone_from(&settings.join);
@@ -176,19 +164,20 @@ impl IdentityFile {
 
     /// Returns what is known of the peers.
     pub(super) fn peer_table(&self) -> BTreeMap<NodeId, Peer> {
-        self.peers.iter().map(|(node, noted)| (*node, noted.clone().into())).collect()
+        self.peers.iter().map(|(node, saved)| (*node, saved.clone().into())).collect()
     }
 }
 
 /// Tells whether a data directory is that of a node that joined its cluster.
 pub(crate) fn has_joined(directory: &Path) -> bool {
-    IdentityFile::read(directory)
-        .is_ok_and(|card| card.is_some_and(|card| card.founders.is_empty()))
+    IdentityFile::read(directory).is_ok_and(|identity_file| {
+        identity_file.is_some_and(|identity_file| identity_file.founders.is_empty())
+    })
 }
 
-impl Noted {
-    /// Notes what the configuration calls the peer's address. What it has called it before is no
-    /// news: the peer may have moved since.
+impl SavedPeer {
+    /// Takes the peer's address from the configuration, if that has changed. An address that was
+    /// configured before is ignored: the peer may have moved since.
     pub(super) fn configure(&mut self, address: &str) {
         if self.configured != address {
             (self.configured, self.address) = (address.to_owned(), address.to_owned());
@@ -196,7 +185,7 @@ impl Noted {
     }
 
     /// Tells whether this node and the peer have met.
-    pub(super) fn was_met(&self) -> bool {
+    pub(super) fn has_been_met(&self) -> bool {
         self.incarnation.is_some()
     }
 
@@ -205,34 +194,19 @@ impl Noted {
     }
 }
 
-impl From<Noted> for Peer {
-    fn from(noted: Noted) -> Self {
-        let Noted { address, configured, contact, incarnation, removed } = noted;
+impl From<SavedPeer> for Peer {
+    fn from(saved: SavedPeer) -> Self {
+        let SavedPeer { address, configured, contact, incarnation, removed } = saved;
         let incarnation = incarnation.and_then(|text| u128::from_str_radix(&text, 16).ok());
         Self { address, configured, contact, incarnation, removed }
     }
 }
 
-impl From<Peer> for Noted {
+impl From<Peer> for SavedPeer {
     fn from(peer: Peer) -> Self {
         let Peer { address, configured, contact, incarnation, removed } = peer;
         let incarnation = incarnation.map(|incarnation| format!("{incarnation:032x}"));
         Self { address, configured, contact, incarnation, removed }
-    }
-}
-
-impl From<Former> for IdentityFile {
-    /// The addresses were not on the former card; they come from `--peers`.
-    fn from(former: Former) -> Self {
-        let noted = |(node, incarnation): (NodeId, String)| {
-            (node, Noted { incarnation: Some(incarnation), ..Noted::default() })
-        };
-        Self {
-            founders: former.members.into_iter().map(|node| (node, String::new())).collect(),
-            peers: former.peers.into_iter().map(noted).collect(),
-            journal: None,
-            ..Self::new(&former.cluster, former.node, former.incarnation)
-        }
     }
 }
 
@@ -252,7 +226,7 @@ mod hex {
     ) -> Result<u128, D::Error> {
         let text = String::deserialize(deserializer)?;
         u128::from_str_radix(&text, 16)
-            .map_err(|_| D::Error::custom(format_args!("{text:?} is no incarnation")))
+            .map_err(|_| D::Error::custom(format_args!("{text:?} is not an incarnation")))
     }
 }
 
@@ -260,23 +234,19 @@ mod hex {
 mod tests {
     use super::*;
 
-    // Goal: a directory that an earlier release made is read, with its members as founders and the
-    // incarnations that it knew.
-    // Method: a card as that release wrote it.
+    // Goal: a directory that a build cannot read is refused with its format, and not as damaged.
+    // Method: a file of an older format, and one of a later format.
     #[test]
-    fn former_cards_are_read() {
+    fn other_formats_are_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (own, peer) = (format!("{:032x}", 42), format!("{:032x}", 7));
-        let text = format!(
-            r#"{{"format": 1, "cluster": "c", "node": 2, "incarnation": "{own}",
-            "members": [1, 2], "peers": {{"1": "{peer}"}}}}"#
-        );
-        fs::write(directory.path().join("identity.json"), text).expect("the card is written");
-        let card = IdentityFile::read(directory.path()).expect("it is read").expect("there is one");
-        let node = |number| NodeId::new(number).expect("tests use positive ids");
-        assert_eq!((card.node, card.incarnation), (node(2), 42));
-        let founders: Vec<NodeId> = card.founders.keys().copied().collect();
-        assert_eq!(founders, [node(1), node(2)]);
-        assert_eq!(card.peer_table()[&node(1)].incarnation, Some(7));
+        for format in [FORMAT - 1, NOT_FOR_FIRST_RELEASE + 1] {
+            let text = format!(r#"{{"format": {format}, "cluster": "c", "node": 2}}"#);
+            fs::write(directory.path().join("identity.json"), text).expect("the file is written");
+            let refused = IdentityFile::read(directory.path()).expect_err("another format");
+            assert_eq!(refused.code(), Code::Disk);
+            let text = refused.to_string();
+            assert!(text.contains(&format!("is of format {format}")), "{text}");
+            assert!(text.contains("reads formats 2 to 3; use the release that wrote it"), "{text}");
+        }
     }
 }

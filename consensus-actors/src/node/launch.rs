@@ -1,36 +1,45 @@
-//! Starting a node: its directory, its ports, its thread, its first actors.
+//! Starts a node: its directory, its ports, its thread, its first actors.
 //!
 //! # Threads
 //!
-//! One for all actors of the node but the journal; one for the journal, since it blocks on the
-//! disk; one, now and then, that makes the journal's next file ready; one for the parts of
-//! snapshots, and one for each that is being encoded, written or read back; one for each replica
-//! that asks for one; one for HTTP. The user's `main` has its own. `Tick` is a message, sent by a
-//! task that no mailbox can starve; after a pause the first tick is skipped, so that what the
-//! sockets hold is read before an election may fire. A replica with much to apply does it in
-//! slices, so that the roles beside it can send their heartbeats.
+//! A node has these threads:
+//! * one for all its actors except the journal;
+//! * one for the journal, since it blocks on the disk;
+//! * one that prepares the journal's next file, now and then;
+//! * one for the parts of snapshots, and one for each snapshot that is being encoded, written or
+//!   read back;
+//! * one for each replica that is configured to have its own;
+//! * one for HTTP.
 //!
-//! The journal's thread is spared where it would cost more than it saves (`journal/records.rs`):
-//! records of up to 2 KiB that a message to a peer waits for, which is a follower's case, are
-//! written and synced by the thread of the roles, if nothing else is on its way to the disk and the
-//! last sync took less than a millisecond. The role hears of it in the same step. A disk that
-//! stalls right then holds up that node's other groups, once.
+//! The user's `main` has its own thread. `Tick` is a message. It is sent by a task that no mailbox
+//! can starve. After a pause the first tick is skipped, so that data in the sockets is read before
+//! an election may start. A replica with much to apply does it in slices, so that the roles on the
+//! same thread can send their heartbeats.
 //!
-//! Whoever calls from the node's own thread (`Node::arbiter`) wakes no other; a group's state may
-//! live on another arbiter (`Hosting::on_arbiter`, `own_thread`), and a client that is no member on
-//! the runtime of its callers (`on_this_runtime`).
+//! The journal's thread is bypassed where it would cost more time than it saves
+//! (`journal/records.rs`). This is the case for records of up to 2 KiB that a message to a peer
+//! waits for, as on a follower. The thread of the roles writes and syncs them itself, if nothing
+//! else is on its way to the disk and the last sync took less than a millisecond. The role learns
+//! in the same step that they are durable. If the disk stalls during such a sync, the node's other
+//! groups are delayed, once.
 //!
-//! `MemoryCluster` assembles its nodes on one thread. Their links hand items over as they are
-//! encoded, without frames, and their records are as durable at once as they will be
-//! (`Records::Unkept`); the rest is what other nodes have.
+//! A caller on the node's own thread (`Node::arbiter`) wakes no other thread. A group's state may
+//! run on another arbiter (`Hosting::on_arbiter`, `own_thread`), and an external client on the
+//! runtime of its callers (`on_this_runtime`).
 //!
-//! No actor knows which thread it is on: `node::launch` makes the threads, and `assemble` starts a
-//! node's actors on the one that it is called from. What they meet of the world is handed to it in
-//! `NodeDeps`, and has one implementation each outside of tests: `Network` and `Incoming`
-//! (`transport/network.rs`: TCP), `Calendar` (`clock.rs`: the machine's wall clock; the monotonic
-//! clock is the runtime's), `Draw` (`node/host.rs`: the system's random numbers), and under the
-//! journal `NodeDisk` (files) and `GiveUp` (`journal.rs`: ends the process). HTTP is started around
-//! `assemble`, and only there.
+//! `MemoryCluster` runs all its nodes on one thread. Their links pass on encoded items without
+//! frames. Their records count as durable at once, since they are never written
+//! (`Records::Volatile`). Everything else is the same as in other nodes.
+//!
+//! No actor knows which thread it is on. `node::launch` creates the threads, and `assemble` starts
+//! a node's actors on the thread that calls it. The actors' connections to the outside are passed
+//! in `NodeDeps`. Each has one implementation outside of tests:
+//! * `Network` and `Incoming`: TCP (`transport/network.rs`);
+//! * `TimeSource`: the machine's wall clock (`clock.rs`); the monotonic clock is the runtime's;
+//! * `Draw`: the system's random numbers (`node/host.rs`);
+//! * under the journal, `NodeDisk`: files, and `OnFatalError`: ends the process (`journal.rs`).
+//!
+//! HTTP is started by the caller of `assemble`, and only there.
 
 use std::{
     collections::BTreeMap,
@@ -56,16 +65,16 @@ use tokio::{sync::oneshot, task::JoinHandle};
 use super::{
     Node, Shared,
     directory::{Directory, create_durably},
-    evidence,
     host::{Draw, NodeActor},
-    identity_file::{Begun, IdentityFile},
-    memory::Memory,
+    identity_file::{IdentityFile, JournalState},
+    missing_journal,
+    peer_disk_file::PeerDiskFile,
     shutdown,
 };
 use crate::{
     abort::AbortOnPanic,
-    archive::{Archive, ShelfDisk, SnapshotDisks, Workers},
-    clock::{self, Calendar, Clock, NodeCalendar, NodeClock},
+    archive::{Archive, SnapshotDisk, SnapshotDisks, Workers},
+    clock::{self, Clock, NodeClock, NodeTimeSource, TimeSource},
     config::{
         Settings,
         table::{ELECTION_TIMEOUT, HEARTBEAT, JOURNAL_SEGMENT},
@@ -75,50 +84,52 @@ use crate::{
     http,
     journal::{FileDisk, JournalActor, NodeDisk, Records, end_process},
     sync::lock,
+    transaction::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
     transport::{
         self, Clearance, Disks, FailureDetector, Features, Identity, Incoming, Links, Network,
-        PeerTable, Reports, Tcp, acquaint,
+        PeerTable, Reports, Tcp, check_previous_address, discover_peers,
         external_client::{ClientAcceptor, ConnectionLimit},
-        look_back,
     },
 };
 
-/// How often roles and replicas look at the time: a fifth of a heartbeat, within reason.
+/// Returns how often roles and replicas check the time: a fifth of a heartbeat, within limits.
 pub(crate) fn tick_period(heartbeat: Duration) -> Duration {
     (heartbeat / 5).clamp(Duration::from_millis(2), Duration::from_millis(20))
 }
 
 /// Starts a node and returns once it listens.
 pub(crate) fn launch(settings: Settings) -> Result<Node> {
-    launch_at(settings, Arc::new(NodeCalendar))
+    launch_at(settings, Arc::new(NodeTimeSource))
 }
 
-/// Starts a node that reads the time from `calendar`.
-pub(crate) fn launch_at(settings: Settings, calendar: Arc<dyn Calendar>) -> Result<Node> {
+/// Starts a node that reads the time from `time_source`.
+pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) -> Result<Node> {
     let connections = descriptors::prepare();
-    // Ports come first: what another process has is said before the disk is touched.
-    let noted = IdentityFile::read(&settings.data)?.and_then(|card| card.listen?.parse().ok());
-    let peer_port = settings.listen.or(noted).map(|address| bind(address, "peer")).transpose()?;
+    // Ports are bound first, so that a port in use is reported before the disk is touched.
+    let saved = IdentityFile::read(&settings.data)?
+        .and_then(|identity_file| identity_file.listen?.parse().ok());
+    let peer_port = settings.listen.or(saved).map(|address| bind(address, "peer")).transpose()?;
     let http_port = settings.http.map(|address| bind(address, "HTTP")).transpose()?;
     let http_address = http_port.as_ref().and_then(|port| port.local_addr().ok());
 
     let directory = Directory::open(&settings)?;
-    let card = directory.card();
+    let identity_file = directory.identity_file();
     let (journal, recovered) = open_journal(&directory, &settings)?;
     if let Some(cut) = &recovered.cut {
         tracing::info!(
             node = %settings.id, file = %cut.file,
-            "the journal ends with a commit that was never finished; it is cut, nothing answered \
-             is lost"
+            "the journal ended with an incomplete write, which was removed; no answered command is \
+             lost"
         );
     }
     let journal = JournalActor::new(journal, Box::new(end_process));
-    let time = NodeClock::start(calendar);
-    let (shelves, former) = (snapshot_disks(directory.snapshots()), directory.former_address());
-    let memory = Memory::open(&directory.memory())?;
-    let disks = disks(&journal.durable(), &memory)?;
+    let time = NodeClock::start(time_source);
+    let snapshots = snapshot_disks(directory.snapshots());
+    let previous_address = directory.previous_address();
+    let peer_disk_file = PeerDiskFile::open(&directory.peer_disk_file())?;
+    let disks = disks(&journal.durable(), &peer_disk_file)?;
     let reports = Reports::new(time.clone(), journal.durable(), disks);
-    let identity = identify(directory, &settings, reports);
+    let identity = build_identity(directory, &settings, reports);
 
     let (started, start) = std::sync::mpsc::channel();
     let (stop, stopped) = oneshot::channel();
@@ -130,13 +141,13 @@ pub(crate) fn launch_at(settings: Settings, calendar: Arc<dyn Calendar>) -> Resu
             let disk_thread = Arbiter::new();
             let records = journal.launch(&disk_thread);
             let archive_thread = Arbiter::new();
-            let workers: Workers = Arc::new(work);
-            let archive = Archive::new(shelves, Arc::clone(&workers)).launch(&archive_thread);
-            let parts = NodeDeps {
+            let workers: Workers = Arc::new(run_on_new_thread);
+            let archive = Archive::new(snapshots, Arc::clone(&workers)).launch(&archive_thread);
+            let deps = NodeDeps {
                 tick: tick_period(settings.get(&HEARTBEAT)),
                 settings,
-                founders: card.founders,
-                join: card.join,
+                founders: identity_file.founders,
+                join: identity_file.join,
                 identity,
                 recovered,
                 records,
@@ -148,11 +159,13 @@ pub(crate) fn launch_at(settings: Settings, calendar: Arc<dyn Calendar>) -> Resu
                 draw: Box::new(|| getrandom::u64().map_err(io::Error::other)),
                 http: http_address,
             };
-            let written = system.block_on(run(parts, (ports, memory, former), started, stopped));
+            let resources = (ports, peer_disk_file, previous_address);
+            let written = system.block_on(run(deps, resources, started, stopped));
             archive_thread.stop();
             archive_thread.join().ok();
             disk_thread.stop();
-            // A disk that stalls would hold up the end for as long as it likes.
+            // If something is unwritten, the disk may have stalled, and waiting for its thread
+            // could take for ever.
             if written {
                 disk_thread.join().ok();
             }
@@ -162,7 +175,8 @@ pub(crate) fn launch_at(settings: Settings, calendar: Arc<dyn Calendar>) -> Resu
     let shared = match start.recv().map_err(stopping).flatten() {
         Ok(shared) => shared,
         Err(error) => {
-            // Whoever is told may start it otherwise, in the same directory.
+            // The caller may start the node again in the same directory, so the thread must have
+            // ended.
             thread.join().ok();
             return Err(error);
         }
@@ -173,32 +187,32 @@ pub(crate) fn launch_at(settings: Settings, calendar: Arc<dyn Calendar>) -> Resu
     Ok(Node { shared })
 }
 
-/// Returns what this process says of its disk, and what is remembered of others.
-fn disks(journal: &AtomicU64, memory: &Memory) -> Result<Disks> {
+/// Returns what this process reports about its disk, and the stored records of the peers' disks.
+fn disks(journal: &AtomicU64, peer_disk_file: &PeerDiskFile) -> Result<Disks> {
     let process = Process(getrandom::u64().map_err(io::Error::other)?);
     let own = Greeting { process, began: journal.load(Ordering::Acquire) };
-    Ok(Disks::new(own, memory.records()))
+    Ok(Disks::new(own, peer_disk_file.records()))
 }
 
-/// Returns who this node is, by its data directory.
-fn identify(directory: Directory, settings: &Settings, reports: Reports) -> Identity {
-    let (card, patience) = (directory.card(), settings.get(&ELECTION_TIMEOUT));
+/// Returns the identity of this node, as its data directory has it.
+fn build_identity(directory: Directory, settings: &Settings, reports: Reports) -> Identity {
+    let (identity_file, patience) = (directory.identity_file(), settings.get(&ELECTION_TIMEOUT));
     let peer_table = PeerTable::new(
-        card.node,
-        !card.founders.is_empty(),
-        card.peer_table(),
+        identity_file.node,
+        !identity_file.founders.is_empty(),
+        identity_file.peer_table(),
         Box::new(directory),
     );
     let clearance = Clearance::new(patience);
-    if let Some(reason) = card.retired() {
-        peer_table.stay_retired(reason.clone());
-        clearance.refuse();
+    if let Some(reason) = identity_file.retired() {
+        peer_table.restore_retired(reason.clone());
+        clearance.exclude();
     }
     Identity {
         cluster: settings.cluster.as_str().into(),
-        node: card.node,
-        incarnation: card.incarnation,
-        address: card.address.as_deref().map(Arc::from),
+        node: identity_file.node,
+        incarnation: identity_file.incarnation,
+        address: identity_file.address.as_deref().map(Arc::from),
         peer_table,
         failure_detector: FailureDetector::new(patience),
         features: Features::default(),
@@ -207,43 +221,43 @@ fn identify(directory: Directory, settings: &Settings, reports: Reports) -> Iden
     }
 }
 
-/// Returns what opens the snapshots of groups in `directory`.
+/// Returns a function that opens the snapshots of a group in `directory`.
 fn snapshot_disks(directory: PathBuf) -> SnapshotDisks {
     Arc::new(move |group| {
         let path = directory.join(format!("{:016x}", group.0));
         create_durably(&path)?;
-        Ok(Box::new(FileDisk::new(path)) as ShelfDisk)
+        Ok(Box::new(FileDisk::new(path)) as SnapshotDisk)
     })
 }
 
-/// Has something done that takes long, on a thread of its own; here if there can be none.
-pub(crate) fn work(job: Box<dyn FnOnce() + Send>) {
+/// Runs a long job on a thread of its own. Ends the process if the thread cannot be started.
+pub(crate) fn run_on_new_thread(job: Box<dyn FnOnce() + Send>) {
     let thread = std::thread::Builder::new().name("consensus-snapshot".to_owned());
-    // A state may be nested as deeply as it can be read back.
+    // The stack must suffice for the most deeply nested state that can be read back.
     let spawned = thread.stack_size(STATE_STACK_BYTES).spawn(|| {
         let _guard = AbortOnPanic("snapshot");
         job();
     });
     if let Err(error) = spawned {
-        tracing::error!(%error, "there is no thread for a snapshot");
+        tracing::error!(%error, "cannot start a thread for a snapshot");
         std::process::abort();
     }
 }
 
-/// The ports of a node, bound.
+/// The ports that the node has bound.
 struct Ports {
     peer: Option<TcpListener>,
     http: Option<TcpListener>,
-    /// How many connections clients may have by HTTP.
+    /// The greatest number of HTTP connections.
     connections: usize,
 }
 
-/// What a node's actors are made of, and the world that they meet: time, the network, chance.
+/// All that a node's actors need, including their access to time, network and random numbers.
 pub(crate) struct NodeDeps {
     pub(crate) settings: Settings,
-    /// The first members, with their addresses; none for a node that joins.
+    /// The first members, with their addresses. Empty for a node that joins.
     pub(crate) founders: BTreeMap<NodeId, String>,
-    /// Whom to ask for the cluster's nodes, until this one is a member.
+    /// The nodes to ask for the cluster's nodes, until this one is a member.
     pub(crate) join: Vec<String>,
     pub(crate) identity: Identity,
     pub(crate) recovered: Recovered,
@@ -258,24 +272,29 @@ pub(crate) struct NodeDeps {
     pub(crate) http: Option<SocketAddr>,
 }
 
-/// Starts a node's actors on this thread, and listens to its peers if they can come in; returns the
-/// tasks that go on beside them.
+/// Starts a node's actors on this thread, and listens to its peers if there is a peer port. Returns
+/// the tasks that run beside the actors.
 pub(crate) fn assemble(
-    parts: NodeDeps,
+    deps: NodeDeps,
     incoming: Option<impl Incoming + 'static>,
 ) -> Result<(Arc<Shared>, Vec<JoinHandle<()>>)> {
-    let NodeDeps { settings, founders, join, identity, recovered, records, .. } = parts;
-    let NodeDeps { archive, workers, time, tick, network, links, draw, http, .. } = parts;
+    let NodeDeps { settings, founders, join, identity, recovered, records, .. } = deps;
+    let NodeDeps { archive, workers, time, tick, network, links, draw, http, .. } = deps;
     let (id, cluster) = (settings.id, Arc::clone(&identity.cluster));
     let dispatch = identity.failure_detector.dispatch();
     links.sync(&network, &identity);
-    let following = links.clone().follow(Arc::clone(&network), identity.clone());
-    let acquainting = acquaint(Arc::clone(&network), identity.clone(), join);
-    let clearing = identity.clearance.clone().wait(identity.peer_table.clone());
-    let mut tasks =
-        vec![actix_rt::spawn(following), actix_rt::spawn(acquainting), actix_rt::spawn(clearing)];
+    let link_updates = links.clone().follow(Arc::clone(&network), identity.clone());
+    let discovery = discover_peers(Arc::clone(&network), identity.clone(), join);
+    let clearance_wait = identity.clearance.clone().wait(identity.peer_table.clone());
+    let mut tasks = vec![
+        actix_rt::spawn(link_updates),
+        actix_rt::spawn(discovery),
+        actix_rt::spawn(clearance_wait),
+    ];
     let clock = Clock::launch(time.clone(), tick);
     clock.do_send(clock::Register(Arc::new(identity.failure_detector.clone())));
+    let transactions = Arc::new(TransactionServices::default());
+    Coordinator::launch(&transactions);
     let mut actor = NodeActor {
         settings: settings.clone(),
         founders,
@@ -295,20 +314,29 @@ pub(crate) fn assemble(
         dispatch: dispatch.clone(),
         hosted: Vec::new(),
         decision_waiters: None,
+        transactions: Arc::clone(&transactions),
+        commit_roles: Vec::new(),
     };
     let decision_waiters = actor.start_decisions()?;
+    actor.start_atomic_commit()?;
+    let peers = (actor.links.clone(), actor.features.clone(), actor.failure_detector.clone());
+    let first_number = getrandom::u64().map_err(io::Error::other)? >> 1;
+    let peer_requests =
+        PeerRequests::launch((id, actor.time.clone()), &transactions, peers, first_number);
+    dispatch.add(peer_requests_address(), peer_requests);
     let shared = Arc::new(Shared {
         id,
         cluster,
         identity: identity.clone(),
-        doors: Arc::default(),
+        request_gate: Arc::default(),
         network,
         http,
-        guests: ConnectionLimit::default(),
+        client_limit: ConnectionLimit::default(),
         records,
         settings: Mutex::new(settings),
         groups: Mutex::new(BTreeMap::new()),
         sagas: Mutex::new(BTreeMap::new()),
+        transactions,
         all_hosted: AtomicBool::new(false),
         started: Instant::now(),
         actor: actor.start(),
@@ -318,21 +346,22 @@ pub(crate) fn assemble(
         thread: Mutex::new(None),
         ended: Mutex::new(None),
     });
-    let reception = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;
+    let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;
     let listen =
-        |incoming| actix_rt::spawn(transport::listen(incoming, identity, dispatch, reception));
+        |incoming| actix_rt::spawn(transport::listen(incoming, identity, dispatch, acceptor));
     tasks.extend(incoming.map(listen));
     Ok((shared, tasks))
 }
 
-/// The life of the node's thread; tells whether the journal has written all that waited.
+/// Runs the node's thread until the node ends. Returns whether the journal has written everything
+/// that was queued.
 async fn run(
-    parts: NodeDeps,
-    (ports, memory, former): (Ports, Memory, Option<String>),
+    deps: NodeDeps,
+    (ports, peer_disk_file, previous_address): (Ports, PeerDiskFile, Option<String>),
     started: std::sync::mpsc::Sender<Result<Arc<Shared>>>,
     stopped: oneshot::Receiver<Duration>,
 ) -> bool {
-    let (records, connections) = (parts.records.clone(), ports.connections);
+    let (records, connections) = (deps.records.clone(), ports.connections);
     let incoming = match ports.peer.map(tokio::net::TcpListener::from_std).transpose() {
         Ok(incoming) => incoming,
         Err(error) => {
@@ -340,7 +369,7 @@ async fn run(
             return true;
         }
     };
-    let (shared, mut tasks) = match assemble(parts, incoming) {
+    let (shared, mut tasks) = match assemble(deps, incoming) {
         Ok(assembled) => assembled,
         Err(error) => {
             started.send(Err(error)).ok();
@@ -358,9 +387,12 @@ async fn run(
             return true;
         }
     };
-    tasks.push(actix_rt::spawn(memory.follow(shared.identity.reports.disks().clone())));
-    let look = |former| look_back(Arc::clone(&shared.network), shared.identity.clone(), former);
-    tasks.extend(former.map(|former| actix_rt::spawn(look(former))));
+    let disks = shared.identity.reports.disks().clone();
+    tasks.push(actix_rt::spawn(peer_disk_file.store_changes(disks)));
+    if let Some(previous_address) = previous_address {
+        let (network, identity) = (Arc::clone(&shared.network), shared.identity.clone());
+        tasks.push(actix_rt::spawn(check_previous_address(network, identity, previous_address)));
+    }
     let serving = server.map(|server| (server.handle(), actix_rt::spawn(server)));
     tracing::info!(node = %shared.id, cluster = %shared.cluster, "started");
     started.send(Ok(Arc::clone(&shared))).ok();
@@ -384,7 +416,7 @@ fn bind(address: SocketAddr, what: &str) -> Result<TcpListener> {
     bound.map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::AddrInUse => {
-                "another process listens there; stop it or take another port"
+                "another process listens there; stop it or use another port"
             }
             _ => "choose an address of this machine",
         };
@@ -401,32 +433,36 @@ fn journal_config(settings: &Settings) -> journal::Config {
     config.expect("the setting's check is the journal's own")
 }
 
-/// Opens the node's journal, which must be there if it ever was.
+/// Opens the node's journal. It is an error if the journal existed before and is missing.
 fn open_journal(
     directory: &Directory,
     settings: &Settings,
 ) -> Result<(Journal<NodeDisk>, Recovered)> {
-    let (card, notes) = (directory.card(), directory.notes());
+    let (identity_file, identity_store) = (directory.identity_file(), directory.identity_store());
     let config = journal_config(settings);
     let files = FileDisk::new(directory.journal()).with_spare(config.segment_bytes() as u64);
-    // Before the first batch: a crash in between leaves a file without one.
-    let begin = notes.clone();
-    let files = files.with_begin(Box::new(move || begin.begin_journal()));
-    let opened = Journal::open(Box::new(files) as NodeDisk, JournalId(card.incarnation), config);
+    // Recorded before the first batch. If the node crashes in between, there is a file without a
+    // batch.
+    let begin = identity_store.clone();
+    let files = files.with_on_first_rename(Box::new(move || begin.begin_journal()));
+    let opened =
+        Journal::open(Box::new(files) as NodeDisk, JournalId(identity_file.incarnation), config);
     let opened = opened.map_err(|error| match &error {
-        JournalError::Shortened { file } => evidence::journal_gone(
-            &card,
+        JournalError::Shortened { file } => missing_journal::create_error(
+            &identity_file,
             settings,
             &format!("{file} is empty or shorter than it was"),
         ),
         _ => journal_error(&error, settings),
     })?;
-    let has_begun = card.journal == Some(Begun::Begun);
+    let has_begun = identity_file.journal == Some(JournalState::Begun);
     match opened.0.stats().segments {
-        0 if has_begun => Err(evidence::journal_gone(&card, settings, "there is no file of it")),
+        0 if has_begun => {
+            Err(missing_journal::create_error(&identity_file, settings, "it has no files"))
+        }
         0 => Ok(opened),
         _ => {
-            notes.begin_journal()?;
+            identity_store.begin_journal()?;
             Ok(opened)
         }
     }

@@ -1,52 +1,52 @@
-//! What operators wish of who takes part, and what that would do to a group's quorum.
+//! Requests of operators to change a membership, and their effect on a group's quorum.
 //!
-//! What operators wish (`node/membership_request.rs`) is judged before it begins, in every group
-//! that it concerns: what the membership would be, how many of its voters are up, and, by a call to
-//! its address, whether the node that is to come is there, is the one that is meant, and belongs to
-//! nobody else (`http/changes.rs`). Then it travels as an `Admin` request to each group's leader,
-//! which has the last word; whoever asked may go, since a learner that is to vote stands in the log
-//! as one.
+//! A request (`node/membership_request.rs`) is checked before it begins, in every group that it
+//! concerns. The check computes the new membership and how many of its voters are up. It also calls
+//! the address of a node that is to be added: the node must be running, must have the requested id,
+//! and must not belong to another cluster (`http/changes.rs`). Then the request is sent as an
+//! `Admin` request to each group's leader, which makes the final decision. The operator need not
+//! stay connected, since the log records that a learner is to become a voter.
 
 use std::{collections::BTreeSet, fmt};
 
 use consensus_core::{Change, ChangeError, Membership, NodeId};
 
-/// What an operator wishes.
+/// A request of an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MembershipRequest {
-    /// A node is to take part.
-    Add { node: NodeId, address: String, part: Part },
-    /// A learner is to vote.
+    /// Adds a node.
+    Add { node: NodeId, address: String, role: MemberRole },
+    /// Makes a learner a voter.
     Promote { node: NodeId },
-    /// A voter is to follow only.
+    /// Makes a voter a learner.
     Demote { node: NodeId },
-    /// A member is to go.
+    /// Removes a member.
     Remove { node: NodeId },
-    /// A member is to go, and another to take its place.
+    /// Removes a member and adds another node in its place.
     Replace { dead: NodeId, new: NodeId, address: String },
 }
 
-/// What part a new member takes.
+/// The role of a new member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Part {
-    /// It votes, once it has caught up.
+pub(crate) enum MemberRole {
+    /// Votes, once it has caught up.
     #[default]
     Voter,
-    /// It follows.
+    /// Receives the log, and does not vote.
     Learner,
-    /// It votes, and stores no data.
+    /// Votes, and stores no data.
     Witness,
 }
 
 impl MembershipRequest {
-    /// Returns the change that grants it.
+    /// Returns the membership change that carries out the request.
     pub(crate) fn change(&self) -> Change {
         match self.clone() {
-            Self::Add { node, address: contact, part } => match part {
-                Part::Voter => Change::AddVoter { node, contact },
-                Part::Learner => Change::AddLearner { node, contact },
-                Part::Witness => {
+            Self::Add { node, address: contact, role } => match role {
+                MemberRole::Voter => Change::AddVoter { node, contact },
+                MemberRole::Learner => Change::AddLearner { node, contact },
+                MemberRole::Witness => {
                     Change::All(vec![Change::AddVoter { node, contact }, Change::Witness { node }])
                 }
             },
@@ -59,8 +59,8 @@ impl MembershipRequest {
         }
     }
 
-    /// Returns who comes, and where it listens.
-    pub(crate) fn newcomer(&self) -> Option<(NodeId, &str)> {
+    /// Returns the node that is added, and its address.
+    pub(crate) fn new_node(&self) -> Option<(NodeId, &str)> {
         match self {
             Self::Add { node, address, .. } => Some((*node, address)),
             Self::Replace { new, address, .. } => Some((*new, address)),
@@ -68,8 +68,8 @@ impl MembershipRequest {
         }
     }
 
-    /// Returns the member that can lead no more.
-    pub(crate) fn leaver(&self) -> Option<NodeId> {
+    /// Returns the member that can no longer lead after the change.
+    pub(crate) fn outgoing_member(&self) -> Option<NodeId> {
         match self {
             Self::Demote { node } | Self::Remove { node } | Self::Replace { dead: node, .. } => {
                 Some(*node)
@@ -78,11 +78,11 @@ impl MembershipRequest {
         }
     }
 
-    /// Returns what the change would do to a group, where these nodes are up; `None` if it has
-    /// happened.
+    /// Returns the effect of the change on a group, given which nodes are up. Returns `None` if the
+    /// change has already been made.
     ///
     /// # Errors
-    /// [`ChangeError`] where it makes no sense, or would leave nobody who can decide.
+    /// [`ChangeError`] if the change makes no sense, or would leave the group without a majority.
     pub(crate) fn effect(
         &self,
         membership: &Membership,
@@ -93,18 +93,18 @@ impl MembershipRequest {
             return Ok(None);
         }
         let target = change.apply(membership)?;
-        let comes = self.newcomer().map(|(node, _)| node);
-        let is_up = |node: NodeId| comes == Some(node) || is_up(node);
+        let new_node = self.new_node().map(|(node, _)| node);
+        let is_up = |node: NodeId| new_node == Some(node) || is_up(node);
         let before = Quorum::of(&voters(membership), is_up);
         let after = Quorum::of(&voters(&target), is_up);
-        if after.survives().is_none() {
+        if after.failures_tolerated().is_none() {
             return Err(ChangeError::NoMajority { voters: after.voters, heard: after.up });
         }
         Ok(Some(Effect { before, after }))
     }
 }
 
-/// Returns who votes once those vote that are to, and those are gone whose place they take.
+/// Returns the voters after all pending promotions and replacements.
 fn voters(membership: &Membership) -> BTreeSet<NodeId> {
     let mut voters: BTreeSet<NodeId> = membership.voters().voters().collect();
     for (node, replaced) in membership.joining() {
@@ -117,9 +117,13 @@ fn voters(membership: &Membership) -> BTreeSet<NodeId> {
 impl fmt::Display for MembershipRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Add { node, part: Part::Voter, .. } => write!(f, "adding {node}"),
-            Self::Add { node, part: Part::Learner, .. } => write!(f, "adding {node} as a learner"),
-            Self::Add { node, part: Part::Witness, .. } => write!(f, "adding {node} as a witness"),
+            Self::Add { node, role: MemberRole::Voter, .. } => write!(f, "adding {node}"),
+            Self::Add { node, role: MemberRole::Learner, .. } => {
+                write!(f, "adding {node} as a learner")
+            }
+            Self::Add { node, role: MemberRole::Witness, .. } => {
+                write!(f, "adding {node} as a witness")
+            }
             Self::Promote { node } => write!(f, "promoting {node}"),
             Self::Demote { node } => write!(f, "demoting {node}"),
             Self::Remove { node } => write!(f, "removing {node}"),
@@ -128,7 +132,7 @@ impl fmt::Display for MembershipRequest {
     }
 }
 
-/// What a change does to a group's quorum.
+/// The effect of a change on a group's quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Effect {
     pub(crate) before: Quorum,
@@ -140,7 +144,7 @@ impl fmt::Display for Effect {
         let Quorum { voters, up } = self.after;
         let verb = if voters > self.before.voters { "makes" } else { "leaves" };
         write!(f, "{verb} {up} of {voters}: ")?;
-        match self.after.survives() {
+        match self.after.failures_tolerated() {
             None => f.write_str("nothing can be written"),
             Some(0) => f.write_str("one more failure stops writes"),
             Some(1) => f.write_str("it survives one more failure"),
@@ -162,8 +166,9 @@ impl Quorum {
         Self { voters: voters.len(), up }
     }
 
-    /// Returns how many more nodes may fail before nothing can be written; `None` if nothing can.
-    pub(crate) fn survives(self) -> Option<usize> {
+    /// Returns how many more nodes may fail before writes stop. Returns `None` if they have stopped
+    /// already.
+    pub(crate) fn failures_tolerated(self) -> Option<usize> {
         self.up.checked_sub(self.voters / 2 + 1)
     }
 }
@@ -182,30 +187,35 @@ mod tests {
         Members::new((1..=voters).map(node)).expect("tests have voters").into()
     }
 
-    fn told(wish: &MembershipRequest, voters: u64, down: &[u64]) -> String {
-        match wish.effect(&of(voters), |node| !down.contains(&node.number())) {
-            Ok(Some(effect)) => format!("{wish} {effect}"),
+    fn describe(request: &MembershipRequest, voters: u64, down: &[u64]) -> String {
+        match request.effect(&of(voters), |node| !down.contains(&node.number())) {
+            Ok(Some(effect)) => format!("{request} {effect}"),
             Ok(None) => "done".to_owned(),
             Err(error) => error.to_string(),
         }
     }
 
-    // Goal: what is told before a change is what it does: the voters that there will be, how many
-    // of them are up, and how many of these may fail.
+    // Goal: the effect that is reported before a change is the real one: the number of voters after
+    // it, how many of them are up, and how many of these may fail.
     #[test]
-    fn effects_are_told_in_advance() {
+    fn effects_are_reported_before_the_change() {
         let remove = |number| MembershipRequest::Remove { node: node(number) };
-        let add = |part| MembershipRequest::Add { node: node(9), address: "a:1".to_owned(), part };
+        let add = |role| MembershipRequest::Add { node: node(9), address: "a:1".to_owned(), role };
         let replace =
             MembershipRequest::Replace { dead: node(3), new: node(9), address: "a:1".to_owned() };
         let cases = [
             (remove(2), 3, &[][..], "removing n2 leaves 2 of 2: one more failure stops writes"),
             (remove(2), 5, &[], "removing n2 leaves 4 of 4: it survives one more failure"),
             (remove(2), 3, &[2], "removing n2 leaves 2 of 2: one more failure stops writes"),
-            (add(Part::Voter), 3, &[], "adding n9 makes 4 of 4: it survives one more failure"),
-            (add(Part::Voter), 4, &[], "adding n9 makes 5 of 5: it survives 2 more failures"),
             (
-                add(Part::Learner),
+                add(MemberRole::Voter),
+                3,
+                &[],
+                "adding n9 makes 4 of 4: it survives one more failure",
+            ),
+            (add(MemberRole::Voter), 4, &[], "adding n9 makes 5 of 5: it survives 2 more failures"),
+            (
+                add(MemberRole::Learner),
                 3,
                 &[3],
                 "adding n9 as a learner leaves 2 of 3: one more failure stops writes",
@@ -218,19 +228,20 @@ mod tests {
             ),
             (replace, 3, &[3], "replacing n3 with n9 leaves 3 of 3: it survives one more failure"),
         ];
-        for (wish, voters, down, expected) in cases {
-            assert_eq!(told(&wish, voters, down), expected);
+        for (request, voters, down, expected) in cases {
+            assert_eq!(describe(&request, voters, down), expected);
         }
     }
 
-    // Goal: a change after which nothing could be decided is refused, and so is one that makes no
-    // sense; one that has happened is none.
+    // Goal: a change is refused if nothing could be decided after it, or if it makes no sense. A
+    // change that has already been made has no effect.
     #[test]
-    fn changes_in_vain_are_refused() {
+    fn useless_changes_are_refused() {
         let remove = |number| MembershipRequest::Remove { node: node(number) };
-        assert!(told(&remove(2), 3, &[3]).contains("of the 2 voters"), "n1 alone is no majority");
-        assert!(told(&remove(1), 1, &[]).contains("needs a voter"));
-        assert!(told(&remove(7), 3, &[]).contains("n7 is not a member"));
-        assert_eq!(told(&MembershipRequest::Promote { node: node(2) }, 3, &[]), "done");
+        let refused = describe(&remove(2), 3, &[3]);
+        assert!(refused.contains("of 2 voters"), "n1 alone is no majority: {refused}");
+        assert!(describe(&remove(1), 1, &[]).contains("would have no voter"));
+        assert!(describe(&remove(7), 3, &[]).contains("n7 is not a member"));
+        assert_eq!(describe(&MembershipRequest::Promote { node: node(2) }, 3, &[]), "done");
     }
 }

@@ -1,22 +1,22 @@
 //! A node: the actors of one process, their journal, their links, and their ports.
 
+mod atomic_commit;
 pub(crate) mod builder;
+mod client_acceptor;
 mod deciding;
 mod directory;
-mod evidence;
+mod family_file;
+#[cfg(test)]
+mod first_release_data;
 mod group;
 mod host;
 mod identity_file;
 pub(crate) mod launch;
 mod membership_request;
-mod memory;
-mod reception;
-#[cfg(test)]
-mod released;
+mod missing_journal;
+mod peer_disk_file;
 mod shutdown;
-mod split_roles;
 mod start_group;
-mod wiring;
 
 use std::{
     collections::BTreeMap,
@@ -36,14 +36,15 @@ use tokio::{
 };
 
 pub use builder::NodeBuilder;
-pub(crate) use deciding::checked;
+pub(crate) use deciding::check_decision_name;
 pub use deciding::{Decided, Deciding};
-pub(crate) use group::{Arguments, Group, Replied};
+pub(crate) use group::{Arguments, Group, NamedCall, Replied};
 pub use host::Hosting;
-use host::NodeActor;
+pub(crate) use host::NodeActor;
 pub(crate) use identity_file::has_joined;
-pub(crate) use membership_request::{Effect, MembershipRequest, Part};
+pub(crate) use membership_request::{Effect, MemberRole, MembershipRequest};
 pub(crate) use shutdown::{RequestGate, RunningRequest};
+pub(crate) use start_group::{GroupName, StartGroup, Started};
 
 use crate::{
     config::{
@@ -52,15 +53,18 @@ use crate::{
     },
     decisions::DecisionWaiters,
     error::{Code, Error, Result},
+    family::{group_name, group_of},
+    group::protocols::Protocol,
     journal::Records,
-    replicated::{Protocol, Replicated},
+    replicated::Replicated,
     saga::Sagas,
     sync::lock,
+    transaction::TransactionServices,
     transport::{Identity, Network, REMOVED, Standing, external_client::ConnectionLimit},
 };
 
-/// A running node. Clones stand for the same node, which ends when [`Node::stop`] is called or its
-/// process ends.
+/// A running node. Clones refer to the same node. The node ends when [`Node::stop`] is called or
+/// its process ends.
 ///
 /// Its actors run on a thread of their own, so that a `Node` works in any `main`: plain, tokio's or
 /// actix's.
@@ -69,37 +73,38 @@ pub struct Node {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// What the node's handles and its HTTP server share.
+/// The data that the node's handles and its HTTP server share.
 pub(crate) struct Shared {
     pub(crate) id: NodeId,
     pub(crate) cluster: Arc<str>,
     pub(crate) identity: Identity,
-    pub(crate) doors: Arc<RequestGate>,
+    pub(crate) request_gate: Arc<RequestGate>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) http: Option<SocketAddr>,
-    /// The places of clients that are no members.
-    pub(crate) guests: ConnectionLimit,
+    /// The limit for connections of external clients.
+    pub(crate) client_limit: ConnectionLimit,
     pub(crate) records: Records,
-    /// With what code says of the groups that are hosted.
+    /// All settings, including those that code sets for hosted groups.
     settings: Mutex<Settings>,
     groups: Mutex<BTreeMap<String, Arc<dyn Group>>>,
-    /// The sagas that are hosted, by the groups of their logs.
+    /// The hosted sagas, by the names of the groups that keep their logs.
     sagas: Mutex<BTreeMap<String, Sagas>>,
-    /// Whether all groups are hosted; until then, one that is unknown may come.
+    pub(crate) transactions: Arc<TransactionServices>,
+    /// Whether all groups are hosted. Until then, an unknown group may still be added.
     all_hosted: AtomicBool,
     started: Instant,
     actor: Addr<NodeActor>,
-    /// Where callers wait for decisions, on a node that takes part in them.
+    /// The callers that wait for decisions. `None` on a node that takes no part in decisions.
     decision_waiters: Option<Arc<DecisionWaiters>>,
     pub(crate) arbiter: Option<ArbiterHandle>,
-    /// Ends the node, within so long.
+    /// Ends the node, within the given time.
     stop: Mutex<Option<oneshot::Sender<Duration>>>,
     thread: Mutex<Option<std::thread::JoinHandle<()>>>,
     ended: Mutex<Option<oneshot::Receiver<()>>>,
 }
 
 impl Node {
-    /// Starts to configure a node for a `main` of one's own.
+    /// Returns a builder that configures a node in code.
     pub fn builder() -> NodeBuilder {
         NodeBuilder::default()
     }
@@ -109,13 +114,14 @@ impl Node {
         self.shared.id.number()
     }
 
-    /// Returns where the node serves HTTP, if it does.
+    /// Returns the address at which the node serves HTTP, if it does.
     pub fn http(&self) -> Option<SocketAddr> {
         self.shared.http
     }
 
-    /// Returns the arbiter of the node's actors, for actors and futures that call its groups often:
-    /// there a call wakes no other thread. Whatever blocks on it holds up the node.
+    /// Returns the arbiter of the node's actors. Actors and futures that call the node's groups
+    /// often should run there, since their calls wake no other thread. Code that blocks on this
+    /// arbiter blocks the node.
     ///
     /// ```no_run
     /// # use consensus_actors::prelude::*;
@@ -137,14 +143,17 @@ impl Node {
     /// already, and [`Code::JournalCorrupt`](crate::Code::JournalCorrupt) when its records
     /// contradict each other.
     pub fn host<S: Replicated>(&self, name: impl Into<String>) -> Hosting<S> {
+        const {
+            assert!(!S::IS_KEYED, "this state is keyed: host it with `node.family::<..>(name)`");
+        }
         Hosting::new(Arc::clone(&self.shared), name.into())
     }
 
     /// Runs until the process is asked to end (Ctrl-C or SIGTERM), then ends the node gracefully,
     /// as [`Node::shutdown`] does. A second signal ends the process at once.
     ///
-    /// All groups are hosted by then: from now on the HTTP interface calls others unknown, and no
-    /// longer not ready.
+    /// Call it when all groups are hosted. From then on, the HTTP interface reports any other group
+    /// as unknown. Before that, it reports that the node has just started.
     ///
     /// # Errors
     /// [`Code::Application`](crate::Code::Application) when signals cannot be awaited.
@@ -157,15 +166,15 @@ impl Node {
             biased;
             () = self.shutdown() => Ok(()),
             () = signals.next() => {
-                tracing::warn!(node = %self.shared.id, "ends at once");
+                tracing::warn!(node = %self.shared.id, "a second signal: the node ends at once");
                 std::process::exit(INTERRUPTED)
             }
         }
     }
 
-    /// Ends the node gracefully, within the time that [`NodeBuilder::shutdown_grace`] allows: it
-    /// refuses new calls over HTTP, hands over what it leads, answers what is in flight, and writes
-    /// what waits for the disk.
+    /// Ends the node gracefully, within the time that [`NodeBuilder::shutdown_grace`] allows. The
+    /// node refuses new calls over HTTP, hands over the groups that it leads, answers requests in
+    /// flight, and writes what is queued for the disk.
     pub async fn shutdown(&self) {
         tracing::info!(node = %self.shared.id, "stopping");
         let ended = lock(&self.shared.ended).take();
@@ -179,8 +188,9 @@ impl Node {
         self.stop();
     }
 
-    /// Stops the node's actors at once and waits until they have ended. What was answered is
-    /// durable already; whoever waits is told that the node stops.
+    /// Stops the node's actors at once and waits until they have ended. Everything that was
+    /// answered is already durable. Callers that still wait get an error, which says that the node
+    /// stops.
     pub fn stop(&self) {
         let stop = lock(&self.shared.stop).take();
         if let Some(stop) = stop {
@@ -194,13 +204,13 @@ impl Node {
     }
 }
 
-/// What asks a process to end.
+/// The signals that ask a process to end.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
 }
 
-/// The exit code after a second signal, as of a process that an interrupt ended.
+/// The exit code after a second signal. It is the same as for a process that an interrupt ended.
 const INTERRUPTED: i32 = 130;
 
 impl Signals {
@@ -225,8 +235,9 @@ impl std::fmt::Debug for Node {
     }
 }
 
-/// How long a node that never says that it hosts all may be about to host more.
-const STARTING: Duration = Duration::from_secs(10);
+/// For how long after its start a node may still host more groups, if it does not report that all
+/// are hosted.
+const STARTING_PERIOD: Duration = Duration::from_secs(10);
 
 impl Shared {
     /// Returns the hosted groups by name.
@@ -234,37 +245,37 @@ impl Shared {
         lock(&self.groups)
     }
 
-    /// Adds sagas that are hosted.
+    /// Adds hosted sagas.
     pub(crate) fn add_sagas(&self, group: &str, sagas: &Sagas) {
         lock(&self.sagas).insert(group.to_owned(), sagas.clone());
     }
 
-    /// Returns the sagas whose logs a group keeps.
+    /// Returns the sagas whose logs this group keeps.
     pub(crate) fn sagas(&self, group: &str) -> Result<Sagas> {
         if let Some(sagas) = lock(&self.sagas).get(group) {
             return Ok(sagas.clone());
         }
         self.group(group)?;
-        let message = format!("the group {group:?} keeps no logs of sagas");
+        let message = format!("the group {group:?} has no sagas");
         Err(Error::new(Code::UnknownGroup, message))
     }
 
-    /// Adds what code says of a group that is hosted.
-    fn configure(&self, group: &str, said: Layers) -> Result {
-        lock(&self.settings).add(group, said)
+    /// Adds the settings that code sets for a hosted group.
+    fn configure(&self, group: &str, layers: Layers) -> Result {
+        lock(&self.settings).add(group, layers)
     }
 
-    /// Returns the deadline of calls that name none.
+    /// Returns the deadline of calls that have none of their own.
     fn deadline(&self) -> Duration {
         lock(&self.settings).get(&DEADLINE)
     }
 
-    /// Returns the deadline of calls to a group that name none.
+    /// Returns the deadline of calls to a group that have none of their own.
     pub(crate) fn deadline_of(&self, group: &str) -> Duration {
         lock(&self.settings).group(group).get(&DEADLINE)
     }
 
-    /// Returns the names under which a reverse proxy passes requests on.
+    /// Returns the host names under which a reverse proxy forwards requests.
     pub(crate) fn http_hosts(&self) -> Vec<String> {
         let hosts = lock(&self.settings).find(&HTTP_HOSTS).unwrap_or_default();
         hosts.split(',').map(|host| host.trim().to_lowercase()).collect()
@@ -275,37 +286,73 @@ impl Shared {
         lock(&self.settings).group(group).get(&PROTOCOL)
     }
 
-    /// Returns which settings count, and where each comes from.
+    /// Returns the settings in use, and where each comes from.
     pub(crate) fn configuration(&self) -> serde_json::Value {
         lock(&self.settings).json()
     }
 
-    /// Says which settings are of no group that is hosted: a name may be misspelled, or the group
-    /// may be another node's.
+    /// Warns about settings for groups that are not hosted here. A name may be misspelled, or the
+    /// group may be on another node.
     fn warn_of_unhosted(&self) {
         let groups = self.groups();
         let known: Vec<&str> = groups.keys().map(String::as_str).collect();
-        for (name, origin) in lock(&self.settings).other_groups(&known) {
+        for (name, origin) in lock(&self.settings).unknown_groups(&known) {
             let meant = crate::suggest::did_you_mean(&name, known.iter().copied());
             tracing::warn!(
-                node = %self.id, "{origin}: this node hosts no group {name:?}{meant}; what is said \
-                 of it has no effect here"
+                node = %self.id, "{origin}: this node hosts no group {name:?}{meant}; its settings \
+                 have no effect here"
             );
         }
     }
 
-    /// Checks that this node takes part in its cluster: one that does not reaches no leader, and
-    /// its callers would wait in vain.
-    pub(crate) fn check_part(&self) -> Result {
+    /// Checks that this node is a member of its cluster. Otherwise it reaches no leader, and its
+    /// callers would wait in vain.
+    pub(crate) fn check_membership(&self) -> Result {
         let reason = match self.identity.peer_table.standing() {
             Standing::Member => return Ok(()),
-            Standing::Waiting => self.identity.wanted(),
+            Standing::Waiting => self.identity.waiting_message(),
             Standing::Removed => REMOVED.to_owned(),
             Standing::Refused(reason) | Standing::Copy(reason) | Standing::OldDisk(reason) => {
                 reason
             }
         };
         Err(Error::new(Code::NoPart, format!("call another node: {reason}")))
+    }
+
+    /// Returns whether the node hosts a family of this name.
+    pub(crate) fn is_family(&self, name: &str) -> bool {
+        self.transactions.groups_of_family(name).is_some()
+    }
+
+    /// Returns the group that has the state with a key. Without a key, returns the group of this
+    /// name.
+    pub(crate) fn group_of(&self, name: &str, key: Option<&str>) -> Result<Arc<dyn Group>> {
+        match (self.transactions.groups_of_family(name), key) {
+            (Some(groups), Some(key)) => {
+                self.group(&group_name(name, group_of(key, groups), groups))
+            }
+            (Some(_), None) => {
+                let message = format!(
+                    "{name:?} has a state for each key, and the key is missing; use \
+                     /v1/groups/{name}/keys/KEY/commands/COMMAND, or `--key`"
+                );
+                Err(Error::new(Code::InvalidArgument, message))
+            }
+            (None, Some(_)) if !lock(&self.groups).contains_key(name) => self.group(name),
+            (None, Some(_)) => {
+                let message = format!("{name:?} has a single state, so leave out the key");
+                Err(Error::new(Code::InvalidArgument, message))
+            }
+            (None, None) => self.group(name),
+        }
+    }
+
+    /// Returns a hosted group, or the first group of a family.
+    pub(crate) fn group_or_family(&self, name: &str) -> Result<Arc<dyn Group>> {
+        match self.transactions.groups_of_family(name) {
+            Some(groups) => self.group(&group_name(name, 0, groups)),
+            None => self.group(name),
+        }
     }
 
     /// Returns a hosted group.
@@ -316,7 +363,7 @@ impl Shared {
             let known = crate::suggest::listed(names.clone());
             let meant = crate::suggest::did_you_mean(name, names);
             let node = self.id.number();
-            if self.all_hosted.load(Ordering::Acquire) || self.started.elapsed() > STARTING {
+            if self.all_hosted.load(Ordering::Acquire) || self.started.elapsed() > STARTING_PERIOD {
                 let message =
                     format!("node {node} hosts no group {name:?}{meant}; it hosts {known}");
                 return Error::new(Code::UnknownGroup, message);

@@ -1,5 +1,6 @@
-//! The graceful end of a node: it takes no more calls over HTTP, hands over what it leads, answers
-//! what is in flight, and lets its journal write what waits. All of it within a grace.
+//! Ends a node gracefully, within a time limit. The node accepts no more calls over HTTP, hands
+//! over the groups that it leads, answers requests in flight, and lets its journal write what is
+//! queued.
 
 use std::{
     sync::{
@@ -17,31 +18,31 @@ use tokio::{
 use super::{Group, Shared};
 use crate::journal::Records;
 
-/// The pause before a group is asked again that could not hand its lead over.
-const AGAIN: Duration = Duration::from_millis(20);
+/// The pause before a group that could not hand over its leadership tries again.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Who calls the node over HTTP, and whether it takes calls.
+/// Counts the running HTTP requests, and refuses new ones when the node is about to end.
 #[derive(Debug, Default)]
 pub(crate) struct RequestGate {
     closed: AtomicBool,
-    inside: AtomicUsize,
-    empty: Notify,
+    running: AtomicUsize,
+    idle: Notify,
 }
 
-/// A call that was let in, until this is dropped.
+/// A running request. It counts as running until this is dropped.
 #[derive(Debug)]
 pub(crate) struct RunningRequest(Arc<RequestGate>);
 
 impl RequestGate {
-    /// Lets a call in, unless the node is about to end.
+    /// Admits a request, unless the node is about to end.
     pub(crate) fn enter(self: &Arc<Self>) -> Option<RunningRequest> {
-        self.inside.fetch_add(1, Ordering::SeqCst);
-        let visit = RunningRequest(Arc::clone(self));
-        (!self.are_closed()).then_some(visit)
+        self.running.fetch_add(1, Ordering::SeqCst);
+        let running_request = RunningRequest(Arc::clone(self));
+        (!self.is_closed()).then_some(running_request)
     }
 
     /// Tells whether the node is about to end.
-    pub(crate) fn are_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::SeqCst)
     }
 
@@ -49,58 +50,59 @@ impl RequestGate {
         self.closed.store(true, Ordering::SeqCst);
     }
 
-    async fn until_empty(&self) {
+    async fn wait_until_idle(&self) {
         loop {
-            let leaves = self.empty.notified();
-            if self.inside.load(Ordering::SeqCst) == 0 {
+            let idle = self.idle.notified();
+            if self.running.load(Ordering::SeqCst) == 0 {
                 return;
             }
-            leaves.await;
+            idle.await;
         }
     }
 }
 
 impl Drop for RunningRequest {
     fn drop(&mut self) {
-        if self.0.inside.fetch_sub(1, Ordering::SeqCst) == 1 {
-            self.0.empty.notify_waiters();
+        if self.0.running.fetch_sub(1, Ordering::SeqCst) == 1 {
+            self.0.idle.notify_waiters();
         }
     }
 }
 
-/// Prepares the node's end, for so long at most; true if the journal has written all that waited.
+/// Prepares the end of the node, for at most `grace`. Returns true if the journal has written
+/// everything that was queued.
 pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
     let until = Instant::now() + grace;
-    shared.doors.close();
+    shared.request_gate.close();
     let groups: Vec<Arc<dyn Group>> = shared.groups().values().cloned().collect();
     let handed_over: Vec<_> =
         groups.iter().map(|group| actix_rt::spawn(hand_over(Arc::clone(group)))).collect();
-    let orderly = async {
+    let finish = async {
         for group in handed_over {
             group.await.ok();
         }
-        shared.doors.until_empty().await;
+        shared.request_gate.wait_until_idle().await;
         for group in &groups {
             group.idle().await.ok();
         }
         records.flush().await;
     };
-    let orderly = timeout_at(until, orderly).await.is_ok();
-    if !orderly {
+    let is_complete = timeout_at(until, finish).await.is_ok();
+    if !is_complete {
         tracing::warn!(
             node = %shared.id, ?grace,
-            "ends although not all is done; what was answered is durable"
+            "the node ends before its shutdown is complete; all answered commands are durable"
         );
     }
-    orderly
+    is_complete
 }
 
-/// Hands the lead of a group over, unless this node has none or nobody could take it.
+/// Hands over the leadership of a group, unless this node does not lead it or no other node can.
 async fn hand_over(group: Arc<dyn Group>) {
     loop {
         match group.resign().await {
             Ok(true) | Err(_) => return,
-            Ok(false) => tokio::time::sleep(AGAIN).await,
+            Ok(false) => tokio::time::sleep(RETRY_PAUSE).await,
         }
     }
 }

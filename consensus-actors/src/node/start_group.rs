@@ -1,19 +1,20 @@
-//! Starting the actors of a group: from what the journal holds of it to where its callers find it.
+//! Starts the actors of a group from its records in the journal, and makes the group available to
+//! its callers.
 
 use std::sync::Arc;
 
 use actix::{Actor, Arbiter, ArbiterHandle};
 use consensus_core::{
-    GroupId, RecoverError, Token,
+    GroupId, LogProtocol, RecoverError, Token,
     client::{Attempt, Patience},
     codec::Decode,
-    multi_paxos,
+    multi_paxos::{self, MultiPaxos},
     snapshot::Cut,
 };
 
-use super::{
-    host::{NodeActor, RunningGroup},
-    split_roles::{Rebuilt, SplitRoles},
+use super::host::{NodeActor, RunningGroup};
+use crate::group::{
+    split_roles::{RecoveredParts, SplitRoles},
     wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
 };
 use crate::{
@@ -21,89 +22,119 @@ use crate::{
     client::Client,
     clock,
     config::table::{
-        DEADLINE, ELECTION_TIMEOUT, HEARTBEAT, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL,
-        SNAPSHOT_KEEP, VERSION_MAX,
+        DEADLINE, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER, HEURISTIC_DECISION,
+        IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, VERSION_MAX,
     },
     error::{Code, Error, Result},
-    group_status::GroupStatus,
-    multi_paxos::MultiPaxos,
-    placement::Part,
-    replica::{Keeping, ProtocolHandle, Replica, ReplicaContext},
+    group::{
+        placement::{Part, Placement},
+        replica::{ProtocolHandle, Replica, ReplicaContext, SnapshotServices},
+        role::{Hosted, HostedLog, Labels, RoleContext},
+        role_slot::{InputSink, RoleSlot},
+        status::GroupStatus,
+    },
     replicated::Replicated,
-    role::{Hosted, Labels, RoleContext, Serving},
-    role_slot::{InputSink, RoleSlot},
+    transaction::HostedGroupInfo,
     transport::{Arena, GroupReceiver},
 };
 
-/// What to host: the group's name, and its number.
-pub(super) type Named = (String, GroupId);
+/// The group's name, and its number.
+pub(crate) type GroupName = (String, GroupId);
 
-/// What a group that is hosted gives its callers.
-pub(super) type Started<S> = (Client<S>, Arc<GroupStatus>);
+/// What the start of a group returns: its client and its status.
+pub(crate) type Started<S> = (Client<S>, Arc<GroupStatus>);
 
-/// Returns the version of the program that a group is raised to at most.
+/// Starts this node's part of a group, for each protocol.
+pub(crate) trait StartGroup: HostedLog {
+    /// Starts the group. If the roles of the protocol can run separately, `placement` says where
+    /// they run.
+    fn start_group<S: Replicated>(
+        node: &mut NodeActor,
+        config: Self::Config,
+        placement: Placement,
+        name: GroupName,
+        arbiter: Option<ArbiterHandle>,
+    ) -> Result<Started<S>> {
+        let _ = placement;
+        node.start_on_one_slot::<S, Self>(config, name, arbiter)
+    }
+}
+
+/// Returns the highest version of the program that the group may be raised to.
 fn version_max(set: Option<u64>) -> u32 {
     set.map_or(u32::MAX, |version| u32::try_from(version).unwrap_or(u32::MAX))
 }
 
-/// Says that what the journal holds of a group is not what was written.
-fn damaged(group: &str, reason: impl std::fmt::Display) -> Error {
+/// Returns the error for a group whose records in the journal are damaged.
+fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
     let message = format!(
-        "the journal's records of group {group:?} make no sense: {reason}; keep the data \
-         directory, and restore this node from its peers"
+        "the journal's records of group {group:?} are damaged: {reason}; keep the data directory, \
+         and replace this node with a new one"
     );
     Error::new(Code::JournalCorrupt, message)
 }
 
 impl NodeActor {
-    /// Returns what the journal holds of a group.
-    fn found<P: Hosted>(&self, name: &str, group: GroupId) -> Result<Vec<(Token, P::Record)>> {
-        let found = self.recovered.records.get(&group);
-        // All are of one protocol: whoever began with another was refused here.
-        let first = found.and_then(|records| records.first());
-        if first.is_some_and(|(_, bytes)| !P::wrote(bytes)) {
+    /// Checks that the group's records in the journal were written by this protocol.
+    fn check_protocol<P: HostedLog>(&self, name: &str, group: GroupId) -> Result {
+        // One record is enough: all records of a group are of one protocol, since this check
+        // refuses any other.
+        let first = self.recovered.records.get(&group).and_then(|records| records.first());
+        if first.is_some_and(|(_, bytes)| !P::has_written(bytes)) {
             let message = format!(
-                "group {name:?} of this data directory is replicated by another protocol than {}; \
-                 set `protocol` as it was, since a group keeps its protocol for as long as it has \
-                 data, or host the state under another name",
+                "the data of group {name:?} was written by another protocol than {}; set \
+                 `protocol` to its previous value, since a group with data keeps its protocol, or \
+                 host the state under another name",
                 self.settings.group(name).get(&PROTOCOL).name()
             );
             return Err(Error::new(Code::Config, message));
         }
+        Ok(())
+    }
+
+    /// Returns the records of a group in the journal.
+    fn read_records<P: Hosted>(
+        &self,
+        name: &str,
+        group: GroupId,
+    ) -> Result<Vec<(Token, P::Record)>> {
+        let found = self.recovered.records.get(&group);
         let read = |(token, bytes): &(Token, bytes::Bytes)| {
             let record = P::Record::decode_all(bytes.clone());
-            Ok((*token, record.map_err(|error| damaged(name, error))?))
+            Ok((*token, record.map_err(|error| damaged_journal_error(name, error))?))
         };
         found.into_iter().flatten().map(read).collect()
     }
 
-    /// Rebuilds a group's process from what the journal holds of it.
+    /// Rebuilds a group's process from its records in the journal. Also returns the token of the
+    /// last one.
     pub(super) fn recover<P: Hosted>(
         &mut self,
         config: P::Config,
         name: &str,
         group: GroupId,
     ) -> Result<(P, Token)> {
-        let records = self.found::<P>(name, group)?;
+        let records = self.read_records::<P>(name, group)?;
         let durable = records.last().map(|(token, _)| *token).unwrap_or_default();
         let process = P::recover(config, self.time.now(), records);
-        let process = process.map_err(|error: RecoverError| damaged(name, error))?;
+        let process = process.map_err(|error: RecoverError| damaged_journal_error(name, error))?;
         self.recovered.records.remove(&group);
         Ok((process, durable))
     }
 
     /// Starts a group whose roles share one slot.
-    pub(super) fn start_on_one_slot<S: Replicated, P: Serving>(
+    pub(crate) fn start_on_one_slot<S: Replicated, P: HostedLog>(
         &mut self,
         config: P::Config,
-        (name, group): Named,
+        (name, group): GroupName,
         arbiter: Option<ArbiterHandle>,
     ) -> Result<Started<S>> {
+        self.check_protocol::<P>(&name, group)?;
         let (process, durable) = self.recover::<P>(config, &name, group)?;
-        let slot = Arc::new(RoleSlot::<P>::vacant());
+        let slot = Arc::new(RoleSlot::<P>::empty());
         let cut = process.snapshot();
         let (records, clock) = (self.records.clone(), self.time.clone());
-        self.wire(
+        self.connect(
             Arc::clone(&slot),
             (name, group),
             (arbiter, cut),
@@ -111,41 +142,42 @@ impl NodeActor {
                 records.register(group, Arc::clone(&slot) as _);
                 let arena = Arena::default();
                 let sink = Box::new(GroupEffectSink { channels, records, publisher, arena });
-                RoleContext::take(process, slot, clock, durable, sink, labels);
+                RoleContext::start(process, slot, clock, durable, sink, labels);
             },
         )
     }
 
-    /// Starts a group of Multi-Paxos whose roles have several places on this node.
-    pub(super) fn start_on_several_slots<S: Replicated>(
+    /// Starts a group of Multi-Paxos whose roles have several slots on this node.
+    pub(crate) fn start_on_several_slots<S: Replicated>(
         &mut self,
         (config, parts): (multi_paxos::Config, &'static [Part]),
-        (name, group): Named,
+        (name, group): GroupName,
         arbiter: Option<ArbiterHandle>,
     ) -> Result<Started<S>> {
-        let records = self.found::<MultiPaxos>(&name, group)?;
-        let rebuilt = Rebuilt::recover(&config, parts, &self.time, records);
-        let rebuilt = rebuilt.map_err(|error| damaged(&name, error))?;
+        self.check_protocol::<MultiPaxos>(&name, group)?;
+        let records = self.read_records::<MultiPaxos>(&name, group)?;
+        let rebuilt = RecoveredParts::recover(&config, parts, &self.time, records);
+        let rebuilt = rebuilt.map_err(|error| damaged_journal_error(&name, error))?;
         self.recovered.records.remove(&group);
-        let slots = Arc::new(SplitRoles::vacant(self.settings.id, parts));
-        let cut = rebuilt.processes().find_map(Serving::snapshot);
+        let slots = Arc::new(SplitRoles::new(self.settings.id, parts));
+        let cut = rebuilt.processes().find_map(LogProtocol::snapshot);
         let (records, clock) = (self.records.clone(), self.time.clone());
-        self.wire(
+        self.connect(
             Arc::clone(&slots),
             (name, group),
             (arbiter, cut),
             |channels, publisher, labels| {
-                slots.take(rebuilt, (channels, records, publisher), &clock, &labels);
+                slots.start(rebuilt, (channels, records, publisher), &clock, &labels);
             },
         )
     }
 
-    /// Starts a group's replica, then, by `start`, its roles, and wires them to the links, the
+    /// Starts a group's replica, and then its roles with `start`. Connects them to the links, the
     /// clock and the peer port.
-    fn wire<S: Replicated, C: InputSink<Process: Serving>>(
+    fn connect<S: Replicated, C: InputSink<Process: HostedLog>>(
         &mut self,
         slot: Arc<C>,
-        (name, group): Named,
+        (name, group): GroupName,
         (arbiter, cut): (Option<ArbiterHandle>, Option<Cut>),
         start: impl FnOnce(Channels, StatusPublisher, Labels),
     ) -> Result<Started<S>> {
@@ -153,14 +185,14 @@ impl NodeActor {
         let group_status = Arc::new(GroupStatus::new(self.time.clone()));
         let label: Arc<str> = name.as_str().into();
         let settings = self.settings.group(&name);
-        self.peer_table.host(group, settings.get(&PROTOCOL).name());
+        self.peer_table.record_protocol(group, settings.get(&PROTOCOL).name());
         let timeout = settings.get(&ELECTION_TIMEOUT);
         let own_thread = settings.get(&OWN_THREAD) && arbiter.is_none();
         let arbiter = match own_thread {
             true => Some(Arbiter::new().handle()),
             false => arbiter,
         };
-        let place = ReplicaContext {
+        let context = ReplicaContext {
             node: self.settings.id,
             group,
             name: Arc::clone(&label),
@@ -177,14 +209,20 @@ impl NodeActor {
             first_attempt,
             patience: Patience { retry_after: timeout, pause: timeout / 10 },
             deadline: settings.get(&DEADLINE),
-            keeping: Keeping { archive: self.archive.clone(), workers: Arc::clone(&self.workers) },
+            snapshot_services: SnapshotServices {
+                archive: self.archive.clone(),
+                workers: Arc::clone(&self.workers),
+            },
             version_max: version_max(settings.find(&VERSION_MAX)),
             keys_max: usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX),
             heartbeat: settings.get(&HEARTBEAT),
+            transactions: Arc::clone(&self.transactions),
+            heuristic: settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER)),
             is_apart: arbiter.is_some(),
         };
+        let (hosted_name, deadline) = (Arc::clone(&label), settings.get(&DEADLINE));
         let (keep, restoring) = (settings.get(&SNAPSHOT_KEEP), cut.is_some());
-        let replica = Replica::<S>::new(place, restoring);
+        let replica = Replica::<S>::new(context, restoring);
         let replica = match arbiter {
             Some(arbiter) => Replica::start_in_arbiter(&arbiter, move |_| replica),
             None => replica.start(),
@@ -206,9 +244,9 @@ impl NodeActor {
             name: name.as_str().into(),
             keep: usize::try_from(keep).unwrap_or(usize::MAX),
             reports: Arc::clone(&slot) as _,
-            shown: Arc::clone(&group_status) as _,
+            listener: Arc::clone(&group_status) as _,
             cut,
-            back: Replica::returns(replica.clone()),
+            on_restored: Replica::restore_callback(replica.clone()),
         });
         let receiver = GroupInput {
             slot: Arc::clone(&slot),
@@ -217,10 +255,19 @@ impl NodeActor {
         };
         let receiver = Arc::new(receiver);
         self.dispatch.add(group, Arc::clone(&receiver) as Arc<dyn GroupReceiver>);
-        self.failure_detector.introduce(&*receiver);
+        self.failure_detector.report_silent_peers(&*receiver);
         self.clock.do_send(clock::Register(receiver));
-        let vacate = Box::new(move || slot.vacate());
-        self.hosted.push(RunningGroup { id: group, name, vacate });
-        Ok((Client::from(replica), group_status))
+        let end_actors = Box::new(move || slot.end_actors());
+        self.hosted.push(RunningGroup { id: group, name, end_actors });
+        let info = HostedGroupInfo {
+            id: group,
+            name: hosted_name,
+            status: Arc::clone(&group_status),
+            deadline,
+            services: Arc::clone(&self.transactions),
+        };
+        let client = Client::of_group(replica, info.clone());
+        self.transactions.add_group(group, info.name, &client.sink());
+        Ok((client, group_status))
     }
 }

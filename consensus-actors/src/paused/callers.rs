@@ -1,4 +1,4 @@
-//! Callers: what users' programs do, on whichever node lives.
+//! Callers, which act like users' programs. They call any node that is running.
 
 use std::{rc::Rc, time::Duration};
 
@@ -11,34 +11,41 @@ use super::{
     chronicle::{Commands, Note, Queries, Standing},
     history::Ask,
     random::Random,
-    world::{TICK, Way, World},
+    world::{CallTarget, TICK, World},
 };
 
-/// How often a call under a key is repeated.
+/// How often a call with a key is made at most.
 const REPEATS_MAX: u64 = 4;
 
-/// Names commands: each is called by one caller, once, but for those under a key.
+/// Generates the names of commands. Each name is used by one caller for one call, except that a
+/// call with a key is repeated with the same name.
 #[derive(Debug, Default)]
-pub(super) struct Names(u64);
+pub(super) struct CommandNames(u64);
 
-impl Names {
+impl CommandNames {
     fn next(&mut self, caller: u64) -> u64 {
         self.0 += 1;
         caller << 32 | self.0
     }
 }
 
-/// Calls until the world is over: on nodes, or over a client that is no member if there is one.
-pub(super) async fn run(world: Rc<World>, caller: u64, remote: Option<Way>, mut random: Random) {
+/// Makes calls until the test is over: on nodes, or through the external client in `remote` if
+/// there is one.
+pub(super) async fn run(
+    world: Rc<World>,
+    caller: u64,
+    remote: Option<CallTarget>,
+    mut random: Random,
+) {
     let ids = world.ids();
-    let mut names = Names::default();
+    let mut names = CommandNames::default();
     let mut at = random.pick(&ids);
     while !world.over.get() {
         sleep(Duration::from_millis(random.between(100, 5_000))).await;
         if random.chance(250) {
             at = random.pick(&ids);
         }
-        let Some(way) = remote.clone().or_else(|| Some(world.living(at)?.into())) else {
+        let Some(target) = remote.clone().or_else(|| Some(world.running_node(at)?.into())) else {
             at = random.pick(&ids);
             continue;
         };
@@ -48,25 +55,25 @@ pub(super) async fn run(world: Rc<World>, caller: u64, remote: Option<Way>, mut 
             0..30 => {
                 let seen = world.token.get().filter(|_| random.chance(300));
                 let ask = seen.map(|(token, seen)| Ask::After { name, token, seen });
-                call(&world, way, ask.unwrap_or(Ask::Query(name)), deadline).await;
+                call(&world, target, ask.unwrap_or(Ask::Query(name)), deadline).await;
             }
             30..72 => {
-                call(&world, way, Ask::Note(name), deadline).await;
+                call(&world, target, Ask::Note(name), deadline).await;
             }
             72..92 => repeat(&world, remote.as_ref(), name, deadline, &mut random).await,
             _ => {
-                // Many at once: they share a batch, and the session is opened under them.
+                // Calls at the same time share a batch, and the session is opened while they wait.
                 let asks = (0..6).map(|_| Ask::Note(names.next(caller)));
-                together(asks.map(|ask| (way.clone(), ask)), &world, deadline).await;
+                call_together(asks.map(|ask| (target.clone(), ask)), &world, deadline).await;
             }
         }
     }
 }
 
-/// Calls under a key until there is an answer, on several nodes at a time now and then.
+/// Repeats a call with a key until there is an answer. Some attempts go to several nodes at once.
 async fn repeat(
     world: &Rc<World>,
-    remote: Option<&Way>,
+    remote: Option<&CallTarget>,
     name: u64,
     deadline: Duration,
     random: &mut Random,
@@ -74,25 +81,26 @@ async fn repeat(
     let ids = world.ids();
     for _ in 0..REPEATS_MAX {
         let count = if random.chance(300) { 2 } else { 1 };
-        let nodes = (0..count).filter_map(|_| world.living(random.pick(&ids)).map(Way::from));
-        let ways: Vec<_> = remote.cloned().into_iter().chain(nodes).take(count).collect();
-        let calls = ways.into_iter().map(|way| (way, Ask::Keyed(name)));
-        if together(calls, world, deadline).await || world.over.get() {
+        let nodes =
+            (0..count).filter_map(|_| world.running_node(random.pick(&ids)).map(CallTarget::from));
+        let targets: Vec<_> = remote.cloned().into_iter().chain(nodes).take(count).collect();
+        let calls = targets.into_iter().map(|target| (target, Ask::Keyed(name)));
+        if call_together(calls, world, deadline).await || world.over.get() {
             return;
         }
         sleep(Duration::from_millis(random.between(0, 1_000))).await;
     }
 }
 
-/// Makes several calls at a time; true if one was answered.
-async fn together(
-    calls: impl Iterator<Item = (Way, Ask)>,
+/// Makes several calls at the same time. Returns true if one was answered.
+async fn call_together(
+    calls: impl Iterator<Item = (CallTarget, Ask)>,
     world: &Rc<World>,
     deadline: Duration,
 ) -> bool {
-    let begin = |(way, ask)| {
+    let begin = |(target, ask)| {
         let world = Rc::clone(world);
-        spawn_local(async move { call(&world, way, ask, deadline).await })
+        spawn_local(async move { call(&world, target, ask, deadline).await })
     };
     let mut answered = false;
     for call in calls.map(begin).collect::<Vec<_>>() {
@@ -101,12 +109,18 @@ async fn together(
     answered
 }
 
-/// Makes a call and notes it; true if it was answered.
-pub(super) async fn call(world: &World, way: impl Into<Way>, ask: Ask, deadline: Duration) -> bool {
-    let Way { client, pulse } = way.into();
-    let stood_still = || pulse.as_ref().map_or(Duration::ZERO, |pulse| pulse.stood_still());
+/// Makes a call and records it. Returns true if it was answered.
+pub(super) async fn call(
+    world: &World,
+    target: impl Into<CallTarget>,
+    ask: Ask,
+    deadline: Duration,
+) -> bool {
+    let CallTarget { client, run_state } = target.into();
+    let paused_time =
+        || run_state.as_ref().map_or(Duration::ZERO, |run_state| run_state.paused_time());
     let at = world.history.borrow_mut().begin(ask);
-    let (began, before) = (Instant::now(), stood_still());
+    let (began, before) = (Instant::now(), paused_time());
     let padding = || "x".repeat(300);
     let result = match ask {
         Ask::Note(name) => {
@@ -126,14 +140,14 @@ pub(super) async fn call(world: &World, way: impl Into<Way>, ask: Ask, deadline:
             client.answer(&Queries::Standing { asked }).after(token).deadline(deadline).await
         }
     };
-    // Who dies with its node was told nothing.
-    if pulse.as_ref().is_some_and(|pulse| pulse.is_dead()) {
+    // A caller that crashed with its node received no answer.
+    if run_state.as_ref().is_some_and(|run_state| run_state.has_ended()) {
         return false;
     }
-    let took = began.elapsed() - (stood_still() - before);
+    let took = began.elapsed() - (paused_time() - before);
     assert!(took <= deadline + 4 * TICK, "{ask:?} took {took:?} and had {deadline:?}");
     let answered = result.is_ok();
-    if answered && pulse.is_none() {
+    if answered && run_state.is_none() {
         world.count("remote call answered");
         if matches!(ask, Ask::After { .. }) {
             world.count("remote read after a token");

@@ -1,10 +1,10 @@
-//! The state that is replicated: the names of all commands in the order in which they were applied.
+//! The replicated state: the names of all commands, in the order in which they were applied.
 
 use consensus_core::{Argument, Cx, Interface, Operation, StateMachine};
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
-use crate::{Client, Command, Replicated};
+use crate::{Client, Command, Replicated, transport::client_handshake::Greeting};
 
 /// The names of all commands, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,7 +19,7 @@ pub(super) struct Chronicle {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Note {
     pub(super) name: u64,
-    /// Takes room, so that the disk is in need of it.
+    /// Uses up space, so that the disk can become full.
     pub(super) padding: String,
 }
 
@@ -32,18 +32,19 @@ pub(super) enum Commands {
 /// The queries.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Queries {
-    /// Where the chronicle stands; `asked` comes back.
+    /// Asks for the current standing. The answer contains `asked`.
     Standing { asked: u64 },
 }
 
-/// Where the chronicle stood, behind a command or at a query.
+/// The state of the chronicle after a command, or at a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Standing {
-    /// The command's name, or what was asked: an answer to another call would have another.
+    /// The command's name, or the query's `asked`. It shows whether this is the answer to another
+    /// call.
     pub(super) of: u64,
-    /// How many names there were.
+    /// The number of names.
     pub(super) length: u64,
-    /// Which ones.
+    /// The digest of the names.
     pub(super) digest: u64,
     /// The time of the last command, in milliseconds.
     pub(super) now: u64,
@@ -120,4 +121,10 @@ impl Command for Note {
     type Reply = Standing;
 
     const NAME: &'static str = "Note";
+}
+
+/// Creates the greeting of a client for a group that has a chronicle.
+pub(super) fn greeting(group: &str) -> Greeting {
+    let (name, interface) = (Chronicle::NAME, Chronicle::INTERFACE);
+    Greeting::of(group, name, interface, Chronicle::optional_arguments)
 }

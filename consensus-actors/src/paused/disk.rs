@@ -1,4 +1,4 @@
-//! A disk that fails when it hurts most, and loses what was not synced.
+//! A disk that fails at the worst moments, and loses what was not synced.
 
 use std::{
     sync::{Arc, Mutex},
@@ -9,28 +9,28 @@ use bytes::Bytes;
 use consensus_core::journal::{Disk, DiskError, MemoryDisk, Operation};
 
 use super::{
-    pulse::Pulse,
     random::{Random, Trace},
+    run_state::RunState,
     tally::Tally,
 };
 use crate::{journal::NodeDisk, sync::lock};
 
-/// What happens at an operation to come, and ends the life of the node.
+/// A failure that happens at a later disk operation, and ends the run of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Trap {
+pub(super) enum PlannedFailure {
     /// A write fails.
     FailedWrite,
-    /// A sync fails, and forgets what it had to write.
+    /// A sync fails, and the data that it had to write is lost.
     FailedSync,
-    /// The power goes after a write, before its sync.
+    /// The power fails after a write, before its sync.
     PowerBeforeSync,
-    /// The power goes after a sync, before anybody is told.
+    /// The power fails after a sync, before anything is reported.
     PowerAfterSync,
 }
 
-/// What a node leaves behind when it dies.
+/// The disk of a node, which remains when the node crashes.
 #[derive(Clone)]
-pub(super) struct Platter(Arc<Mutex<Inner>>);
+pub(super) struct TestDisk(Arc<Mutex<Inner>>);
 
 struct Inner {
     disk: MemoryDisk,
@@ -40,12 +40,12 @@ struct Inner {
     tally: Tally,
     full: bool,
     /// How long each sync keeps the disk busy.
-    slowness: Duration,
-    trap: Option<(Trap, u64)>,
-    sprung: Option<Trap>,
+    sync_delay: Duration,
+    planned_failure: Option<(PlannedFailure, u64)>,
+    last_failure: Option<PlannedFailure>,
 }
 
-impl Platter {
+impl TestDisk {
     /// Makes an empty disk.
     pub(super) fn new(random: Random) -> Self {
         Self(Arc::new(Mutex::new(Inner {
@@ -55,50 +55,50 @@ impl Platter {
             trace: Trace::default(),
             tally: Tally::default(),
             full: false,
-            slowness: Duration::ZERO,
-            trap: None,
-            sprung: None,
+            sync_delay: Duration::ZERO,
+            planned_failure: None,
+            last_failure: None,
         })))
     }
 
-    /// Returns the disk for the life of `pulse`; those of former lives fail from now on.
-    pub(super) fn attach(&self, pulse: Arc<Pulse>) -> NodeDisk {
-        lock(&self.0).generation = pulse.life.generation;
-        Box::new(Attached { platter: self.clone(), pulse })
+    /// Returns the disk for one run of the node. The disks of its former runs fail from now on.
+    pub(super) fn attach(&self, run_state: Arc<RunState>) -> NodeDisk {
+        lock(&self.0).generation = run_state.node_run.generation;
+        Box::new(AttachedDisk { disk: self.clone(), run_state })
     }
 
-    /// Lets `trap` snap at its `operations`-th occasion from now on.
-    pub(super) fn set_trap(&self, trap: Trap, operations: u64) {
-        lock(&self.0).trap = Some((trap, operations));
+    /// Makes `planned_failure` happen at the `operations`-th suitable operation from now on.
+    pub(super) fn plan_failure(&self, planned_failure: PlannedFailure, operations: u64) {
+        lock(&self.0).planned_failure = Some((planned_failure, operations));
     }
 
-    /// Takes the trap away.
-    pub(super) fn disarm(&self) {
-        lock(&self.0).trap = None;
+    /// Removes the trap.
+    pub(super) fn cancel_failure(&self) {
+        lock(&self.0).planned_failure = None;
     }
 
-    /// Tells whether a trap has ended the life of the node.
+    /// Tells whether a trap has ended the run of the node.
     pub(super) fn has_failed(&self) -> bool {
-        lock(&self.0).sprung.is_some()
+        lock(&self.0).last_failure.is_some()
     }
 
     pub(super) fn set_full(&self, full: bool) {
         lock(&self.0).full = full;
     }
 
-    pub(super) fn set_slowness(&self, slowness: Duration) {
-        lock(&self.0).slowness = slowness;
+    pub(super) fn set_sync_delay(&self, sync_delay: Duration) {
+        lock(&self.0).sync_delay = sync_delay;
     }
 
-    /// Settles what is on the disk after its node died: all of it if the process ended, and of what
-    /// was not synced any sectors if the `machine` did.
-    pub(super) fn settle(&self, machine: bool) {
+    /// Decides what is on the disk after its node crashed. If only the process ended, everything
+    /// is. If the `machine` did, any sectors that were not synced may be lost.
+    pub(super) fn apply_crash(&self, machine: bool) {
         let mut guard = lock(&self.0);
-        let Inner { disk, random, sprung, trap, tally, .. } = &mut *guard;
-        *trap = None;
-        let power = match sprung.take() {
-            Some(Trap::PowerBeforeSync | Trap::PowerAfterSync) => true,
-            Some(Trap::FailedWrite | Trap::FailedSync) | None => machine,
+        let Inner { disk, random, last_failure, planned_failure, tally, .. } = &mut *guard;
+        *planned_failure = None;
+        let power = match last_failure.take() {
+            Some(PlannedFailure::PowerBeforeSync | PlannedFailure::PowerAfterSync) => true,
+            Some(PlannedFailure::FailedWrite | PlannedFailure::FailedSync) | None => machine,
         };
         if !power {
             return disk.restart();
@@ -113,7 +113,7 @@ impl Platter {
         tally.add("write torn", u64::from(kept > 0 && lost > 0));
     }
 
-    /// Returns the hash of everything that was done, and what was counted.
+    /// Returns the hash of all operations, and the counts of events.
     pub(super) fn seen(&self) -> (Trace, Tally) {
         let inner = lock(&self.0);
         (inner.trace, inner.tally.clone())
@@ -121,46 +121,46 @@ impl Platter {
 }
 
 impl Inner {
-    /// Snaps the trap if this is its occasion.
-    fn snap(&mut self, occasion: &[Trap]) -> Option<Trap> {
-        let (trap, left) = self.trap.as_mut()?;
-        if !occasion.contains(trap) {
+    /// Makes the trap happen if it was set for this operation.
+    fn take_failure(&mut self, occasion: &[PlannedFailure]) -> Option<PlannedFailure> {
+        let (planned_failure, left) = self.planned_failure.as_mut()?;
+        if !occasion.contains(planned_failure) {
             return None;
         }
         *left = left.saturating_sub(1);
         if *left > 0 {
             return None;
         }
-        let (trap, _) = self.trap.take()?;
-        self.sprung = Some(trap);
+        let (planned_failure, _) = self.planned_failure.take()?;
+        self.last_failure = Some(planned_failure);
         self.tally.add(
-            match trap {
-                Trap::FailedWrite => "write failed",
-                Trap::FailedSync => "sync failed",
-                Trap::PowerBeforeSync => "power lost before a sync",
-                Trap::PowerAfterSync => "power lost after a sync",
+            match planned_failure {
+                PlannedFailure::FailedWrite => "write failed",
+                PlannedFailure::FailedSync => "sync failed",
+                PlannedFailure::PowerBeforeSync => "power lost before a sync",
+                PlannedFailure::PowerAfterSync => "power lost after a sync",
             },
             1,
         );
-        Some(trap)
+        Some(planned_failure)
     }
 }
 
-/// The disk as one life of a node has it.
-struct Attached {
-    platter: Platter,
-    pulse: Arc<Pulse>,
+/// The disk as one run of a node uses it.
+struct AttachedDisk {
+    disk: TestDisk,
+    run_state: Arc<RunState>,
 }
 
-impl Attached {
+impl AttachedDisk {
     fn with<T>(
         &self,
         operation: Operation,
         file: &str,
         act: impl FnOnce(&mut Inner) -> Result<T, DiskError>,
     ) -> Result<T, DiskError> {
-        let mut inner = lock(&self.platter.0);
-        if self.pulse.is_dead() || inner.generation != self.pulse.life.generation {
+        let mut inner = lock(&self.disk.0);
+        if self.run_state.has_ended() || inner.generation != self.run_state.node_run.generation {
             return Err(failed(operation, file, "the node is dead"));
         }
         inner.trace.note(&[operation as u64], file.as_bytes());
@@ -168,7 +168,7 @@ impl Attached {
     }
 }
 
-impl Disk for Attached {
+impl Disk for AttachedDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {
         self.with(Operation::List, ".", |inner| inner.disk.list())
     }
@@ -203,10 +203,10 @@ impl Disk for Attached {
 
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.with(Operation::Write, file, |inner| {
-            // A batch ends with its sum.
+            // The last bytes of a batch are its checksum.
             let end = bytes.last_chunk::<16>().map_or(bytes, |end| end);
             inner.trace.note(&[offset, bytes.len() as u64], end);
-            if inner.snap(&[Trap::FailedWrite]).is_some() {
+            if inner.take_failure(&[PlannedFailure::FailedWrite]).is_some() {
                 inner.disk.fail_next(Operation::Write);
             }
             inner.disk.write(file, offset, bytes)
@@ -214,21 +214,25 @@ impl Disk for Attached {
     }
 
     fn sync(&mut self, file: &str) -> Result<(), DiskError> {
-        let pulse = &self.pulse;
+        let run_state = &self.run_state;
         self.with(Operation::Sync, file, |inner| {
             inner.tally.add("sync", 1);
-            if !inner.slowness.is_zero() {
+            if !inner.sync_delay.is_zero() {
                 inner.tally.add("sync slow", 1);
-                pulse.hold_up(inner.slowness);
+                run_state.pause_current_thread(inner.sync_delay);
             }
-            match inner.snap(&[Trap::FailedSync, Trap::PowerBeforeSync, Trap::PowerAfterSync]) {
-                Some(Trap::FailedSync) => inner.disk.fail_next(Operation::Sync),
-                Some(Trap::PowerBeforeSync) => {
-                    pulse.die(true);
+            match inner.take_failure(&[
+                PlannedFailure::FailedSync,
+                PlannedFailure::PowerBeforeSync,
+                PlannedFailure::PowerAfterSync,
+            ]) {
+                Some(PlannedFailure::FailedSync) => inner.disk.fail_next(Operation::Sync),
+                Some(PlannedFailure::PowerBeforeSync) => {
+                    run_state.end_run(true);
                     return Err(failed(Operation::Sync, file, "the power is gone"));
                 }
-                Some(Trap::PowerAfterSync) => pulse.die(true),
-                Some(Trap::FailedWrite) | None => {}
+                Some(PlannedFailure::PowerAfterSync) => run_state.end_run(true),
+                Some(PlannedFailure::FailedWrite) | None => {}
             }
             inner.disk.sync(file)
         })

@@ -1,15 +1,14 @@
-//! What befalls a cluster: crashes, parted networks, bad disks, wrong clocks, nodes that stand
-//! still.
+//! Faults of a cluster: crashes, network partitions, bad disks, wrong clocks, and paused nodes.
 
 use std::{rc::Rc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
 use super::{
-    disk::Trap,
-    network::{Odds, Parting},
-    pulse::Thread,
+    disk::PlannedFailure,
+    network::{Odds, PartitionMode},
     random::Random,
+    run_state::Thread,
     world::{World, is_client},
 };
 
@@ -19,7 +18,7 @@ enum Fault {
     Crash,
     PowerLoss,
     AllCrash,
-    BadDisk(Trap),
+    BadDisk(PlannedFailure),
     LeaderIsolated,
     Split,
     OneWay,
@@ -35,10 +34,10 @@ const ALL: [Fault; 16] = [
     Fault::Crash,
     Fault::PowerLoss,
     Fault::AllCrash,
-    Fault::BadDisk(Trap::FailedWrite),
-    Fault::BadDisk(Trap::FailedSync),
-    Fault::BadDisk(Trap::PowerBeforeSync),
-    Fault::BadDisk(Trap::PowerAfterSync),
+    Fault::BadDisk(PlannedFailure::FailedWrite),
+    Fault::BadDisk(PlannedFailure::FailedSync),
+    Fault::BadDisk(PlannedFailure::PowerBeforeSync),
+    Fault::BadDisk(PlannedFailure::PowerAfterSync),
     Fault::LeaderIsolated,
     Fault::Split,
     Fault::OneWay,
@@ -57,30 +56,31 @@ enum End {
     Heal,
     GoodNetwork,
     Room(u64),
-    /// The power goes while the disk is full, and what it could not take is lost.
+    /// The power fails while the disk is full. Everything that did not fit is lost.
     PowerLoss(u64),
     RoomForAll,
     AllLosePower,
     FastDisk(u64),
 }
 
-/// The longest that a wall clock is wrong: nothing may expire, so that all that does is a bug.
+/// The greatest error of a wall clock. It is too small for sessions and keys to expire, so if one
+/// does, there is a bug.
 const CLOCK_ERROR_MAX: u64 = 6 * 3_600 * 1_000;
 
-/// How long one cluster is tormented.
-const TORMENT: Duration = Duration::from_secs(600);
+/// How long a cluster has faults.
+const FAULTS_LAST: Duration = Duration::from_secs(600);
 
-/// Lets faults befall the world for ten minutes, and then ends all of them.
-pub(super) async fn torment(world: &Rc<World>, mut random: Random) {
-    // Each run has some kinds and lacks others: together they hide what each alone would show.
+/// Causes random faults for ten minutes, and then ends all of them.
+pub(super) async fn inject_faults(world: &Rc<World>, mut random: Random) {
+    // Each run has only some kinds of faults, since one kind can hide the effects of another.
     let kinds: Vec<Fault> = ALL.into_iter().filter(|_| random.chance(600)).collect();
-    let until = Instant::now() + TORMENT;
+    let until = Instant::now() + FAULTS_LAST;
     let mut ends: Vec<(Instant, End)> = Vec::new();
     while Instant::now() < until {
         sleep(Duration::from_millis(random.between(500, 6_000))).await;
-        for node in world.dead() {
+        for node in world.stopped_nodes() {
             if !ends.iter().any(|(_, end)| *end == End::Start(node)) {
-                world.bury(node, random.chance(500));
+                world.crash(node, random.chance(500));
                 ends.push((after(&mut random, 0, 15_000), End::Start(node)));
             }
         }
@@ -88,7 +88,7 @@ pub(super) async fn torment(world: &Rc<World>, mut random: Random) {
         let (due, later) = ends.into_iter().partition(|(due, _)| *due <= now);
         ends = later;
         for (_, end) in due {
-            finish(world, end).await;
+            end_fault(world, end).await;
         }
         if !kinds.is_empty() && random.chance(600) {
             let fault = random.pick(&kinds);
@@ -96,21 +96,21 @@ pub(super) async fn torment(world: &Rc<World>, mut random: Random) {
             ends.extend(begin(world, fault, &mut random).map(|end| (last, end)));
         }
     }
-    calm(world).await;
+    end_all_faults(world).await;
 }
 
-/// Ends all faults, and starts all nodes that are dead.
-pub(super) async fn calm(world: &Rc<World>) {
-    finish(world, End::Heal).await;
-    finish(world, End::GoodNetwork).await;
+/// Ends all faults, and starts all nodes that are not running.
+pub(super) async fn end_all_faults(world: &Rc<World>) {
+    end_fault(world, End::Heal).await;
+    end_fault(world, End::GoodNetwork).await;
     for node in world.ids() {
-        finish(world, End::Room(node)).await;
-        finish(world, End::FastDisk(node)).await;
-        world.platter(node).disarm();
+        end_fault(world, End::Room(node)).await;
+        end_fault(world, End::FastDisk(node)).await;
+        world.disk(node).cancel_failure();
     }
-    for node in world.dead() {
-        world.bury(node, true);
-        finish(world, End::Start(node)).await;
+    for node in world.stopped_nodes() {
+        world.crash(node, true);
+        end_fault(world, End::Start(node)).await;
     }
 }
 
@@ -118,33 +118,34 @@ fn after(random: &mut Random, least: u64, most: u64) -> Instant {
     Instant::now() + Duration::from_millis(random.between(least, most))
 }
 
-/// Lets a fault begin; returns how it ends if it does not by itself.
+/// Starts a fault. Returns how to end it, if it does not end by itself.
 fn begin(world: &Rc<World>, fault: Fault, random: &mut Random) -> Option<End> {
     let ids = world.ids();
     let node = random.pick(&ids);
     match fault {
         Fault::Crash | Fault::PowerLoss => {
-            world.living(node)?;
+            world.running_node(node)?;
             world.count(if fault == Fault::Crash { "crash" } else { "power loss" });
-            world.bury(node, fault == Fault::PowerLoss);
+            world.crash(node, fault == Fault::PowerLoss);
             None
         }
-        // A log that is read again from its beginning takes time: not so often.
+        // After this fault all logs are read again from their beginning. This takes time, so the
+        // fault is made less often.
         Fault::AllCrash if random.chance(500) => None,
         Fault::AllCrash => {
             world.count("crash of all nodes");
             let machines = random.chance(500);
-            ids.iter().for_each(|node| world.bury(*node, machines));
+            ids.iter().for_each(|node| world.crash(*node, machines));
             None
         }
         Fault::BadDisk(trap) => {
-            world.platter(node).set_trap(trap, random.between(1, 8));
+            world.disk(node).plan_failure(trap, random.between(1, 8));
             None
         }
-        Fault::LeaderIsolated | Fault::Split | Fault::OneWay => part(world, fault, random),
+        Fault::LeaderIsolated | Fault::Split | Fault::OneWay => partition(world, fault, random),
         Fault::BadNetwork => {
             world.count("bad network");
-            world.wire.set_odds(Odds {
+            world.network.set_odds(Odds {
                 loss: random.between(0, 150),
                 delay: random.between(0, 400),
                 delay_max: random.between(10, 5_000),
@@ -152,27 +153,27 @@ fn begin(world: &Rc<World>, fault: Fault, random: &mut Random) -> Option<End> {
             Some(End::GoodNetwork)
         }
         Fault::Cut => {
-            let other = random.pick(&world.ends());
+            let other = random.pick(&world.endpoints());
             if random.chance(500) {
-                world.wire.cut(node, other);
+                world.network.cut(node, other);
             } else if other != node {
-                world.wire.tear(node, other);
+                world.network.cut_within_frame(node, other);
             }
             None
         }
         Fault::FullDisk if random.chance(300) => {
             world.count("all disks filled");
-            ids.iter().for_each(|node| world.platter(*node).set_full(true));
+            ids.iter().for_each(|node| world.disk(*node).set_full(true));
             Some(if random.chance(500) { End::RoomForAll } else { End::AllLosePower })
         }
         Fault::FullDisk => {
             world.count("disk filled");
-            world.platter(node).set_full(true);
+            world.disk(node).set_full(true);
             Some(if random.chance(500) { End::Room(node) } else { End::PowerLoss(node) })
         }
         Fault::SlowDisk => {
-            let slowness = Duration::from_millis(random.between(20, 1_500));
-            world.platter(node).set_slowness(slowness);
+            let sync_delay = Duration::from_millis(random.between(20, 1_500));
+            world.disk(node).set_sync_delay(sync_delay);
             Some(End::FastDisk(node))
         }
         Fault::ClockJump => {
@@ -182,20 +183,21 @@ fn begin(world: &Rc<World>, fault: Fault, random: &mut Random) -> Option<End> {
             None
         }
         Fault::Pause => {
-            let running = world.living(node)?;
+            let running = world.running_node(node)?;
             world.count("pause");
             let pause = Duration::from_millis(random.between(200, 9_000));
-            running.pulse.stand_still(Thread::Actors, pause);
-            running.pulse.stand_still(Thread::Journal, pause);
+            running.run_state.pause_thread(Thread::Actors, pause);
+            running.run_state.pause_thread(Thread::Journal, pause);
             None
         }
     }
 }
 
-fn part(world: &Rc<World>, fault: Fault, random: &mut Random) -> Option<End> {
-    let ends = world.ends();
+fn partition(world: &Rc<World>, fault: Fault, random: &mut Random) -> Option<End> {
+    let ends = world.endpoints();
     let mut side: Vec<u64> = match fault {
-        // With some of the clients, which believe it for as long as it believes itself.
+        // Some clients are isolated together with the leader. They use it for as long as it
+        // considers itself the leader.
         Fault::LeaderIsolated => ends.iter().copied().filter(|end| is_client(*end)).collect(),
         _ => ends.clone(),
     };
@@ -218,30 +220,30 @@ fn part(world: &Rc<World>, fault: Fault, random: &mut Random) -> Option<End> {
         Fault::OneWay => "parted one way",
         _ => "split",
     });
-    let parting = if random.chance(500) { Parting::Lose } else { Parting::Hold };
-    world.wire.part(&pairs, parting);
+    let mode = if random.chance(500) { PartitionMode::Lose } else { PartitionMode::Hold };
+    world.network.partition(&pairs, mode);
     Some(End::Heal)
 }
 
-async fn finish(world: &Rc<World>, end: End) {
+async fn end_fault(world: &Rc<World>, end: End) {
     match end {
         End::Start(node) => world.start(node).await,
-        End::Heal => world.wire.heal(),
-        End::GoodNetwork => world.wire.set_odds(Odds::default()),
+        End::Heal => world.network.heal(),
+        End::GoodNetwork => world.network.set_odds(Odds::default()),
         End::PowerLoss(node) => {
-            world.bury(node, true);
-            world.platter(node).set_full(false);
+            world.crash(node, true);
+            world.disk(node).set_full(false);
         }
         End::RoomForAll => {
-            world.ids().into_iter().for_each(|node| world.platter(node).set_full(false));
+            world.ids().into_iter().for_each(|node| world.disk(node).set_full(false));
         }
         End::AllLosePower => {
             for node in world.ids() {
-                world.bury(node, true);
-                world.platter(node).set_full(false);
+                world.crash(node, true);
+                world.disk(node).set_full(false);
             }
         }
-        End::Room(node) => world.platter(node).set_full(false),
-        End::FastDisk(node) => world.platter(node).set_slowness(Duration::ZERO),
+        End::Room(node) => world.disk(node).set_full(false),
+        End::FastDisk(node) => world.disk(node).set_sync_delay(Duration::ZERO),
     }
 }

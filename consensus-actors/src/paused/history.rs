@@ -1,9 +1,10 @@
-//! What callers asked and were told, and whether that can be: linearizable, each command at most
-//! once, nothing acknowledged lost, no outcome misstated.
+//! Records all calls with their results, and checks them. Calls must be linearizable, each command
+//! must be applied at most once, no acknowledged command may be lost, and every reported outcome
+//! must be true.
 //!
-//! The chronicle is the witness: it says in which order the commands took effect, and every answer
-//! says how many were before it. So no order has to be searched for: operations must fit into this
-//! one without one that ended standing behind one that began later.
+//! The chronicle shows the order in which the commands took effect, and every answer has the number
+//! of commands before it. So the check need not search for an order. It only checks that the calls
+//! fit into this order: a call that ended before another one began must not come after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,20 +17,20 @@ use super::{
 };
 use crate::{Code, Error};
 
-/// What a call asks.
+/// The kinds of calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ask {
     /// Adds a name.
     Note(u64),
-    /// Adds a name under a key, which several calls may do.
+    /// Adds a name with a key. Several calls may have the same key.
     Keyed(u64),
-    /// Asks how things stand; the number comes back.
+    /// Asks for the current standing. The answer contains the number.
     Query(u64),
-    /// Asks how things stood after a command; the number comes back.
+    /// Asks for the standing after a command. The answer contains `name`.
     After {
         name: u64,
         token: CommitToken,
-        /// How many commands there were with that one.
+        /// How many commands there were, including that one.
         seen: u64,
     },
 }
@@ -46,7 +47,7 @@ pub(super) struct History {
 struct Call {
     ask: Ask,
     began: u64,
-    /// When it ended, and with what; `None` if its caller died before.
+    /// When the call ended, and with which result. `None` if its caller crashed before.
     ended: Option<(u64, Result<Standing, Outcome>)>,
 }
 
@@ -61,14 +62,14 @@ impl Ask {
 }
 
 impl History {
-    /// Notes that a call begins.
+    /// Records that a call begins, and returns its number.
     pub(super) fn begin(&mut self, ask: Ask) -> usize {
         self.now += 1;
         self.calls.push(Call { ask, began: self.now, ended: None });
         self.calls.len() - 1
     }
 
-    /// Notes how a call ended, `moment` after the start.
+    /// Records how a call ended, `moment` milliseconds after the start of the test.
     pub(super) fn end(&mut self, call: usize, result: Result<Standing, Error>, moment: u64) {
         self.now += 1;
         let Call { ask, ended, .. } = &mut self.calls[call];
@@ -89,12 +90,12 @@ impl History {
         *ended = Some((self.now, result));
     }
 
-    /// Returns the hash of what all callers were told.
+    /// Returns the hash of all results.
     pub(super) fn trace(&self) -> Trace {
         self.trace
     }
 
-    /// Counts what callers were told.
+    /// Counts the results by kind.
     pub(super) fn count(&self, tally: &mut Tally) {
         for call in &self.calls {
             tally.add("call", 1);
@@ -108,7 +109,7 @@ impl History {
         }
     }
 
-    /// Judges all calls by the names that the replicas hold in the end.
+    /// Checks all calls against the names that the replicas have at the end.
     pub(super) fn check(&self, names: &[u64]) {
         let place: BTreeMap<u64, u64> = names.iter().copied().zip(1..).collect();
         assert_eq!(place.len(), names.len(), "a command was applied twice");
@@ -117,12 +118,13 @@ impl History {
             digests.push(digest(digests[digests.len() - 1], *name));
         }
         let called: BTreeSet<u64> = self.calls.iter().filter_map(|call| call.ask.name()).collect();
-        assert!(names.iter().all(|name| called.contains(name)), "nobody asked for a command");
+        let is_known = names.iter().all(|name| called.contains(name));
+        assert!(is_known, "a command was applied that no caller sent");
         self.check_answers(&place, &digests);
         self.check_order(&place);
     }
 
-    /// What callers were told is what happened.
+    /// Checks that all results agree with the commands that were applied.
     fn check_answers(&self, place: &BTreeMap<u64, u64>, digests: &[u64]) {
         let mut callers: BTreeMap<u64, u64> = BTreeMap::new();
         for name in self.calls.iter().filter_map(|call| call.ask.name()) {
@@ -132,29 +134,31 @@ impl History {
             match (ended, ask.name()) {
                 (Some((_, Ok(standing))), name) => {
                     let told = digests.get(standing.length as usize);
-                    assert_eq!(told, Some(&standing.digest), "{ask:?} saw what never was");
+                    let expected = Some(&standing.digest);
+                    assert_eq!(told, expected, "{ask:?} saw a state that never existed");
                     if let Ask::After { seen, .. } = ask {
-                        assert!(standing.length >= *seen, "{ask:?} saw {standing:?}: too little");
+                        let is_new = standing.length >= *seen;
+                        assert!(is_new, "{ask:?} saw a state before its token: {standing:?}");
                     }
                     let stands = name.map(|name| place.get(&name).copied());
                     assert!(
                         stands.is_none_or(|stands| stands == Some(standing.length)),
-                        "{ask:?} was acknowledged at {standing:?} and is at {stands:?}"
+                        "{ask:?} was acknowledged at {standing:?}, but is at {stands:?}"
                     );
                 }
-                // Another call under the key may have been applied.
+                // Another call with the same key may have been applied.
                 (Some((_, Err(Outcome::NotApplied))), Some(name)) => assert!(
                     callers[&name] > 1 || !place.contains_key(&name),
-                    "{ask:?} was denied and is applied"
+                    "{ask:?} was reported as not applied, but was applied"
                 ),
                 (Some((_, Err(_))), _) | (None, _) => {}
             }
         }
     }
 
-    /// If one call ended before another began, it does not stand behind it.
+    /// Checks that no call comes after a call that began only when it had ended.
     fn check_order(&self, place: &BTreeMap<u64, u64>) {
-        // Those who repeat a key ask for one operation: it began with the first of them.
+        // Calls with the same key request one operation. It began with the first of them.
         let mut first_began: BTreeMap<u64, u64> = BTreeMap::new();
         for call in &self.calls {
             if let Some(name) = call.ask.name() {
@@ -172,9 +176,9 @@ impl History {
                     let at = place.get(&name).map(|place| place * 2);
                     stands.extend(at.map(|at| (at, first_began[&name], ended, ask)));
                 }
-                // Behind what it saw, before what it did not see.
+                // A query comes after the last command that it saw, and before the next one.
                 (None, Some(standing)) => {
-                    // What is read after a token may be as old as that.
+                    // A read after a token may return a state that is as old as the token.
                     let began = if matches!(ask, Ask::After { .. }) { 0 } else { *began };
                     stands.push((standing.length * 2 + 1, began, ended, ask));
                 }
@@ -187,7 +191,7 @@ impl History {
             let ended = equal.iter().map(|(_, _, ended, _)| *ended).min();
             assert!(
                 ended >= Some(began_before),
-                "{equal:?} ended before what it stands behind began: not linearizable"
+                "not linearizable: {equal:?} ended before an earlier entry began"
             );
             let began = equal.iter().map(|(_, began, ..)| *began).max();
             began_before = began_before.max(began.unwrap_or_default());
@@ -195,8 +199,8 @@ impl History {
     }
 }
 
-/// Tells whether faults explain the code: no session or key is old enough to expire, and nobody
-/// gives a call up before it ends.
+/// Tells whether faults can cause this error code. No session or key is old enough to expire, and
+/// no caller gives up a call before it ends.
 fn is_expected(ask: Ask, code: Code) -> bool {
     match code {
         Code::NoLeader | Code::Deadline | Code::Busy | Code::StorageFull | Code::Stopping => true,

@@ -1,48 +1,50 @@
-//! The actor layer, run whole: clusters in one thread under tokio's paused clock, the same from the
-//! same seed.
+//! Tests of the whole actor layer: clusters in one thread under tokio's paused clock. The same seed
+//! gives the same run.
 //!
-//! Everything is what production runs but the disk, the network, the calendar and chance, which are
-//! injected ([`Parts`](crate::node::launch::Parts)), and the threads: a node's actors and its
-//! journal are sets of tasks, polled by one task, so that a node can stand still or die between any
-//! two of its steps. A dead node's disk and network refuse it from that moment on.
+//! Everything is as in production, except for the disk, the network, the calendar and random
+//! numbers, which are injected ([`NodeDeps`](crate::node::launch::NodeDeps)), and except for the
+//! threads. A node's actors and its journal have a thread each in production. Here they are two
+//! sets of tasks, which one task polls. So a node can be paused, or crash, between any two of its
+//! steps. From the moment of a crash, its disk and its network reject it.
 //!
-//! `paused/` runs a hundred clusters under Raft and thirty under Multi-Paxos for ten virtual
-//! minutes each. All nodes of a cluster share one thread and differ from those of a process in
-//! nothing but what is injected: a network in memory that knows frames, loses, delays and holds
-//! them and cuts connections in the middle of one; a disk that loses what was not synced, fills up,
-//! fails and is slow; wall clocks that jump. A node's actors and its journal are two sets of tasks,
-//! the threads of production, polled by one task: so a node stands still, or dies between any two
-//! steps, and from that moment on its disk and its network refuse it. The chronicle of applied
-//! commands is the witness that callers' histories are judged by. A seed stands for one run to the
-//! last byte (`same_seed_same_run`), and one that fails says how it is run alone:
-//! `PAUSED_SEED=17 cargo test -p consensus-actors paused`. In the end, without faults, every node
-//! must serve, the cluster must serve without any minority, and all replicas must hold the same.
-//! What happened too seldom over all seeds fails the test too.
+//! `paused/` runs a hundred clusters under Raft and thirty under Multi-Paxos, for ten virtual
+//! minutes each. All nodes of a cluster share one thread. These parts are injected:
+//! * a network in memory that knows frames: it loses, delays and holds them, and cuts connections
+//!   in the middle of a frame;
+//! * a disk that loses what was not synced, fills up, fails and is slow;
+//! * wall clocks that jump.
 //!
-//! `paused/sagas.rs` has the same clusters carry sagas out, at services that lose, delay and double
-//! what they are asked: each saga must end whole and each effect come about once.
-//! `PAUSED_SAGA_SEEDS=100` has more of them tormented.
+//! The chronicle, which is the replicated state, lists all applied commands. The histories of the
+//! callers are checked against it. A seed determines a run to the last byte (`same_seed_same_run`).
+//! If a seed fails, the test prints how to run it alone:
+//! `PAUSED_SEED=17 cargo test -p consensus-actors paused`. At the end, without faults, every node
+//! must answer calls, the cluster must answer calls without any minority, and all replicas must
+//! have the same state. The test also fails if something happened too rarely over all seeds.
 //!
-//! A disk in memory takes no time, so what is reported before it is durable shows only when the
-//! disk is full or the power goes; `journal/tests.rs` shows it directly, as `paused/named.rs` does
-//! with what seldom shows under random faults.
+//! `paused/sagas.rs` runs sagas on the same clusters. Their steps call services that lose, delay
+//! and duplicate requests. Each saga must end completely, and each effect must happen once.
+//! `PAUSED_SAGA_SEEDS=100` runs more of these clusters.
+//!
+//! A disk in memory takes no time. So if something is reported before it is durable, this only
+//! shows when the disk is full or the power fails. `journal/tests.rs` tests it directly. In the
+//! same way, `paused/single_cases.rs` tests cases that random faults rarely cause.
 
-mod agency;
 mod callers;
 mod chronicle;
 mod clocks;
 mod disk;
 mod faults;
+mod handover;
 mod history;
-mod leads;
 mod leases;
-mod named;
 mod network;
 mod pipe;
-mod pulse;
 mod random;
 mod remote;
+mod run_state;
+mod saga_cluster;
 mod sagas;
+mod single_cases;
 mod tally;
 mod trips;
 mod world;
@@ -72,24 +74,25 @@ use self::{
 };
 use crate::Protocol;
 
-/// How many clusters are tormented.
+/// How many clusters are run with random faults under Raft.
 const SEEDS: u64 = 100;
 
-/// How many clusters are tormented under Multi-Paxos.
+/// How many clusters are run with random faults under Multi-Paxos.
 const SEEDS_OF_MULTI_PAXOS: u64 = 30;
 
-/// How long a cluster without faults may take until every node serves, and until all hold the same.
+/// How long a cluster without faults may take until every node answers calls, and until all
+/// replicas have the same state.
 const RECOVERY: Duration = Duration::from_secs(60);
 
 thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Whether a seed has failed: no other need be run.
+/// Whether a seed has failed. If so, no further seeds are run.
 static FAILED: AtomicBool = AtomicBool::new(false);
 
-/// Says which seed failed, even when an actor's panic ends the process.
-fn tell_seeds() {
+/// Prints which seed failed, even if an actor's panic ends the process.
+fn print_failed_seed() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let before = std::panic::take_hook();
@@ -97,8 +100,8 @@ fn tell_seeds() {
             if let Some(seed) = SEED.get() {
                 FAILED.store(true, Ordering::Relaxed);
                 let text = format!(
-                    "seed {seed} failed: {panic}\nalone: PAUSED_SEED={seed} cargo test -p \
-                     consensus-actors paused, of the test that failed\n"
+                    "seed {seed} failed: {panic}\nto repeat only this seed, run the failed test \
+                     with PAUSED_SEED={seed}\n"
                 );
                 std::io::stderr().write_all(text.as_bytes()).ok();
             }
@@ -117,9 +120,9 @@ fn paused<T>(test: impl Future<Output = T>) -> T {
     LocalSet::new().block_on(&runtime, test)
 }
 
-/// Torments the cluster of `seed` and judges it.
+/// Runs the cluster of `seed` with random faults, and checks the results.
 fn run(seed: u64, protocol: Protocol) -> (Trace, Tally) {
-    tell_seeds();
+    print_failed_seed();
     SEED.set(Some(seed));
     let seen = paused(async {
         let mut random = Random::new(seed);
@@ -130,67 +133,72 @@ fn run(seed: u64, protocol: Protocol) -> (Trace, Tally) {
         }
         let mut callers = Vec::new();
         for caller in 1..=6 {
-            // The last two are programs of their own.
+            // The last two callers are external clients.
             let remote = if caller > 4 { Some(world.connect(caller).await) } else { None };
             let run = callers::run(Rc::clone(&world), caller, remote, random.fork());
             callers.push(spawn_local(run));
         }
-        faults::torment(&world, random.fork()).await;
+        faults::inject_faults(&world, random.fork()).await;
         world.over.set(true);
         for caller in callers {
             caller.await.expect("a caller comes to an end");
         }
 
-        settle(&world, 1).await;
-        spare_minorities(&world).await;
-        let names = settle(&world, 2).await;
-        world.ids().into_iter().for_each(|node| world.bury(node, true));
-        faults::calm(&world).await;
-        let after = settle(&world, 3).await;
-        assert!(after.starts_with(&names), "a restart of all lost what was there");
+        check_recovery(&world, 1).await;
+        check_without_minorities(&world).await;
+        let names = check_recovery(&world, 2).await;
+        world.ids().into_iter().for_each(|node| world.crash(node, true));
+        faults::end_all_faults(&world).await;
+        let after = check_recovery(&world, 3).await;
+        assert!(after.starts_with(&names), "a restart of all nodes lost commands");
         world.history.borrow().check(&after);
-        world.ids().into_iter().for_each(|node| world.bury(node, true));
+        world.ids().into_iter().for_each(|node| world.crash(node, true));
         world.seen()
     });
     SEED.set(None);
     seen
 }
 
-/// Demands that every node serves, and that all hold the same; returns what they hold.
-async fn settle(world: &Rc<World>, round: u64) -> Vec<u64> {
+/// Checks that every node answers calls, and that all replicas reach the same state. Returns the
+/// names in this state.
+async fn check_recovery(world: &Rc<World>, round: u64) -> Vec<u64> {
     let began = Instant::now();
     for node in world.ids() {
-        let living = world.living(node).expect("all nodes were started");
+        let running_node = world.running_node(node).expect("all nodes were started");
         let ask = Ask::Note(1 << 60 | round << 8 | node);
-        assert!(callers::call(world, living.clone(), ask, RECOVERY).await, "node {node} serves");
+        let answered = callers::call(world, running_node.clone(), ask, RECOVERY).await;
+        assert!(answered, "node {node} does not answer a command");
         let ask = Ask::Query(node);
-        assert!(callers::call(world, living, ask, RECOVERY).await, "node {node} serves");
+        let answered = callers::call(world, running_node, ask, RECOVERY).await;
+        assert!(answered, "node {node} does not answer a query");
     }
     loop {
         let states = world.states().await;
         if states.len() == world.ids().len() && states.iter().all(|state| *state == states[0]) {
             return states[0].names().to_vec();
         }
-        assert!(began.elapsed() < RECOVERY, "the replicas do not come to hold the same");
+        assert!(began.elapsed() < RECOVERY, "the replicas do not converge");
         sleep(Duration::from_secs(1)).await;
     }
 }
 
-/// Demands that the cluster serves without any minority, so that every node's disk and votes count.
-async fn spare_minorities(world: &Rc<World>) {
+/// Checks that the cluster answers calls without any minority of its nodes. So each node's disk and
+/// vote are needed once.
+async fn check_without_minorities(world: &Rc<World>) {
     let ids = world.ids();
     for first in 0..ids.len() {
         let away = |place: usize| (place + ids.len() - first) % ids.len() < (ids.len() - 1) / 2;
         let gone: Vec<u64> = (0..ids.len()).filter(|at| away(*at)).map(|at| ids[at]).collect();
-        gone.iter().for_each(|node| world.bury(*node, false));
-        let there = ids.iter().find_map(|node| world.living(*node)).expect("a majority lives");
+        gone.iter().for_each(|node| world.crash(*node, false));
+        let there = ids.iter().find_map(|node| world.running_node(*node));
+        let there = there.expect("a majority is running");
         let ask = Ask::Note(1 << 61 | first as u64);
         assert!(callers::call(world, there, ask, RECOVERY).await, "it serves without {gone:?}");
-        faults::calm(world).await;
+        faults::end_all_faults(world).await;
     }
 }
 
-/// What must have happened in all runs together, at the least.
+/// How often each event must have happened in all runs together, at least.
 const ENOUGH: [(&str, u64); 29] = [
     ("call answered", 40_000),
     ("call not applied", 2_000),
@@ -223,42 +231,43 @@ const ENOUGH: [(&str, u64); 29] = [
     ("write torn", 50),
 ];
 
-// Goal: under every fault that a service must survive, what callers are told is true, commands
-// apply once, histories are linearizable, and once the faults are over every node serves and all
-// hold the same.
+// Goal: under every fault that a service must survive, all results are true, commands are applied
+// once, and histories are linearizable. When the faults are over, every node answers calls, and all
+// replicas have the same state.
 // Method: a hundred clusters of three or five nodes for ten virtual minutes each, from seeds, on
-// two threads; what did not happen often enough was not tested.
+// two threads. Faults that did not happen often enough count as not tested.
 #[test]
 fn hundred_seeds() {
-    let tally = torment(Protocol::Raft, SEEDS);
+    let tally = run_seeds(Protocol::Raft, SEEDS);
     for (what, least) in ENOUGH {
         let times = tally.of(what);
-        let all = alone().is_some() || times >= least;
+        let all = only_seed().is_some() || times >= least;
         assert!(all, "{what}: {times} times, and not {least}; all: {tally:#?}");
     }
 }
 
-// Goal: the same holds under Multi-Paxos, whose roles share an actor in one life of a node and have
-// one each in the next.
+// Goal: the same holds under Multi-Paxos. The roles share one actor in one run of a node, and have
+// an actor each in its next run.
 #[test]
 fn thirty_seeds_under_multi_paxos() {
-    let tally = torment(Protocol::MultiPaxos, SEEDS_OF_MULTI_PAXOS);
+    let tally = run_seeds(Protocol::MultiPaxos, SEEDS_OF_MULTI_PAXOS);
     let share = SEEDS / SEEDS_OF_MULTI_PAXOS * 2;
     for (what, least) in ENOUGH {
         let (times, least) = (tally.of(what), least / share);
-        let all = alone().is_some() || times >= least;
+        let all = only_seed().is_some() || times >= least;
         assert!(all, "{what}: {times} times, and not {least}; all: {tally:#?}");
     }
 }
 
-/// Returns the only seed that is asked for, if one is.
-fn alone() -> Option<u64> {
+/// Returns the seed of `PAUSED_SEED`, if it is set.
+fn only_seed() -> Option<u64> {
     std::env::var("PAUSED_SEED").ok().map(|seed| seed.parse().expect("it is a number"))
 }
 
-/// Torments clusters of the first seeds, or that of the only one, under a protocol.
-fn torment(protocol: Protocol, seeds_max: u64) -> Tally {
-    if let Some(seed) = alone() {
+/// Runs clusters with random faults under a protocol: those of the first seeds, or only that of
+/// `PAUSED_SEED`.
+fn run_seeds(protocol: Protocol, seeds_max: u64) -> Tally {
+    if let Some(seed) = only_seed() {
         let (trace, tally) = run(seed, protocol);
         eprintln!("{trace:#?}");
         return tally;
@@ -279,9 +288,9 @@ fn torment(protocol: Protocol, seeds_max: u64) -> Tally {
     })
 }
 
-// Goal: a seed stands for one run, to the last byte on wires and disks; else no failure could be
-// looked into.
-// Method: some seeds run twice, the second time in another thread and behind other seeds.
+// Goal: a seed determines a run to the last byte in the network and on disks. Otherwise no failure
+// could be reproduced.
+// Method: run some seeds twice, the second time in another thread and in another order.
 #[test]
 fn same_seed_same_run() {
     let runs = [[1, 2], [2, 1]].map(|seeds| {

@@ -1,5 +1,5 @@
-//! A network in memory that knows frames: it loses them, delays them, holds them back, cuts
-//! connections in the middle of one, and keeps parted nodes apart.
+//! A network in memory that knows frames. It loses, delays and holds them, cuts connections in the
+//! middle of a frame, and separates nodes from each other.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::{
-    pipe::{HEADER_BYTES, Pipe, Reading, Way},
+    pipe::{Direction, HEADER_BYTES, Pipe, Reading},
     random::{Random, Trace},
     tally::Tally,
 };
@@ -27,23 +27,23 @@ use crate::{
     transport::network::{Dialing, Incoming, Network, Stream},
 };
 
-/// A node from one start to its end: no two lives of a node share a connection.
+/// One run of a node, from its start to its end. Two runs of a node never share a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Life {
+pub(super) struct NodeRun {
     pub(super) node: u64,
     pub(super) generation: u64,
 }
 
-/// What becomes of frames between parted nodes.
+/// What happens to frames between separated nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Parting {
+pub(super) enum PartitionMode {
     /// They are lost.
     Lose,
-    /// They arrive once the nodes are together again.
+    /// They arrive when the separation ends.
     Hold,
 }
 
-/// How likely what is, in thousandths of the frames.
+/// The probabilities of faults, in thousandths of the frames.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Odds {
     pub(super) loss: u64,
@@ -54,7 +54,7 @@ pub(super) struct Odds {
 
 /// The network between all nodes.
 #[derive(Clone)]
-pub(super) struct Wire(Arc<Mutex<Inner>>);
+pub(super) struct TestNetwork(Arc<Mutex<Inner>>);
 
 struct Inner {
     began: Instant,
@@ -62,21 +62,21 @@ struct Inner {
     trace: Trace,
     tally: Tally,
     odds: Odds,
-    parted: BTreeMap<(u64, u64), Parting>,
-    /// The ways on which the next frame is torn.
-    tearing: BTreeSet<(u64, u64)>,
+    partitioned: BTreeMap<(u64, u64), PartitionMode>,
+    /// The directions in which the next frame is cut in its middle.
+    cut_next_frame: BTreeSet<(u64, u64)>,
     ports: BTreeMap<u64, Port>,
     pipes: BTreeMap<u64, Pipe>,
     next_pipe: u64,
 }
 
 struct Port {
-    life: Life,
+    node_run: NodeRun,
     waiting: VecDeque<(Stream, SocketAddr)>,
     waker: Option<Waker>,
 }
 
-/// What a connection attempt comes to.
+/// The result of a connection attempt.
 enum Attempt {
     Connected(Stream),
     Refused,
@@ -88,8 +88,8 @@ pub(super) fn address(node: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 4_800 + node as u16))
 }
 
-impl Wire {
-    /// Makes a network without faults.
+impl TestNetwork {
+    /// Creates a network without faults.
     pub(super) fn new(random: Random) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             began: Instant::now(),
@@ -97,57 +97,58 @@ impl Wire {
             trace: Trace::default(),
             tally: Tally::default(),
             odds: Odds::default(),
-            parted: BTreeMap::new(),
-            tearing: BTreeSet::new(),
+            partitioned: BTreeMap::new(),
+            cut_next_frame: BTreeSet::new(),
             ports: BTreeMap::new(),
             pipes: BTreeMap::new(),
             next_pipe: 0,
         })))
     }
 
-    /// Lets `life` be called, and resets what a former life left open.
-    pub(super) fn listen(&self, life: Life) -> Listening {
-        let port = Port { life, waiting: VecDeque::new(), waker: None };
+    /// Opens the port of `node_run`, and resets connections that a former run left open.
+    pub(super) fn listen(&self, node_run: NodeRun) -> TestListener {
+        let port = Port { node_run, waiting: VecDeque::new(), waker: None };
         let mut inner = lock(&self.0);
-        let former = inner.ports.insert(life.node, port);
-        inner.pipes.values_mut().for_each(|pipe| pipe.notice_restart(life));
-        // What waits in a port locks the network when it is dropped.
+        let former = inner.ports.insert(node_run.node, port);
+        inner.pipes.values_mut().for_each(|pipe| pipe.on_restart(node_run));
+        // Dropping a waiting connection locks the network, so the lock must be free.
         drop(inner);
         drop(former);
-        Listening { wire: self.clone(), life }
+        TestListener { network: self.clone(), node_run }
     }
 
-    /// Returns the network as `life` calls others over it.
-    pub(super) fn of(&self, life: Life) -> Arc<dyn Network> {
-        Arc::new(Caller { wire: self.clone(), life })
+    /// Returns the network as `node_run` uses it to connect to others.
+    pub(super) fn of(&self, node_run: NodeRun) -> Arc<dyn Network> {
+        Arc::new(Dialer { network: self.clone(), node_run })
     }
 
-    /// Ends all connections of `life`; `silently` if its peers are not to notice before it is back.
-    pub(super) fn kill(&self, life: Life, silently: bool) {
+    /// Ends all connections of `node_run`. If `silently`, its peers do not notice this before the
+    /// node is back.
+    pub(super) fn disconnect(&self, node_run: NodeRun, silently: bool) {
         let mut inner = lock(&self.0);
-        let gone = match inner.ports.get(&life.node) {
-            Some(port) if port.life == life => inner.ports.remove(&life.node),
+        let gone = match inner.ports.get(&node_run.node) {
+            Some(port) if port.node_run == node_run => inner.ports.remove(&node_run.node),
             Some(_) | None => None,
         };
-        inner.pipes.values_mut().for_each(|pipe| pipe.lose(life, silently));
+        inner.pipes.values_mut().for_each(|pipe| pipe.on_crash(node_run, silently));
         drop(inner);
         drop(gone);
     }
 
-    /// Sets the faults of all frames.
+    /// Sets the faults that all frames can have.
     pub(super) fn set_odds(&self, odds: Odds) {
         lock(&self.0).odds = odds;
     }
 
-    /// Parts nodes, in the direction of each pair.
-    pub(super) fn part(&self, pairs: &[(u64, u64)], parting: Parting) {
-        lock(&self.0).parted.extend(pairs.iter().map(|pair| (*pair, parting)));
+    /// Separates nodes, in the direction of each pair.
+    pub(super) fn partition(&self, pairs: &[(u64, u64)], mode: PartitionMode) {
+        lock(&self.0).partitioned.extend(pairs.iter().map(|pair| (*pair, mode)));
     }
 
-    /// Brings all nodes together again.
+    /// Ends the separation of all nodes.
     pub(super) fn heal(&self) {
         let mut inner = lock(&self.0);
-        inner.parted.clear();
+        inner.partitioned.clear();
         let due = Instant::now() + Duration::from_millis(1);
         let released: u64 = inner.pipes.values_mut().map(|pipe| pipe.release(due)).sum();
         inner.tally.add("frame held back and delivered", released);
@@ -164,34 +165,34 @@ impl Wire {
     }
 
     /// Cuts the connection from one node to another in the middle of the next frame.
-    pub(super) fn tear(&self, from: u64, to: u64) {
-        lock(&self.0).tearing.insert((from, to));
+    pub(super) fn cut_within_frame(&self, from: u64, to: u64) {
+        lock(&self.0).cut_next_frame.insert((from, to));
     }
 
-    /// Returns the hash of everything that was sent, and what was counted.
+    /// Returns the hash of everything that was sent, and the counts of events.
     pub(super) fn seen(&self) -> (Trace, Tally) {
         let inner = lock(&self.0);
         (inner.trace, inner.tally.clone())
     }
 
-    fn connect(&self, from: Life, to: SocketAddr) -> Attempt {
+    fn connect(&self, from: NodeRun, to: SocketAddr) -> Attempt {
         let mut guard = lock(&self.0);
         let inner = &mut *guard;
         let node = u64::from(to.port()) - 4_800;
-        let parted = |one, other| inner.parted.contains_key(&(one, other));
-        if parted(from.node, node) || parted(node, from.node) {
+        let partitioned = |one, other| inner.partitioned.contains_key(&(one, other));
+        if partitioned(from.node, node) || partitioned(node, from.node) {
             let refused = inner.random.chance(500);
             inner.tally.add("connection attempt between parted nodes", 1);
             return if refused { Attempt::Refused } else { Attempt::Unanswered };
         }
-        let Some(peer) = inner.ports.get(&node).map(|port| port.life) else {
+        let Some(peer) = inner.ports.get(&node).map(|port| port.node_run) else {
             return Attempt::Refused;
         };
         let (there, back) = (inner.next_pipe, inner.next_pipe + 1);
         inner.next_pipe += 2;
-        inner.pipes.insert(there, Pipe::new(from, peer, Way::There));
-        inner.pipes.insert(back, Pipe::new(peer, from, Way::Back));
-        let half = |pipe| Half { wire: self.clone(), pipe, timer: None };
+        inner.pipes.insert(there, Pipe::new(from, peer, Direction::FromCaller));
+        inner.pipes.insert(back, Pipe::new(peer, from, Direction::ToCaller));
+        let half = |pipe| Half { network: self.clone(), pipe, timer: None };
         let stream = |read, write| Stream {
             read: Box::new(ReadHalf(half(read))),
             write: Box::new(WriteHalf(half(write))),
@@ -205,20 +206,20 @@ impl Wire {
 }
 
 impl Inner {
-    /// Decides what becomes of the frames that were completed on `pipe`.
+    /// Decides what happens to the frames that were completed on `pipe`.
     fn dispatch(&mut self, pipe: u64) {
         let now = Instant::now();
         let moment = (now - self.began).as_millis() as u64;
-        let Self { random, trace, tally, odds, parted, tearing, pipes, .. } = self;
+        let Self { random, trace, tally, odds, partitioned, cut_next_frame, pipes, .. } = self;
         let Some(pipe) = pipes.get_mut(&pipe) else { return };
         let (from, to) = pipe.nodes();
         while let Some(frame) = pipe.next_written() {
-            // Its header holds the checksum of the rest.
+            // The header has the checksum of the rest.
             trace.note(&[from, to, moment], &frame[..HEADER_BYTES]);
             tally.add("frame", 1);
-            match parted.get(&(from, to)) {
-                Some(Parting::Lose) => tally.add("frame lost between parted nodes", 1),
-                Some(Parting::Hold) => pipe.send(frame, None),
+            match partitioned.get(&(from, to)) {
+                Some(PartitionMode::Lose) => tally.add("frame lost between parted nodes", 1),
+                Some(PartitionMode::Hold) => pipe.send(frame, None),
                 None if random.chance(odds.loss) => tally.add("frame lost", 1),
                 None => {
                     let mut latency = random.between(0, 4);
@@ -227,8 +228,8 @@ impl Inner {
                         tally.add("frame delayed", 1);
                     }
                     pipe.send(frame, Some(now + Duration::from_millis(latency)));
-                    if tearing.remove(&(from, to)) {
-                        pipe.tear(random);
+                    if cut_next_frame.remove(&(from, to)) {
+                        pipe.cut_within_frame(random);
                         tally.add("frame torn", 1);
                     }
                 }
@@ -237,18 +238,18 @@ impl Inner {
     }
 }
 
-/// The network as one life of a node calls others over it.
-struct Caller {
-    wire: Wire,
-    life: Life,
+/// The network as one run of a node uses it to connect to others.
+struct Dialer {
+    network: TestNetwork,
+    node_run: NodeRun,
 }
 
-impl Network for Caller {
+impl Network for Dialer {
     fn dial(&self, address: &str) -> Dialing {
-        let (wire, life, address) = (self.wire.clone(), self.life, address.parse());
+        let (network, node_run, address) = (self.network.clone(), self.node_run, address.parse());
         Box::pin(async move {
             sleep(Duration::from_millis(1)).await;
-            match wire.connect(life, address.expect("tests have addresses without names")) {
+            match network.connect(node_run, address.expect("tests have addresses without names")) {
                 Attempt::Connected(stream) => Ok(stream),
                 Attempt::Refused => Err(io::ErrorKind::ConnectionRefused.into()),
                 Attempt::Unanswered => pending().await,
@@ -257,17 +258,17 @@ impl Network for Caller {
     }
 }
 
-/// The port of one life of a node.
-pub(super) struct Listening {
-    wire: Wire,
-    life: Life,
+/// The port of one run of a node.
+pub(super) struct TestListener {
+    network: TestNetwork,
+    node_run: NodeRun,
 }
 
-impl Incoming for Listening {
+impl Incoming for TestListener {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>> {
-        let mut inner = lock(&self.wire.0);
-        match inner.ports.get_mut(&self.life.node) {
-            Some(port) if port.life == self.life => match port.waiting.pop_front() {
+        let mut inner = lock(&self.network.0);
+        match inner.ports.get_mut(&self.node_run.node) {
+            Some(port) if port.node_run == self.node_run => match port.waiting.pop_front() {
                 Some(accepted) => Poll::Ready(Ok(accepted)),
                 None => {
                     port.waker = Some(cx.waker().clone());
@@ -280,14 +281,14 @@ impl Incoming for Listening {
 }
 
 struct Half {
-    wire: Wire,
+    network: TestNetwork,
     pipe: u64,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl Drop for Half {
     fn drop(&mut self) {
-        let mut inner = lock(&self.wire.0);
+        let mut inner = lock(&self.network.0);
         if let Some(pipe) = inner.pipes.get_mut(&self.pipe)
             && pipe.is_dropped()
         {
@@ -300,8 +301,8 @@ struct ReadHalf(Half);
 
 impl Drop for ReadHalf {
     fn drop(&mut self) {
-        if let Some(pipe) = lock(&self.0.wire.0).pipes.get_mut(&self.0.pipe) {
-            pipe.reader_is_gone();
+        if let Some(pipe) = lock(&self.0.network.0).pipes.get_mut(&self.0.pipe) {
+            pipe.on_reader_dropped();
         }
     }
 }
@@ -314,7 +315,7 @@ impl AsyncRead for ReadHalf {
     ) -> Poll<io::Result<()>> {
         loop {
             let reading = {
-                let mut guard = lock(&self.0.wire.0);
+                let mut guard = lock(&self.0.network.0);
                 let Inner { pipes, random, .. } = &mut *guard;
                 let pipe = pipes.get_mut(&self.0.pipe).expect("a pipe outlives its halves");
                 pipe.read(Instant::now(), random, buffer, cx.waker())
@@ -339,8 +340,8 @@ struct WriteHalf(Half);
 
 impl Drop for WriteHalf {
     fn drop(&mut self) {
-        if let Some(pipe) = lock(&self.0.wire.0).pipes.get_mut(&self.0.pipe) {
-            pipe.writer_is_gone();
+        if let Some(pipe) = lock(&self.0.network.0).pipes.get_mut(&self.0.pipe) {
+            pipe.on_writer_dropped();
         }
     }
 }
@@ -351,7 +352,7 @@ impl AsyncWrite for WriteHalf {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut guard = lock(&self.0.wire.0);
+        let mut guard = lock(&self.0.network.0);
         let Inner { pipes, random, .. } = &mut *guard;
         let pipe = pipes.get_mut(&self.0.pipe).expect("a pipe outlives its halves");
         let written = std::task::ready!(pipe.write(bytes, random, cx.waker()));

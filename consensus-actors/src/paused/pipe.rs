@@ -1,4 +1,4 @@
-//! One direction of a connection: frames on their way, each with the moment at which it arrives.
+//! One direction of a connection: the frames in transit, each with the time at which it arrives.
 
 use std::{
     collections::VecDeque,
@@ -8,9 +8,9 @@ use std::{
 
 use tokio::{io::ReadBuf, time::Instant};
 
-use super::{network::Life, random::Random};
+use super::{network::NodeRun, random::Random};
 
-/// What may be on its way; beyond, a writer waits as a full socket makes it wait.
+/// How many bytes may be in transit. Beyond that, a writer has to wait, as with a full socket.
 const BYTES_MAX: usize = 64 << 10;
 
 /// Bytes before a frame's body, of which the first four are its length.
@@ -19,14 +19,14 @@ pub(super) const HEADER_BYTES: usize = 12;
 /// One direction of a connection.
 #[derive(Debug)]
 pub(super) struct Pipe {
-    from: Life,
-    to: Life,
-    way: Way,
-    /// What was written of the frame that is not whole yet.
+    from: NodeRun,
+    to: NodeRun,
+    direction: Direction,
+    /// The bytes that were written of an incomplete frame.
     written: Vec<u8>,
-    /// Frames in order, each due at some moment or held back.
+    /// The frames in order, each with the time at which it arrives, or `None` if it is held.
     frames: VecDeque<(Option<Instant>, Vec<u8>)>,
-    /// How much of the first one is read.
+    /// How much of the first frame was read.
     read: usize,
     bytes: usize,
     state: State,
@@ -35,39 +35,39 @@ pub(super) struct Pipe {
     halves: u8,
 }
 
-/// Which of a connection's directions a pipe is.
+/// The direction of a pipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Direction {
     /// From the caller.
-    There,
+    FromCaller,
     /// To the caller.
-    Back,
+    ToCaller,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Open,
-    /// Nothing follows what is on its way.
+    /// Nothing follows the frames in transit.
     Ended,
     Reset,
-    /// An end is dead, and the other does not know.
+    /// One end has crashed, and the other does not know it.
     Silent,
 }
 
-/// What reading comes to.
+/// The result of reading.
 pub(super) enum Reading {
     Done(io::Result<()>),
-    /// Nothing is there before this moment, if it is known.
+    /// Nothing can be read before this time, if it is known.
     Wait(Option<Instant>),
 }
 
 impl Pipe {
-    /// Makes the pipe of a new connection.
-    pub(super) fn new(from: Life, to: Life, way: Way) -> Self {
+    /// Creates the pipe of a new connection.
+    pub(super) fn new(from: NodeRun, to: NodeRun, direction: Direction) -> Self {
         Self {
             from,
             to,
-            way,
+            direction,
             written: Vec::new(),
             frames: VecDeque::new(),
             read: 0,
@@ -91,7 +91,7 @@ impl Pipe {
         self.reader.take().into_iter().chain(self.writer.take()).for_each(Waker::wake);
     }
 
-    /// Takes what fits, or some of it.
+    /// Accepts the bytes, or some of them.
     pub(super) fn write(
         &mut self,
         bytes: &[u8],
@@ -106,14 +106,14 @@ impl Pipe {
                 Poll::Pending
             }
             State::Open => {
-                let taken = some_of(bytes.len(), random);
+                let taken = partial_length(bytes.len(), random);
                 self.written.extend_from_slice(&bytes[..taken]);
                 Poll::Ready(Ok(taken))
             }
         }
     }
 
-    /// Returns the next frame that was written whole.
+    /// Returns the next frame that is complete.
     pub(super) fn next_written(&mut self) -> Option<Vec<u8>> {
         let length = self.written.first_chunk::<4>().copied().map(u32::from_le_bytes)?;
         let length = HEADER_BYTES + length as usize;
@@ -124,10 +124,10 @@ impl Pipe {
         Some(std::mem::replace(&mut self.written, rest))
     }
 
-    /// Puts a frame on its way, behind those before it.
+    /// Sends a frame, which arrives after those before it.
     pub(super) fn send(&mut self, frame: Vec<u8>, due: Option<Instant>) {
         let last = self.frames.back().map_or(due, |(last, _)| *last);
-        // What is held back holds back what follows.
+        // A held frame also holds those after it.
         let due = due.zip(last).map(|(due, last)| due.max(last));
         self.bytes += frame.len();
         self.frames.push_back((due, frame));
@@ -136,7 +136,7 @@ impl Pipe {
         }
     }
 
-    /// Lets everything that was held back arrive at `due`; returns how many frames that are.
+    /// Lets all held frames arrive at `due`. Returns how many there are.
     pub(super) fn release(&mut self, due: Instant) -> u64 {
         let mut released = 0;
         for (held, _) in self.frames.iter_mut().filter(|(due, _)| due.is_none()) {
@@ -149,7 +149,7 @@ impl Pipe {
         released
     }
 
-    /// Reads what has arrived, or some of it.
+    /// Reads the bytes that have arrived, or some of them.
     pub(super) fn read(
         &mut self,
         now: Instant,
@@ -161,7 +161,7 @@ impl Pipe {
             (State::Reset, _) => Reading::Done(Err(io::ErrorKind::ConnectionReset.into())),
             (_, Some((Some(due), frame))) if *due <= now => {
                 let rest = &frame[self.read..];
-                let taken = some_of(rest.len().min(buffer.remaining()), random);
+                let taken = partial_length(rest.len().min(buffer.remaining()), random);
                 buffer.put_slice(&rest[..taken]);
                 self.read += taken;
                 if self.read == frame.len() {
@@ -181,23 +181,23 @@ impl Pipe {
         }
     }
 
-    /// Ends the connection at once, for both ends.
+    /// Resets the connection, which ends at once for both ends.
     pub(super) fn reset(&mut self) {
         self.state = State::Reset;
         self.frames.clear();
         self.wake();
     }
 
-    /// Takes note that an end is dead. What it had sent arrives, with nothing behind it, or with
-    /// the end of the connection; what was sent to it is lost.
-    pub(super) fn lose(&mut self, dead: Life, silently: bool) {
-        if (self.from != dead && self.to != dead) || self.state == State::Reset {
+    /// Handles the crash of an end. What this end had sent still arrives. Then comes the end of the
+    /// connection, or nothing if the crash is silent. What was sent to this end is lost.
+    pub(super) fn on_crash(&mut self, crashed: NodeRun, silently: bool) {
+        if (self.from != crashed && self.to != crashed) || self.state == State::Reset {
             return;
         }
-        if self.to == dead && !silently {
+        if self.to == crashed && !silently {
             return self.reset();
         }
-        if self.to == dead {
+        if self.to == crashed {
             self.frames.clear();
         }
         self.written.clear();
@@ -205,21 +205,22 @@ impl Pipe {
         self.wake();
     }
 
-    /// A machine that is back answers with a reset what comes to it over a connection of its former
-    /// life. Over one that it made itself nothing comes, for callees only listen: they never know.
-    pub(super) fn notice_restart(&mut self, life: Life) {
-        let Self { from, to, way, .. } = *self;
-        let callee = match way {
-            Way::There => to,
-            Way::Back => from,
+    /// Handles the restart of a machine. If a peer sends to it over a connection to its former run,
+    /// the machine answers with a reset. The callee of a connection only listens. So a connection
+    /// that the former run had made itself stays open, and the callee never notices.
+    pub(super) fn on_restart(&mut self, node_run: NodeRun) {
+        let Self { from, to, direction, .. } = *self;
+        let callee = match direction {
+            Direction::FromCaller => to,
+            Direction::ToCaller => from,
         };
-        if callee.node == life.node && callee.generation < life.generation {
+        if callee.node == node_run.node && callee.generation < node_run.generation {
             self.reset();
         }
     }
 
-    /// Ends the connection within the last frame, of which the first part arrives.
-    pub(super) fn tear(&mut self, random: &mut Random) {
+    /// Ends the connection within the last frame. Only the first part of this frame arrives.
+    pub(super) fn cut_within_frame(&mut self, random: &mut Random) {
         let unread = if self.frames.len() == 1 { self.read } else { 0 };
         if let Some((_, last)) = self.frames.back_mut() {
             let kept = random.between(unread as u64 + 1, last.len() as u64 - 1) as usize;
@@ -230,27 +231,28 @@ impl Pipe {
         self.wake();
     }
 
-    pub(super) fn reader_is_gone(&mut self) {
+    pub(super) fn on_reader_dropped(&mut self) {
         if self.state != State::Silent {
             self.reset();
         }
     }
 
-    pub(super) fn writer_is_gone(&mut self) {
+    pub(super) fn on_writer_dropped(&mut self) {
         if self.state == State::Open {
             self.state = State::Ended;
             self.wake();
         }
     }
 
-    /// Counts the halves that are dropped; true at the last.
+    /// Counts the halves that are dropped. Returns true for the last one.
     pub(super) fn is_dropped(&mut self) -> bool {
         self.halves -= 1;
         self.halves == 0
     }
 }
 
-/// A socket takes and gives less than it is asked for now and then.
-fn some_of(length: usize, random: &mut Random) -> usize {
+/// Returns how many bytes to read or write. Now and then this is less than requested, as with a
+/// socket.
+fn partial_length(length: usize, random: &mut Random) -> usize {
     if length > 1 && random.chance(30) { random.between(1, length as u64) as usize } else { length }
 }

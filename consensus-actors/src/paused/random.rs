@@ -1,4 +1,4 @@
-//! Chance from a seed, and a hash of all that came of it.
+//! Random numbers from a seed, and a hash of the events that they led to.
 
 use twox_hash::XxHash3_64;
 
@@ -7,7 +7,7 @@ use twox_hash::XxHash3_64;
 pub(super) struct Random(u64);
 
 impl Random {
-    /// Makes the sequence of `seed`.
+    /// Creates the sequence of `seed`.
     pub(super) fn new(seed: u64) -> Self {
         Self(seed)
     }
@@ -26,7 +26,7 @@ impl Random {
         low + self.next() % (high - low + 1)
     }
 
-    /// Comes true so often in a thousand.
+    /// Returns true in `thousandths` of a thousand cases.
     pub(super) fn chance(&mut self, thousandths: u64) -> bool {
         self.next() % 1_000 < thousandths
     }
@@ -36,7 +36,7 @@ impl Random {
         of[self.between(0, of.len() as u64 - 1) as usize]
     }
 
-    /// Starts a sequence of its own.
+    /// Starts an independent sequence.
     pub(super) fn fork(&mut self) -> Self {
         Self(self.next())
     }

@@ -1,4 +1,4 @@
-//! Clients that are no members, and behave as none of ours would.
+//! Tests with external clients that behave as no client of this framework does.
 
 use std::{io, rc::Rc, time::Duration};
 
@@ -14,49 +14,48 @@ use tokio::{
 
 use super::{
     callers,
-    chronicle::Chronicle,
+    chronicle::greeting,
     history::Ask,
-    named::{end, entry, three},
     network::address,
     paused,
+    single_cases::{entry, stop_all, three_nodes},
     world::{GROUP, World, client},
 };
 use crate::transport::{
-    FRAME_BYTES_MAX, Kind,
-    client_handshake::{self, Greeting},
-    framed_connection::{FramedConnection, Turn},
+    FRAME_BYTES_MAX, Kind, client_handshake,
+    framed_connection::{Event, FramedConnection},
     put_item,
 };
 
 /// Connects to a node as a client that does nothing by itself.
-async fn visit(world: &World, node: u64) -> FramedConnection {
-    let network = world.wire.of(client(1));
+async fn connect_raw(world: &World, node: u64) -> FramedConnection {
+    let network = world.network.of(client(1));
     let mut stream = network.dial(&address(node).to_string()).await.expect("the node is there");
-    let greeting = Greeting::new::<Chronicle>(GROUP);
+    let greeting = greeting(GROUP);
     let admitted = client_handshake::call(&mut stream, &greeting).await.expect("it answers");
     admitted.expect("it takes clients");
     FramedConnection::new(stream, FRAME_BYTES_MAX)
 }
 
-/// Writes frame after frame until the node takes no more, and reads nothing; returns how many it
-/// took, and what became of the connection if it did not stay open.
-async fn flood(
-    visitor: &mut FramedConnection,
+/// Writes frames until the node accepts no more, and reads nothing. Returns how many frames the
+/// node accepted, and the error if the connection was closed.
+async fn write_until_blocked(
+    connection: &mut FramedConnection,
     requests: u64,
     request: &Request,
     patience: Duration,
 ) -> (u64, Option<io::Error>) {
     let (mut taken, mut attempt) = (0, 0);
     loop {
-        visitor.say(|body| {
+        connection.write_frame(|body| {
             for _ in 0..requests {
                 attempt += 1;
                 let attempted = Attempted { attempt: Attempt(attempt), request: request.clone() };
                 put_item(body, GroupId::named(GROUP), Kind::Request, &attempted);
             }
         });
-        while visitor.is_writing() {
-            match timeout(patience, visitor.next(false)).await {
+        while connection.is_writing() {
+            match timeout(patience, connection.next(false)).await {
                 Ok(Ok(_)) => {}
                 Ok(Err(error)) => return (taken, Some(error)),
                 Err(_) => return (taken, None),
@@ -66,20 +65,21 @@ async fn flood(
     }
 }
 
-// Goal: a client that asks and never reads is left in seconds, and keeps nobody waiting meanwhile.
+// Goal: a client that sends requests and never reads is disconnected within seconds. Meanwhile, no
+// other client has to wait.
 #[test]
-fn client_that_never_reads_is_left() {
+fn client_that_never_reads_is_disconnected() {
     paused(async {
-        let (world, leader, _) = three().await;
+        let (world, leader, _) = three_nodes().await;
         let other = world.connect(2).await;
-        let mut visitor = visit(&world, leader).await;
+        let mut connection = connect_raw(&world, leader).await;
         let begun = Instant::now();
         let flooding = spawn_local(async move {
             let query = Request::Query {
                 query: Bytes::from_static(b"no query"),
                 level: ReadLevel::Linearizable,
             };
-            flood(&mut visitor, 200, &query, Duration::from_secs(60)).await
+            write_until_blocked(&mut connection, 200, &query, Duration::from_secs(60)).await
         });
         let mut name = 0;
         while !flooding.is_finished() {
@@ -95,47 +95,48 @@ fn client_that_never_reads_is_left() {
         ended.expect("the connection is closed");
         let took = begun.elapsed();
         assert!(took > Duration::from_secs(5) && took < Duration::from_secs(15), "{took:?}");
-        end(&world);
+        stop_all(&world);
     });
 }
 
-// Goal: what a client may have on its way is bounded: the node reads no more before it has
-// answered.
-// Method: no answer can be given, since the leader's followers are gone.
+// Goal: the requests of a client without an answer are limited. Beyond the limit, the node stops
+// reading.
+// Method: stop the leader's followers, so that no request can be answered.
 #[test]
-fn requests_on_their_way_are_bounded() {
+fn requests_in_flight_are_limited() {
     paused(async {
-        let (world, leader, _) = three().await;
+        let (world, leader, _) = three_nodes().await;
         world.ids().into_iter().filter(|node| *node != leader).for_each(|node| {
-            world.bury(node, true);
+            world.crash(node, true);
         });
-        let mut visitor = visit(&world, leader).await;
+        let mut connection = connect_raw(&world, leader).await;
         let command = Request::Propose(entry(1, 100 << 10));
-        let (taken, ended) = flood(&mut visitor, 1, &command, Duration::from_secs(1)).await;
+        let (taken, ended) =
+            write_until_blocked(&mut connection, 1, &command, Duration::from_secs(1)).await;
         assert!(ended.is_none(), "the node only stops to read: {ended:?}");
         assert!((70..=100).contains(&taken), "{taken} requests of 100 KiB are on their way");
-        assert!(world.living(leader).is_some());
-        end(&world);
+        assert!(world.running_node(leader).is_some());
+        stop_all(&world);
     });
 }
 
-// Goal: a client that says nothing is left in time, one that asks where the leader is now and then
-// is not; and whoever asks is told.
+// Goal: a client that sends nothing is disconnected after a while. A client that asks now and then
+// where the leader is stays connected, and gets an answer each time.
 #[test]
-fn silent_client_is_left() {
+fn silent_client_is_disconnected() {
     paused(async {
-        let (world, leader, _) = three().await;
+        let (world, leader, _) = three_nodes().await;
         let stays = |asks: bool| {
             let world = Rc::clone(&world);
             async move {
-                let mut visitor = visit(&world, leader).await;
+                let mut connection = connect_raw(&world, leader).await;
                 let (begun, mut told) = (Instant::now(), 0);
                 while begun.elapsed() < Duration::from_secs(100) {
-                    match timeout(Duration::from_secs(20), visitor.next(true)).await {
-                        Ok(Ok(Turn::Heard(_))) => told += 1,
-                        Ok(Ok(Turn::Said)) => {}
-                        Ok(Ok(Turn::Ended) | Err(_)) => break,
-                        Err(_) if asks => visitor.say(|_| {}),
+                    match timeout(Duration::from_secs(20), connection.next(true)).await {
+                        Ok(Ok(Event::Received(_))) => told += 1,
+                        Ok(Ok(Event::Written)) => {}
+                        Ok(Ok(Event::Ended) | Err(_)) => break,
+                        Err(_) if asks => connection.write_frame(|_| {}),
                         Err(_) => {}
                     }
                 }
@@ -147,6 +148,6 @@ fn silent_client_is_left() {
         assert_eq!(told, 1, "it was told on arrival where the leader is");
         let (stayed, told) = stays(true).await;
         assert!(stayed >= Duration::from_secs(100) && told >= 5, "{stayed:?}, {told}");
-        end(&world);
+        stop_all(&world);
     });
 }

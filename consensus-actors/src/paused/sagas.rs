@@ -1,5 +1,6 @@
-//! Sagas of clusters under a paused clock, with faults from seeds: their executors crash, are
-//! parted from the others, stand still and hand over, and each effect comes about once.
+//! Tests of sagas on clusters under a paused clock, with faults from seeds. The nodes that run the
+//! sagas crash, are separated from the others, are paused, and hand over. Each effect must happen
+//! once.
 
 use std::{rc::Rc, time::Duration};
 
@@ -10,48 +11,47 @@ use tokio::{
 
 use super::{
     RECOVERY, SEED,
-    agency::Agency,
-    disk::Trap,
+    disk::PlannedFailure,
     faults,
-    network::Parting,
-    paused,
+    network::PartitionMode,
+    paused, print_failed_seed,
     random::{Random, Trace},
+    saga_cluster::SagaCluster,
     tally::Tally,
-    tell_seeds,
-    trips::{Errand, STEPS, UNDONE},
+    trips::{EmptySaga, STEPS, UNDONE},
 };
 use crate::{
     Protocol,
     saga::{Saga, StepId},
 };
 
-/// How many clusters carry sagas out under each protocol; `PAUSED_SAGA_SEEDS` has it be more.
+/// How many clusters run sagas under each protocol. `PAUSED_SAGA_SEEDS` sets another number.
 const SEEDS: u64 = 2;
 
-/// Torments the cluster of `seed` while it carries trips out.
+/// Runs trips on the cluster of `seed` with random faults.
 fn run(seed: u64, protocol: Protocol) -> (Trace, Tally) {
-    tell_seeds();
+    print_failed_seed();
     SEED.set(Some(seed));
     let seen = paused(async {
         let mut random = Random::new(seed);
-        let agency = Agency::open(random.pick(&[3, 3, 5]), protocol, random.fork()).await;
-        let callers = (0..4).map(|caller| spawn_local(Rc::clone(&agency).call(caller)));
+        let cluster = SagaCluster::open(random.pick(&[3, 3, 5]), protocol, random.fork()).await;
+        let callers = (0..4).map(|caller| spawn_local(Rc::clone(&cluster).call(caller)));
         let mut tasks: Vec<_> = callers.collect();
-        tasks.push(spawn_local(Rc::clone(&agency).transfer(60_000)));
-        faults::torment(&agency.world, random.fork()).await;
-        agency.over.set(true);
+        tasks.push(spawn_local(Rc::clone(&cluster).transfer(60_000)));
+        faults::inject_faults(&cluster.world, random.fork()).await;
+        cluster.over.set(true);
         for task in tasks {
             task.await.expect("it comes to an end");
         }
-        agency.settle().await;
-        agency.end()
+        cluster.check_end().await;
+        cluster.stop()
     });
     SEED.set(None);
     seen
 }
 
-/// Torments clusters of some seeds, or that of the only one.
-fn torment(protocol: Protocol) {
+/// Runs the clusters of some seeds with random faults, or only that of `PAUSED_SEED`.
+fn run_seeds(protocol: Protocol) {
     let number = |name| std::env::var(name).ok().map(|it| it.parse().expect("it is a number"));
     let mut tally = Tally::default();
     match number("PAUSED_SEED") {
@@ -66,7 +66,7 @@ fn torment(protocol: Protocol) {
     }
 }
 
-/// What must have happened in all runs together, at the least.
+/// How often each event must have happened in all runs together, at least.
 const ENOUGH: [(&str, u64); 9] = [
     ("caller gone", 100),
     ("caller told", 200),
@@ -79,216 +79,216 @@ const ENOUGH: [(&str, u64); 9] = [
     ("transfer", 10),
 ];
 
-// Goal: whatever befalls the nodes that carry sagas out (crashes, partitions, pauses, bad disks,
-// wrong clocks, transfers), each saga ends whole, each effect comes about once, no deadline is
-// early, and all replicas hold the same; callers that go away change nothing for theirs.
+// Goal: whatever happens to the nodes that run sagas (crashes, partitions, pauses, bad disks, wrong
+// clocks, transfers), each saga ends completely, each effect happens once, no deadline is early,
+// and all replicas have the same state. A saga is not affected if its caller stops waiting.
 // Method: clusters of three or five nodes for ten virtual minutes each, from seeds.
 #[test]
 fn s35_sagas_end_whole_under_faults() {
-    torment(Protocol::Raft);
+    run_seeds(Protocol::Raft);
 }
 
 // Goal: the same holds under Multi-Paxos.
 #[test]
 fn s35_sagas_end_whole_under_faults_of_multi_paxos() {
-    torment(Protocol::MultiPaxos);
+    run_seeds(Protocol::MultiPaxos);
 }
 
-// Goal: a seed of sagas stands for one run, too.
+// Goal: the seed also determines a run with sagas.
 #[test]
 fn same_seed_same_sagas() {
     assert_eq!(run(7, Protocol::Raft), run(7, Protocol::Raft));
 }
 
-// Goal: when the lead goes from node to node during every step and every compensation, each effect
-// comes about once.
-// Method: transfers all the time, until every step and every compensation was asked for by two
-// nodes.
+// Goal: if the leader changes during every step and every compensation, each effect happens once.
+// Method: transfer the lead all the time, until two nodes have requested every step and every
+// compensation.
 #[test]
 fn s35_leader_changes_in_every_step() {
     for protocol in Protocol::ALL {
         paused(async {
-            let agency = Agency::open(3, protocol, Random::new(35)).await;
-            let callers = (0..4).map(|caller| spawn_local(Rc::clone(&agency).call(caller)));
+            let cluster = SagaCluster::open(3, protocol, Random::new(35)).await;
+            let callers = (0..4).map(|caller| spawn_local(Rc::clone(&cluster).call(caller)));
             let mut tasks: Vec<_> = callers.collect();
-            tasks.push(spawn_local(Rc::clone(&agency).transfer(1_500)));
+            tasks.push(spawn_local(Rc::clone(&cluster).transfer(1_500)));
             let actions = (0..STEPS).map(|step| (StepId(step), false));
             let all = actions.chain((0..UNDONE).map(|step| (StepId(step), true))).collect();
             let due = Instant::now() + Duration::from_secs(3_600);
-            while agency.services.handed_over() != all {
-                assert!(Instant::now() < due, "only {:?}", agency.services.handed_over());
+            while cluster.services.handed_over() != all {
+                assert!(Instant::now() < due, "only {:?}", cluster.services.handed_over());
                 sleep(Duration::from_secs(1)).await;
             }
-            agency.over.set(true);
+            cluster.over.set(true);
             for task in tasks {
                 task.await.expect("it comes to an end");
             }
-            agency.settle().await;
-            agency.end();
+            cluster.check_end().await;
+            cluster.stop();
         });
     }
 }
 
-// Goal: wall clocks that jump by an hour, either way, bring no deadline nearer and cost nobody the
-// lead: all trips end as they would have.
-// Method: the clocks of all nodes jump to and fro every second, for so long that a deadline that
-// goes by them would have passed.
+// Goal: if wall clocks jump by an hour in either direction, no deadline comes earlier and no leader
+// loses its lead. All trips end as without the jumps.
+// Method: the clocks of all nodes jump every second. This lasts so long that a deadline by these
+// clocks would have passed.
 #[test]
 fn s37_clock_jumps_change_nothing() {
     for protocol in Protocol::ALL {
         paused(async {
-            let agency = Agency::open(3, protocol, Random::new(37)).await;
-            let leader = agency.leader().await;
-            agency.order_many(0..40).await;
+            let cluster = SagaCluster::open(3, protocol, Random::new(37)).await;
+            let leader = cluster.leader().await;
+            cluster.order_many(0..40).await;
             for second in 0..60 {
-                for node in agency.world.ids() {
+                for node in cluster.world.ids() {
                     let hour = [0, 3_600_000, -3_600_000][((second + node) % 3) as usize];
-                    agency.world.set_wall(node, hour);
+                    cluster.world.set_wall(node, hour);
                 }
                 sleep(Duration::from_secs(1)).await;
             }
-            assert_eq!(agency.leader().await, leader);
-            agency.settle().await;
-            let tally = agency.end().1;
+            assert_eq!(cluster.leader().await, leader);
+            cluster.check_end().await;
+            let tally = cluster.stop().1;
             assert_eq!(tally.of("trip completed") + tally.of("trip refused"), 40);
             assert_eq!(tally.of("trip too late"), 0);
         });
     }
 }
 
-// Goal: sagas that the node in charge does not know are stuck, visibly, and go on by themselves as
-// soon as a node is there that knows all that are needed, whether it was there before or is
-// started.
-// Method: a node that knows trips has others lead that do not; then it dies while trips are under
-// way, and another is started anew, with what it lacked.
+// Goal: sagas whose types the leader has not registered are reported as stuck. They continue by
+// themselves as soon as a node leads that has registered all of them, whether it was running before
+// or is started later.
+// Method: a node with the types hands over to nodes without them. Then it crashes while trips are
+// running, and another node is restarted with the types.
 #[test]
-fn s14_node_that_knows_takes_over() {
+fn s14_node_with_the_types_takes_over() {
     for protocol in Protocol::ALL {
         paused(async {
-            let agency = Agency::open_but((3, &[2, 3]), protocol, Random::new(14)).await;
-            let knows = agency.of(1).expect("it lives");
+            let cluster = SagaCluster::open_but((3, &[2, 3]), protocol, Random::new(14)).await;
+            let knows = cluster.sagas_of(1).expect("it is running");
             knows.transfer(Some(2)).deadline("60s").await.expect("it is fit to lead");
-            let run = knows.start_once("0", agency.order(0)).await.expect("it serves");
+            let run = knows.start_once("0", cluster.order(0)).await.expect("it serves");
             let told = run.wait().await.expect("it serves");
             let Saga::Stuck { step: None, cause, .. } = told else { panic!("{told:?}") };
-            assert!(cause.contains("on the node in charge; register the type"), "{cause}");
+            assert!(cause.contains("on the executor; register the type"), "{cause}");
             let stuck = knows.stuck(None).await.expect("it serves");
             assert_eq!(stuck.iter().map(|it| it.id).collect::<Vec<_>>(), [run.id()]);
-            agency.await_end(1).await;
-            assert_eq!(agency.leader().await, 1);
+            cluster.await_end(1).await;
+            assert_eq!(cluster.leader().await, 1);
 
-            agency.order_many(1..10).await;
-            agency.world.bury(1, true);
-            let ignorant = agency.of(agency.leader().await).expect("it lives");
-            while ignorant.stuck(None).await.map_or(0, |stuck| stuck.len()) == 0 {
+            cluster.order_many(1..10).await;
+            cluster.world.crash(1, true);
+            let without_trips = cluster.sagas_of(cluster.leader().await).expect("it is running");
+            while without_trips.stuck(None).await.map_or(0, |stuck| stuck.len()) == 0 {
                 sleep(Duration::from_secs(1)).await;
             }
-            agency.ignorant.borrow_mut().clear();
-            agency.world.bury(3, false);
-            agency.world.start(3).await;
-            agency.await_end(3).await;
-            agency.world.start(1).await;
-            agency.world.bury(2, false);
-            agency.world.start(2).await;
-            agency.settle().await;
-            agency.end();
+            cluster.without_trips.borrow_mut().clear();
+            cluster.world.crash(3, false);
+            cluster.world.start(3).await;
+            cluster.await_end(3).await;
+            cluster.world.start(1).await;
+            cluster.world.crash(2, false);
+            cluster.world.start(2).await;
+            cluster.check_end().await;
+            cluster.stop();
         });
     }
 }
 
-// Goal: what a saga of three steps costs that is alone on three nodes is what the documentation
-// says: commands to the group of the logs, syncs of each disk, frames between nodes.
-// Method: it is started where the sagas are carried out, and its steps have nothing to do.
+// Goal: a single saga of three steps on three nodes costs what the documentation says: commands to
+// the group of the logs, syncs of each disk, frames between nodes.
+// Method: start the saga on the leader. Its steps do nothing.
 #[test]
-fn lone_saga_costs_what_is_said() {
+fn saga_costs_what_is_documented() {
     for (protocol, seed) in Protocol::ALL.into_iter().zip([2, 3]) {
         paused(async {
-            let agency = Agency::open(3, protocol, Random::new(seed)).await;
-            let leader = agency.leader().await;
-            let sagas = agency.of(leader).expect("it lives");
-            let errand = async || {
-                let run = sagas.start(Errand).await.expect("it serves");
+            let cluster = SagaCluster::open(3, protocol, Random::new(seed)).await;
+            let leader = cluster.leader().await;
+            let sagas = cluster.sagas_of(leader).expect("it is running");
+            let run_empty_saga = async || {
+                let run = sagas.start(EmptySaga).await.expect("it serves");
                 assert_eq!(run.wait().await.expect("it ends"), Saga::Completed(2));
             };
-            errand().await;
+            run_empty_saga().await;
             sleep(Duration::from_secs(5)).await;
             let seen = || {
-                let committed = agency.world.status(leader).expect("it lives").committed.0;
-                let disks = agency.world.ids().into_iter();
-                let disks = disks.map(|node| agency.world.platter(node).seen().1.of("sync"));
-                let frames = agency.world.seen().1.of("frame");
+                let committed = cluster.world.status(leader).expect("it is running").committed.0;
+                let disks = cluster.world.ids().into_iter();
+                let disks = disks.map(|node| cluster.world.disk(node).seen().1.of("sync"));
+                let frames = cluster.world.seen().1.of("frame");
                 [committed, frames].into_iter().chain(disks).collect::<Vec<u64>>()
             };
             let before = seen();
-            errand().await;
-            // The last write reaches the other nodes behind the answer.
+            run_empty_saga().await;
+            // The last write reaches the other nodes after the answer was returned.
             sleep(Duration::from_millis(40)).await;
             let spent = seen().into_iter().zip(before).map(|(after, before)| after - before);
-            // It is begun; then comes a write before each step, and one behind the last. Each goes
-            // to two nodes, which answer. With other seeds two answers may share a frame.
+            // There is one write for the start of the saga, one before each step, and one after the
+            // last step. Each is sent to two nodes, which answer. With other seeds, two answers may
+            // share a frame.
             assert_eq!(spent.collect::<Vec<_>>(), [5, 20, 5, 5, 5], "{protocol:?}");
-            agency.end();
+            cluster.stop();
         });
     }
 }
 
-// Goal: an executor that is parted from the majority gets nowhere, and asks for nothing that it had
-// not asked for before; the others end its sagas and those that come, and once the network is whole
-// all hold the same.
-// Method: the leader is isolated among forty trips; what it asked for and what its replica holds
-// are compared a second and two minutes later.
+// Goal: a leader that is separated from the majority makes no progress, and requests nothing that
+// it had not requested before. The other nodes end its sagas and the new ones. When the separation
+// ends, all replicas reach the same state.
+// Method: isolate the leader during forty trips. Compare its requests and the state of its replica
+// after one second and after two minutes.
 #[test]
-fn s36_parted_executor_asks_for_nothing_new() {
+fn s36_partitioned_executor_requests_nothing_new() {
     for protocol in Protocol::ALL {
         paused(async {
-            let agency = Agency::open(3, protocol, Random::new(36)).await;
-            agency.order_many(0..40).await;
-            let old = agency.leader().await;
-            let others = agency.world.ids().into_iter().filter(|node| *node != old);
+            let cluster = SagaCluster::open(3, protocol, Random::new(36)).await;
+            cluster.order_many(0..40).await;
+            let old = cluster.leader().await;
+            let others = cluster.world.ids().into_iter().filter(|node| *node != old);
             let pairs = others.flat_map(|node| [(old, node), (node, old)]).collect::<Vec<_>>();
-            agency.world.wire.part(&pairs, Parting::Lose);
+            cluster.world.network.partition(&pairs, PartitionMode::Lose);
             sleep(Duration::from_secs(1)).await;
-            let stale = agency.of(old).expect("it lives");
-            let then = (agency.services.asked_by(old), stale.replica().await);
+            let stale = cluster.sagas_of(old).expect("it is running");
+            let then = (cluster.services.asked_by(old), stale.replica().await);
             sleep(Duration::from_secs(30)).await;
-            let leader = agency.leader().await;
+            let leader = cluster.leader().await;
             assert_ne!(leader, old, "the majority goes on");
-            agency.order_many(40..60).await;
+            cluster.order_many(40..60).await;
             sleep(Duration::from_secs(90)).await;
-            let sagas = agency.of(leader).expect("it lives");
+            let sagas = cluster.sagas_of(leader).expect("it is running");
             assert_eq!(sagas.list(None).await.expect("it serves"), [], "the majority ended all");
-            assert!(then == (agency.services.asked_by(old), stale.replica().await));
+            assert!(then == (cluster.services.asked_by(old), stale.replica().await));
             assert!(!then.0.is_empty(), "it was at work");
-            agency.world.wire.heal();
-            agency.settle().await;
-            agency.end();
+            cluster.world.network.heal();
+            cluster.check_end().await;
+            cluster.stop();
         });
     }
 }
 
-// Goal: a sync that fails ends the node that carries sagas out: nothing is pretended, another goes
-// on, each effect comes about once, and what the node finds on its disk later is no other story.
-// Method: the leader's disk fails at some sync among forty trips, and stays away until all have
-// ended.
+// Goal: a failed sync ends the node that runs the sagas. Another node continues, and each effect
+// happens once. What the failed node later finds on its disk does not contradict this.
+// Method: the leader's disk fails at some sync during forty trips. The node is restarted only when
+// all trips have ended.
 #[test]
 fn s12_failed_sync_ends_the_executor() {
     for (sync, protocol) in [1, 3, 7].into_iter().flat_map(|it| Protocol::ALL.map(|of| (it, of))) {
         paused(async {
-            let agency = Agency::open(3, protocol, Random::new(12 + sync)).await;
-            agency.order_many(0..40).await;
-            let old = agency.leader().await;
-            agency.world.platter(old).set_trap(Trap::FailedSync, sync);
+            let cluster = SagaCluster::open(3, protocol, Random::new(12 + sync)).await;
+            cluster.order_many(0..40).await;
+            let old = cluster.leader().await;
+            cluster.world.disk(old).plan_failure(PlannedFailure::FailedSync, sync);
             let due = Instant::now() + RECOVERY;
-            while agency.world.living(old).is_some() {
+            while cluster.world.running_node(old).is_some() {
                 assert!(Instant::now() < due, "its disk did not fail");
                 sleep(Duration::from_millis(100)).await;
             }
-            assert!(agency.world.platter(old).has_failed());
-            assert_ne!(agency.leader().await, old);
-            agency.await_end(agency.leader().await).await;
-            faults::calm(&agency.world).await;
-            agency.settle().await;
-            let (_, tally) = agency.end();
+            assert!(cluster.world.disk(old).has_failed());
+            assert_ne!(cluster.leader().await, old);
+            cluster.await_end(cluster.leader().await).await;
+            faults::end_all_faults(&cluster.world).await;
+            cluster.check_end().await;
+            let (_, tally) = cluster.stop();
             assert_eq!(tally.of("sync failed"), 1);
         });
     }

@@ -1,4 +1,4 @@
-//! How often what happened.
+//! Counts of events.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Trips: the sagas of paused clusters, and the services that they book at, which are beyond all
-//! nodes and lose, delay and double what they are asked.
+//! Trips, which are the sagas of paused clusters, and the services that they book. The services are
+//! outside all nodes. They lose, delay and duplicate requests.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,14 +28,14 @@ use crate::{
 pub(super) const STEPS: u16 = 5;
 pub(super) const UNDONE: u16 = 3;
 
-/// A trip that is not paid for by then is undone.
+/// A trip that is not paid for within this time is undone.
 pub(super) const DEADLINE: Duration = Duration::from_secs(120);
 
-/// A flight and a room side by side, a seat behind the flight; then they are paid for, then a
-/// letter is sent.
+/// A trip books a flight and a room at the same time, and a seat after the flight. Then it pays for
+/// them, and then it sends a letter.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Trip {
-    /// The step that is refused, if one is.
+    /// The step that the service refuses, if there is one.
     pub(super) refused: Option<u16>,
 }
 
@@ -68,14 +68,14 @@ impl SagaDefinition for Trip {
     fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>> {
         let refuses = self.refused == Some(step.0);
         Box::pin(async move {
-            let reply = cx.get::<Door>().ask(cx.request(), refuses).await;
+            let reply = cx.get::<ServiceClient>().ask(cx.request(), refuses).await;
             reply.map_or(Outcome::Unknown, Outcome::from).encoded()
         })
     }
 
     fn undo<'a>(&'a self, _: StepId, cx: &'a SagaCx, _: Option<Bytes>) -> BoxFuture<'a, Undo> {
         Box::pin(async move {
-            let reply = cx.get::<Door>().ask(cx.request(), false).await;
+            let reply = cx.get::<ServiceClient>().ask(cx.request(), false).await;
             match reply {
                 Some(Guarded::Done(_)) => Undo::Done,
                 Some(Guarded::Rejected(cause)) => Undo::Failed(cause),
@@ -85,11 +85,11 @@ impl SagaDefinition for Trip {
     }
 }
 
-/// Three steps, one after the other, which have nothing to do.
+/// A saga of three steps, one after the other, which do nothing.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Errand;
+pub(super) struct EmptySaga;
 
-impl SagaDefinition for Errand {
+impl SagaDefinition for EmptySaga {
     type Output = u16;
 
     fn graph() -> Graph {
@@ -114,21 +114,21 @@ impl SagaDefinition for Errand {
     }
 }
 
-/// A request on its way.
+/// A request on its way to the services.
 struct Asked {
     of: Request,
     refuses: bool,
     reply: oneshot::Sender<Guarded<u16>>,
 }
 
-/// Where the steps that a node carries out ask.
-pub(super) struct Door {
+/// A node's access to the services.
+pub(super) struct ServiceClient {
     node: u64,
     services: Services,
     to: mpsc::UnboundedSender<Asked>,
 }
 
-impl Door {
+impl ServiceClient {
     async fn ask(&self, of: Request, refuses: bool) -> Option<Guarded<u16>> {
         let (reply, answer) = oneshot::channel();
         lock(&self.services.0).asked.entry(of.key).or_default().insert(self.node);
@@ -137,23 +137,23 @@ impl Door {
     }
 }
 
-/// What the services know, and what came about.
+/// The services: the requests that they know, and the effects that happened.
 #[derive(Clone, Default)]
 pub(super) struct Services(Arc<Mutex<Inner>>);
 
 #[derive(Default)]
 struct Inner {
     guard: Guard,
-    /// How often each was carried out.
+    /// How often each effect happened.
     effects: BTreeMap<EffectKey, u32>,
-    /// Which nodes have asked for it.
+    /// The nodes that have requested each effect.
     asked: BTreeMap<EffectKey, BTreeSet<u64>>,
     tally: Tally,
 }
 
 impl Services {
-    /// Opens them; returns who hands a node its door.
-    pub(super) fn open(mut random: Random) -> (Self, impl Fn(u64) -> Door) {
+    /// Starts the services. Also returns a function that creates a node's access to them.
+    pub(super) fn open(mut random: Random) -> (Self, impl Fn(u64) -> ServiceClient) {
         let (services, (to, mut asked)) = (Self::default(), mpsc::unbounded_channel());
         let at_work = services.clone();
         spawn_local(async move {
@@ -162,11 +162,13 @@ impl Services {
             }
         });
         let of = services.clone();
-        let door = move |node| Door { node, services: of.clone(), to: to.clone() };
-        (services, door)
+        let service_client =
+            move |node| ServiceClient { node, services: of.clone(), to: to.clone() };
+        (services, service_client)
     }
 
-    /// Has a request arrive, later, and perhaps twice, or never; and its reply.
+    /// Handles a request: it arrives later, perhaps twice, or never. The same is true for the
+    /// reply.
     fn serve(&self, Asked { of, refuses, reply }: Asked, mut random: Random) {
         let services = self.clone();
         spawn_local(async move {
@@ -228,21 +230,21 @@ impl Services {
         lock(&self.0).tally.clone()
     }
 
-    /// Returns what a node has asked for.
+    /// Returns the effects that a node has requested.
     pub(super) fn asked_by(&self, node: u64) -> BTreeSet<EffectKey> {
         let inner = lock(&self.0);
         let by = inner.asked.iter().filter(|(_, nodes)| nodes.contains(&node));
         by.map(|(key, _)| *key).collect()
     }
 
-    /// Returns the steps, and compensations, that more than one node has asked for.
+    /// Returns the steps that more than one node has requested. The flag is true for compensations.
     pub(super) fn handed_over(&self) -> BTreeSet<(StepId, bool)> {
         let inner = lock(&self.0);
         let several = inner.asked.iter().filter(|(_, nodes)| nodes.len() > 1);
         several.map(|(key, _)| (key.step, key.op == Op::Undo)).collect()
     }
 
-    /// Demands that a saga came about whole, each effect of it once.
+    /// Checks that a saga ended completely, and that each of its effects happened once.
     pub(super) fn check(&self, saga: SagaId, ended: &Saga<u16>) {
         let inner = lock(&self.0);
         let count = |step, op| {

@@ -21,121 +21,124 @@ use consensus_core::{
 use tokio::{sync::oneshot, task::LocalSet, time::Instant};
 
 use super::{
-    chronicle::Chronicle,
-    disk::Platter,
+    chronicle::{Chronicle, greeting},
+    disk::TestDisk,
     history::History,
-    network::{Life, Wire, address},
-    pulse::Pulse,
+    network::{NodeRun, TestNetwork, address},
     random::{Random, Trace},
+    run_state::RunState,
     tally::Tally,
 };
 use crate::{
     Client, Node, Placement, Protocol, Replica,
-    archive::{Archive, ShelfDisk, SnapshotDisks, Workers},
-    clock::{Calendar, NodeClock},
+    archive::{Archive, SnapshotDisk, SnapshotDisks, Workers},
+    client::{
+        pending_call::CallSender,
+        remote::{self, ConnectionTask},
+    },
+    clock::{NodeClock, TimeSource},
     config::{Size, table::APPEND_BYTES_MAX},
-    inbox::CallSender,
     journal::{JournalActor, NodeDisk, Records},
     node::launch::{NodeDeps, assemble},
-    remote::{self, ConnectionTask},
     sync::lock,
     transport::{
         Clearance, Disks, FailureDetector, Features, Identity, Links, Peer, PeerTable, Reports,
-        Store, client_handshake::Greeting,
+        Store,
     },
 };
-use skewed::Skewed;
+use skewed::SkewedClock;
 
 /// The name of the group that every node hosts.
 pub(super) const GROUP: &str = "chronicle";
 
-/// Long, so that little happens in a minute.
+/// Long, so that few events happen in a minute.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(5_000);
 const HEARTBEAT: Duration = Duration::from_millis(1_500);
 pub(super) const TICK: Duration = Duration::from_millis(250);
 
-/// Numbers of clients that are no members begin here, where the network has no node.
+/// The network numbers of external clients start here, above those of all nodes.
 const CLIENTS: u64 = 100;
 
-/// Short, so that segments begin and the disk can be found full, and longer than what a follower
-/// may lack.
+/// Short, so that new segments are needed and a full disk is noticed. Still longer than what a
+/// follower may lack.
 const SEGMENT_BYTES: usize = 128 << 10;
 
 /// A cluster under test.
 pub(super) struct World {
-    pub(super) wire: Wire,
+    pub(super) network: TestNetwork,
     pub(super) history: RefCell<History>,
     pub(super) tally: RefCell<Tally>,
-    /// The token of the last command that was acknowledged, and how many there were with it.
+    /// The token of the last acknowledged command, and how many commands there were including that
+    /// one.
     pub(super) token: Cell<Option<(CommitToken, u64)>>,
-    /// Whether callers are to come to an end.
+    /// Whether callers have to stop.
     pub(super) over: Cell<bool>,
-    /// What replicates the groups of nodes that are started.
+    /// The protocol of the groups on nodes that are started from now on.
     pub(super) protocol: Cell<Protocol>,
-    /// Whether nodes that are started keep leases.
+    /// Whether nodes that are started from now on keep leases.
     pub(super) lease: Cell<bool>,
-    /// The group by which it is told who leads.
-    pub(super) watched: Cell<&'static str>,
-    /// What nodes that are started do besides.
+    /// The group whose leader [`World::leader`] returns.
+    pub(super) watched_group: Cell<&'static str>,
+    /// Additional work of nodes that are started from now on.
     pub(super) work: RefCell<Option<Work>>,
     began: Instant,
     random: RefCell<Random>,
-    nodes: RefCell<BTreeMap<u64, Slot>>,
+    nodes: RefCell<BTreeMap<u64, NodeSlot>>,
     clients: RefCell<Vec<u64>>,
 }
 
-/// What a node does besides, on its own threads.
+/// Additional work of a node, on its own threads.
 pub(super) type Work = Rc<dyn Fn(Node) -> Pin<Box<dyn Future<Output = ()>>>>;
 
-/// What outlives the lives of a node.
-struct Slot {
-    platter: Platter,
-    calendar: Arc<Skewed>,
+/// The parts of a node that remain when it crashes.
+struct NodeSlot {
+    disk: TestDisk,
+    calendar: Arc<SkewedClock>,
     known: Arc<Mutex<BTreeMap<NodeId, Peer>>>,
     disks: Option<Disks>,
     generation: u64,
-    running: Option<Running>,
+    running: Option<RunningNode>,
 }
 
-/// A node that lives, or has died and is not buried yet.
+/// A node that is running, or that has crashed and was not cleaned up yet.
 #[derive(Clone)]
-pub(super) struct Running {
-    pub(super) pulse: Arc<Pulse>,
+pub(super) struct RunningNode {
+    pub(super) run_state: Arc<RunState>,
     pub(super) client: Client<Chronicle>,
     node: Node,
 }
 
-/// Returns a client that is no member, as the network knows it.
-pub(super) fn client(number: u64) -> Life {
-    Life { node: CLIENTS + number, generation: 1 }
+/// Returns an external client, as the network knows it.
+pub(super) fn client(number: u64) -> NodeRun {
+    NodeRun { node: CLIENTS + number, generation: 1 }
 }
 
-/// Tells whether the end of a connection is such a client.
+/// Tells whether an end of a connection is an external client.
 pub(super) fn is_client(end: u64) -> bool {
     end >= CLIENTS
 }
 
-/// Where a caller calls.
+/// The client that a caller uses.
 #[derive(Clone)]
-pub(super) struct Way {
+pub(super) struct CallTarget {
     pub(super) client: Client<Chronicle>,
-    /// The node that it dies with, unless it is remote.
-    pub(super) pulse: Option<Arc<Pulse>>,
+    /// The node that the caller crashes with. `None` for an external client.
+    pub(super) run_state: Option<Arc<RunState>>,
 }
 
-impl From<Running> for Way {
-    fn from(Running { client, pulse, .. }: Running) -> Self {
-        Self { client, pulse: Some(pulse) }
+impl From<RunningNode> for CallTarget {
+    fn from(RunningNode { client, run_state, .. }: RunningNode) -> Self {
+        Self { client, run_state: Some(run_state) }
     }
 }
 
 /// Noon of some day.
 const NOON: u64 = 1_700_000_000_000;
 
-/// A peer table that outlives a node's lives.
-struct Known(Arc<Mutex<BTreeMap<NodeId, Peer>>>);
+/// The store of a peer table that remains when the node crashes.
+struct KeptPeers(Arc<Mutex<BTreeMap<NodeId, Peer>>>);
 
-impl Store for Known {
+impl Store for KeptPeers {
     fn store(&mut self, peers: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
         lock(&self.0).clone_from(peers);
         Ok(())
@@ -172,12 +175,12 @@ impl<S: StateMachine> Handler<Inspect<S>> for Replica<S> {
 }
 
 impl World {
-    /// Makes a cluster of `size` nodes, none of which is started.
+    /// Creates a cluster of `size` nodes. None of them is started.
     pub(super) fn new(size: u64, mut random: Random) -> Rc<Self> {
         let began = Instant::now();
-        let slot = |random: &mut Random| Slot {
-            platter: Platter::new(random.fork()),
-            calendar: Arc::new(Skewed::new(began)),
+        let slot = |random: &mut Random| NodeSlot {
+            disk: TestDisk::new(random.fork()),
+            calendar: Arc::new(SkewedClock::new(began)),
             known: Arc::default(),
             disks: None,
             generation: 0,
@@ -185,14 +188,14 @@ impl World {
         };
         let nodes = (1..=size).map(|node| (node, slot(&mut random))).collect();
         Rc::new(Self {
-            wire: Wire::new(random.fork()),
+            network: TestNetwork::new(random.fork()),
             history: RefCell::default(),
             tally: RefCell::default(),
             token: Cell::new(None),
             over: Cell::new(false),
             protocol: Cell::new(Protocol::Raft),
             lease: Cell::new(false),
-            watched: Cell::new(GROUP),
+            watched_group: Cell::new(GROUP),
             work: RefCell::default(),
             began,
             random: RefCell::new(random),
@@ -206,25 +209,25 @@ impl World {
         self.nodes.borrow().keys().copied().collect()
     }
 
-    /// Returns the ends of all connections: nodes, and clients that are no members.
-    pub(super) fn ends(&self) -> Vec<u64> {
+    /// Returns all possible ends of connections: nodes and external clients.
+    pub(super) fn endpoints(&self) -> Vec<u64> {
         self.ids().into_iter().chain(self.clients.borrow().iter().copied()).collect()
     }
 
-    /// Returns a node that lives.
-    pub(super) fn living(&self, node: u64) -> Option<Running> {
+    /// Returns a node if it is running.
+    pub(super) fn running_node(&self, node: u64) -> Option<RunningNode> {
         let running = self.nodes.borrow()[&node].running.clone();
-        running.filter(|running| !running.pulse.is_dead())
+        running.filter(|running| !running.run_state.has_ended())
     }
 
-    /// Returns the nodes that are dead.
-    pub(super) fn dead(&self) -> Vec<u64> {
-        self.ids().into_iter().filter(|node| self.living(*node).is_none()).collect()
+    /// Returns the nodes that are not running.
+    pub(super) fn stopped_nodes(&self) -> Vec<u64> {
+        self.ids().into_iter().filter(|node| self.running_node(*node).is_none()).collect()
     }
 
     /// Returns the disk of a node.
-    pub(super) fn platter(&self, node: u64) -> Platter {
-        self.nodes.borrow()[&node].platter.clone()
+    pub(super) fn disk(&self, node: u64) -> TestDisk {
+        self.nodes.borrow()[&node].disk.clone()
     }
 
     /// Sets how many milliseconds a node's wall clock is fast.
@@ -232,7 +235,8 @@ impl World {
         self.nodes.borrow()[&node].calendar.offset.store(offset, Ordering::Relaxed);
     }
 
-    /// Lets a node's machine have been suspended for so long, which its runtime does not notice.
+    /// Acts as if a node's machine had been suspended for this time. The node's runtime does not
+    /// notice it.
     pub(super) fn suspend(&self, node: u64, lasts: Duration) {
         let suspended = &self.nodes.borrow()[&node].calendar.suspended;
         suspended.fetch_add(lasts.as_millis() as u64, Ordering::Relaxed);
@@ -243,7 +247,7 @@ impl World {
         self.nodes.borrow()[&node].calendar.wall()
     }
 
-    /// Returns how long the world exists, in milliseconds.
+    /// Returns the time since the start of the test, in milliseconds.
     pub(super) fn moment(&self) -> u64 {
         self.began.elapsed().as_millis() as u64
     }
@@ -253,118 +257,123 @@ impl World {
         self.tally.borrow_mut().add(what, 1);
     }
 
-    /// Starts a node that is dead, from what its last life left; it may die on the way.
+    /// Starts a node that is not running, with the data that its last run left. The node may crash
+    /// during the start.
     pub(super) async fn start(&self, id: u64) {
         let (actors, journal_tasks) = (LocalSet::new(), LocalSet::new());
-        let pulse = self.next_life(id);
-        let Some(journal) = self.open_journal(&pulse) else { return };
+        let run_state = self.next_run(id);
+        let Some(journal) = self.open_journal(&run_state) else { return };
         let (journal, recovered) = journal;
-        let dying = Arc::clone(&pulse);
+        let dying = Arc::clone(&run_state);
         let records = {
             let _of_its_own = journal_tasks.enter();
-            JournalActor::new(journal, Box::new(move |_| dying.die(false))).launch_here()
+            JournalActor::new(journal, Box::new(move |_| dying.end_run(false))).launch_here()
         };
         let shared = {
             let _of_its_own = actors.enter();
-            let parts = self.parts(&pulse, records, recovered);
-            assemble(parts, Some(self.wire.listen(pulse.life))).expect("the journal makes sense").0
+            let node_deps = self.node_deps(&run_state, records, recovered);
+            let listener = self.network.listen(run_state.node_run);
+            assemble(node_deps, Some(listener)).expect("the journal is valid").0
         };
         let node = Node { shared };
         if let Some(work) = self.work.borrow().as_ref() {
             let _of_its_own = actors.enter();
             tokio::task::spawn_local(work(node.clone()));
         }
-        tokio::task::spawn_local(Arc::clone(&pulse).run(actors, journal_tasks));
+        tokio::task::spawn_local(Arc::clone(&run_state).run(actors, journal_tasks));
         let mut hosting = node.host::<Chronicle>(GROUP).protocol(self.protocol.get());
         if self.protocol.get() == Protocol::MultiPaxos {
-            // On one thread: in one actor or in three, by turns.
+            // The roles run on one thread, alternately in one actor and in three.
             let generation = self.slot(id, |slot| slot.generation);
             let places = [Placement::Together, Placement::Apart];
             hosting = hosting.placement(places[generation as usize % places.len()]);
         }
         match hosting.await {
             Ok(client) => self.slot(id, |slot| {
-                slot.running = Some(Running { pulse, client, node });
+                slot.running = Some(RunningNode { run_state, client, node });
             }),
             Err(error) => {
-                assert!(pulse.is_dead(), "node {id} does not host: {error}");
-                self.settle(id);
+                assert!(run_state.has_ended(), "node {id} does not host: {error}");
+                self.settle_disk(id);
             }
         }
     }
 
-    /// Lets a node that lives host one more group.
+    /// Hosts one more group on a node that is running.
     pub(super) async fn host(&self, node: u64, name: &str) -> Client<Chronicle> {
-        let running = self.living(node).expect("a node that lives hosts more");
+        let running = self.running_node(node).expect("only a running node can host a group");
         running.node.host::<Chronicle>(name).await.expect("the name is free")
     }
 
-    /// Makes a client that is no member, with a place of its own in the network.
-    pub(super) async fn connect(&self, number: u64) -> Way {
+    /// Creates an external client, which has its own place in the network.
+    pub(super) async fn connect(&self, number: u64) -> CallTarget {
         let (calls, called) = CallSender::new();
         let (found, finding) = oneshot::channel();
-        let life = client(number);
-        self.clients.borrow_mut().push(life.node);
-        let greeting = Greeting::new::<Chronicle>(GROUP);
-        let calendar = Skewed::new(self.began);
+        let node_run = client(number);
+        self.clients.borrow_mut().push(node_run.node);
+        let greeting = greeting(GROUP);
+        let calendar = SkewedClock::new(self.began);
         let courier = ConnectionTask::new(remote::ClientConfig {
             name: GROUP.into(),
             group: GroupId::named(GROUP),
             seeds: self.ids().into_iter().map(|node| address(node).to_string()).collect(),
             seed: self.random.borrow_mut().next(),
             greeting,
-            network: self.wire.of(life),
+            network: self.network.of(node_run),
             clock: NodeClock::start(Arc::new(calendar)),
             tick: TICK,
         });
         tokio::task::spawn_local(courier.run(called, (found, Duration::from_secs(60))));
-        let found = finding.await.expect("the courier lives");
-        found.expect("some node takes the client");
-        Way { client: Client::remote(calls), pulse: None }
+        let found = finding.await.expect("the connection task is running");
+        found.expect("a node accepts the client");
+        CallTarget { client: Client::remote(calls), run_state: None }
     }
 
-    fn slot<T>(&self, node: u64, act: impl FnOnce(&mut Slot) -> T) -> T {
+    fn slot<T>(&self, node: u64, act: impl FnOnce(&mut NodeSlot) -> T) -> T {
         act(self.nodes.borrow_mut().get_mut(&node).expect("the node is one of the cluster"))
     }
 
-    fn next_life(&self, node: u64) -> Arc<Pulse> {
+    fn next_run(&self, node: u64) -> Arc<RunState> {
         let generation = self.slot(node, |slot| {
             slot.generation += 1;
             slot.generation
         });
-        Pulse::new(Life { node, generation }, self.wire.clone())
+        RunState::new(NodeRun { node, generation }, self.network.clone())
     }
 
-    /// Opens the journal of a node; `None` if the node dies of it.
-    fn open_journal(&self, pulse: &Arc<Pulse>) -> Option<(Journal<NodeDisk>, Recovered)> {
-        let (node, platter) = (pulse.life.node, self.platter(pulse.life.node));
+    /// Opens the journal of a node. Returns `None` if the node crashes while doing so.
+    fn open_journal(&self, run_state: &Arc<RunState>) -> Option<(Journal<NodeDisk>, Recovered)> {
+        let (node, disk) = (run_state.node_run.node, self.disk(run_state.node_run.node));
         let config = journal::Config::builder().segment_bytes(SEGMENT_BYTES).build();
         let config = config.expect("segments may be short");
-        match Journal::open(platter.attach(Arc::clone(pulse)), JournalId(incarnation(node)), config)
-        {
+        match Journal::open(
+            disk.attach(Arc::clone(run_state)),
+            JournalId(incarnation(node)),
+            config,
+        ) {
             Ok(opened) => Some(opened),
             Err(error) => {
-                assert!(platter.has_failed(), "node {node} does not start: {error}");
+                assert!(disk.has_failed(), "node {node} does not start: {error}");
                 self.count("death at the start");
-                pulse.die(true);
-                self.settle(node);
+                run_state.end_run(true);
+                self.settle_disk(node);
                 None
             }
         }
     }
 
-    fn settle(&self, node: u64) {
+    fn settle_disk(&self, node: u64) {
         let machine = self.random.borrow_mut().chance(500);
-        self.slot(node, |slot| slot.platter.settle(machine));
+        self.slot(node, |slot| slot.disk.apply_crash(machine));
     }
 
-    fn parts(&self, pulse: &Pulse, records: Records, recovered: Recovered) -> NodeDeps {
-        let number = pulse.life.node;
+    fn node_deps(&self, run_state: &RunState, records: Records, recovered: Recovered) -> NodeDeps {
+        let number = run_state.node_run.node;
         let builder = self.ids().into_iter().fold(Node::builder().id(number), |builder, peer| {
             builder.peer(peer, address(peer).to_string())
         });
         let builder = builder.election_timeout(ELECTION_TIMEOUT).heartbeat(HEARTBEAT);
-        // What is proposed again at once must fit into a segment, too.
+        // A batch of entries that is proposed again must also fit into a segment.
         let builder = builder.set(&APPEND_BYTES_MAX, Size(SEGMENT_BYTES as u64 / 4));
         let builder = builder.lease(self.lease.get());
         let settings = builder.validate().expect("the settings are valid");
@@ -376,10 +385,11 @@ impl World {
         for (peer, address) in settings.peers.iter().filter(|(peer, _)| **peer != node) {
             peers.entry(*peer).or_default().address.clone_from(address);
         }
-        let peer_table = PeerTable::new(node, true, peers, Box::new(Known(known)));
-        let (process, began) = (identity::Process(pulse.life.generation), records.durable());
+        let peer_table = PeerTable::new(node, true, peers, Box::new(KeptPeers(known)));
+        let (process, began) =
+            (identity::Process(run_state.node_run.generation), records.durable());
         let own = identity::Greeting { process, began: began.load(Ordering::Acquire) };
-        // What a life heard of its peers' disks is known to the next.
+        // What one run learnt about its peers' disks is known to the next run.
         let disks = self.slot(number, |slot| {
             let kept = slot.disks.as_ref().map(Disks::records).unwrap_or_default();
             slot.disks.insert(Disks::new(own, kept)).clone()
@@ -397,7 +407,8 @@ impl World {
         };
         let mut drawn = self.random.borrow_mut().fork();
         // Groups are small, and no run is long enough for a snapshot to be due.
-        let shelves: SnapshotDisks = Arc::new(|_| Ok(Box::new(MemoryDisk::new()) as ShelfDisk));
+        let snapshots: SnapshotDisks =
+            Arc::new(|_| Ok(Box::new(MemoryDisk::new()) as SnapshotDisk));
         let workers: Workers = Arc::new(|job| job());
         NodeDeps {
             founders: settings.founders(),
@@ -406,39 +417,40 @@ impl World {
             identity,
             recovered,
             records,
-            archive: Archive::new(shelves, Arc::clone(&workers)).start(),
+            archive: Archive::new(snapshots, Arc::clone(&workers)).start(),
             workers,
             time,
             tick: TICK,
-            network: self.wire.of(pulse.life),
+            network: self.network.of(run_state.node_run),
             links: Links::default(),
             draw: Box::new(move || Ok(drawn.next())),
             http: None,
         }
     }
 
-    /// Ends the life of a node if it lives, and settles its disk: what was not synced is lost if
-    /// the `machine` ended and not just the process.
-    pub(super) fn bury(&self, node: u64, machine: bool) {
+    /// Ends the run of a node if there is one, and decides what is left on its disk. If the
+    /// `machine` ended and not only the process, data that was not synced is lost.
+    pub(super) fn crash(&self, node: u64, machine: bool) {
         if let Some(running) = self.slot(node, |slot| slot.running.take()) {
-            // Whoever talks to a machine without power hears nothing, not even an end.
-            running.pulse.die(machine);
-            self.platter(node).settle(machine);
+            // The peers of a machine without power receive nothing, not even the end of the
+            // connection.
+            running.run_state.end_run(machine);
+            self.disk(node).apply_crash(machine);
         }
     }
 
-    /// Returns how the group stands on a node that lives.
+    /// Returns the status of the group on a node, if the node is running.
     pub(super) fn status(&self, node: u64) -> Option<Status> {
-        let running = self.living(node)?;
-        let group = running.node.shared.group(self.watched.get()).ok()?;
+        let running = self.running_node(node)?;
+        let group = running.node.shared.group(self.watched_group.get()).ok()?;
         Some(group.status().1)
     }
 
-    /// Tells the group on a node that lives that the node is about to end; true once it leads no
-    /// more.
+    /// Informs the group on a running node that the node is about to end. Returns true once the
+    /// node no longer leads.
     pub(super) async fn resign(&self, node: u64) -> bool {
-        let group = self.living(node).and_then(|it| it.node.shared.group(GROUP).ok());
-        group.expect("the node lives").resign().await.unwrap_or_default()
+        let group = self.running_node(node).and_then(|it| it.node.shared.group(GROUP).ok());
+        group.expect("the node is running").resign().await.unwrap_or_default()
     }
 
     /// Returns the node that leads the latest term.
@@ -448,21 +460,21 @@ impl World {
         ids.filter_map(|node| leads(&node).map(|status| (status.term, node))).max().map(|it| it.1)
     }
 
-    /// Returns the states of all nodes that live.
+    /// Returns the states of all nodes that are running.
     pub(super) async fn states(&self) -> Vec<Chronicle> {
         let mut states = Vec::new();
         for node in self.ids() {
-            let Some(running) = self.living(node) else { continue };
+            let Some(running) = self.running_node(node) else { continue };
             states.extend(running.client.addr().send(Inspect::default()).await.ok().flatten());
         }
         states
     }
 
-    /// Returns the hash of all that happened, and what was counted.
+    /// Returns the hash of all that happened, and the counts of events.
     pub(super) fn seen(&self) -> (Trace, Tally) {
-        let (mut trace, mut tally) = self.wire.seen();
+        let (mut trace, mut tally) = self.network.seen();
         for slot in self.nodes.borrow().values() {
-            let (disk, counted) = slot.platter.seen();
+            let (disk, counted) = slot.disk.seen();
             trace.note(&[disk.0], &[]);
             tally.merge(&counted);
         }

@@ -1,5 +1,5 @@
-//! One attempt at a step, on the arbiter of steps, until it has an outcome or its executor is
-//! replaced.
+//! One attempt at a step. It runs on the arbiter for steps until it has an outcome or its executor
+//! is replaced.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use super::{
     unknown::with_reason,
 };
 
-/// The way back to the coordinator. Whatever becomes of an attempt it is told: what was dropped,
-/// with its actor or its arbiter, is unknown.
+/// Reports the outcome of an attempt to the coordinator when it is dropped, so that each attempt is
+/// reported. The outcome is unknown if the attempt was dropped with its actor or its arbiter.
 struct Report {
     coordinator: Addr<Coordinator>,
     call: Call,
@@ -31,7 +31,7 @@ impl Drop for Report {
     }
 }
 
-/// Makes an attempt, until the executor is replaced.
+/// Starts an attempt. It is aborted when the executor is replaced.
 pub(super) fn launch(
     attempt: Attempt,
     arbiter: Option<&ArbiterHandle>,
@@ -45,7 +45,7 @@ pub(super) fn launch(
     let mut report = Report { coordinator, call, outcome: Outcome::Unknown, reason: None };
     let attempt = async move {
         let key = report.call.key;
-        // A task of its own: its panic is its own, too.
+        // The step has a task of its own, so that its panic does not end this task.
         let work = with_reason(registered.definition.run(input, cx, output));
         let mut work = actix_rt::spawn(work);
         tokio::select! {
@@ -59,22 +59,22 @@ pub(super) fn launch(
                 Ok(Err(error)) => report.reason = Some(format!("it panicked: {error}")),
                 Err(_) => {
                     work.abort();
-                    report.reason = Some(format!("nothing came of it within {limit:?}"));
+                    report.reason = Some(format!("it timed out after {limit:?}"));
                 }
             },
-            // The executor is replaced when its end of the watch is gone.
+            // The sender is dropped when the executor is replaced.
             _ = executor.changed() => work.abort(),
         }
         if let Some(reason) = &report.reason {
             let graph = registered.graph();
             let step = graph.step(key.step).map_or("", |step| &step.name);
-            let name = format!("{step:?} of {graph}");
+            let text = format!("the outcome of step {step:?} of {graph} is unknown: {reason}");
             let (attempt, undo) = (report.call.attempt, key.op == Op::Undo);
-            // A service that is down for long is not told of each time.
+            // A service that is down for a long time does not cause a warning for each attempt.
             if attempt.is_power_of_two() {
-                tracing::warn!(%key, attempt, undo, "what came of step {name} is unknown: {reason}");
+                tracing::warn!(%key, attempt, undo, "{text}");
             } else {
-                tracing::debug!(%key, attempt, undo, "what came of step {name} is unknown: {reason}");
+                tracing::debug!(%key, attempt, undo, "{text}");
             }
         }
         drop(report);

@@ -1,5 +1,5 @@
-//! The actor that carries sagas out while its node leads the group of their logs, and tells this
-//! node's callers what becomes of theirs.
+//! The actor that carries out sagas while its node leads the group of their logs. On every node, it
+//! also answers callers that wait for a saga.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -18,7 +18,7 @@ use super::{
     definition::Definitions,
     executor::{Claim, ExecutorState},
     store::{Answer, Command, Fact, News, Query, Reply, SagaStore, Standing},
-    tree::{Live, UnderWayNow},
+    tree::{LiveRequests, LiveState},
     waiters::SagaWaiters,
 };
 use crate::{
@@ -27,63 +27,64 @@ use crate::{
     clock::NodeClock,
     error::{Code, Error, Result},
     node::Group,
+    runtime,
 };
 
-/// The pause before something that did not work is tried again.
-const AGAIN: Duration = Duration::from_millis(100);
-/// How long one call to the group of the logs may take before it is made anew.
+/// The pause before a failed action is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How long a call to the group of the logs may take before it is repeated.
 const DEADLINE: Duration = Duration::from_secs(5);
 
-/// What a coordinator needs of its node.
-pub(super) struct Office {
+/// The parts of its node that a coordinator uses.
+pub(super) struct NodeContext {
     pub(super) node: NodeId,
-    /// What the coordinator is known by if this node is the first to be in charge.
+    /// The id of the coordinator, if this node is the first to carry out the sagas.
     pub(super) id: CoordinatorId,
     pub(super) name: Arc<str>,
     pub(super) client: Client<SagaStore>,
     pub(super) group: Arc<dyn Group>,
     pub(super) definitions: Arc<Definitions>,
     pub(super) common: Arc<Common>,
-    /// Where steps run: with the coordinator, if it has no arbiter.
+    /// The arbiter on which steps run. Without one, steps run with the coordinator.
     pub(super) steps: Option<ArbiterHandle>,
     pub(super) clock: NodeClock,
 }
 
-/// The actor.
 pub(super) struct Coordinator {
-    office: Office,
-    part: Part,
+    context: NodeContext,
+    role: Role,
     waiters: SagaWaiters,
-    /// Whether news were asked for, and whether they are to be asked for again then.
-    asking: bool,
-    again: bool,
-    /// When it looks at the time next.
-    alarm: Option<(Time, SpawnHandle)>,
+    /// Whether a query for news is in flight, and whether another one is needed afterwards.
+    is_querying: bool,
+    must_query: bool,
+    /// The next timer: when it is due, and its handle.
+    timer: Option<(Time, SpawnHandle)>,
 }
 
-/// What it does for the sagas of all.
-enum Part {
+/// What the coordinator does at present.
+enum Role {
     /// Another node leads.
     Idle,
-    /// It is about to take them over.
+    /// This node leads, and is claiming an epoch.
     Claiming,
-    /// It carries them out, until the watch is dropped.
-    Reigning(Box<ExecutorState>, watch::Sender<()>),
+    /// This node carries out the sagas. When the watch is dropped, the running attempts are
+    /// aborted.
+    Executing(Box<ExecutorState>, watch::Sender<()>),
 }
 
-/// The lead may have changed.
-struct Led;
+/// The leader may have changed.
+struct LeaderChanged;
 
-/// Something was applied, or somebody has begun to wait.
-struct Stir;
+/// The replica on this node applied something.
+struct Applied;
 
-/// What came of a claim.
+/// The result of a claim.
 struct Claimed(Result<Claim>);
 
-/// What came of a write in this epoch.
+/// The result of a write in this epoch.
 struct Written(Epoch, Result<Result<(), AppendError>>);
 
-/// What came of an attempt.
+/// The outcome of an attempt.
 pub(super) struct Replied {
     pub(super) call: Call,
     pub(super) outcome: Outcome,
@@ -91,44 +92,48 @@ pub(super) struct Replied {
     pub(super) reason: Option<String>,
 }
 
-/// News, of the state at this index, as they were asked for in this epoch.
-struct Heard(Option<Epoch>, Result<(News, Index)>);
+/// The answer to a query for news: the epoch in which it was sent, the news, and the log index of
+/// the state that was read.
+struct NewsReceived(Option<Epoch>, Result<(News, Index)>);
 
-/// A caller waits for a saga.
-pub(super) struct Wait {
+/// A caller waits until a saga has ended or is stuck.
+pub(super) struct WaitForSaga {
     pub(super) saga: SagaId,
     pub(super) since: Index,
     pub(super) to: oneshot::Sender<Result<Standing>>,
 }
 
-/// A caller waits for a wish.
-pub(super) struct Wanted {
-    pub(super) wish: u64,
+/// A caller waits for the result of an operator's command.
+pub(super) struct WaitForCommand {
+    pub(super) number: u64,
     pub(super) to: oneshot::Sender<Result<Option<String>>>,
 }
 
-/// An operator looks at a saga.
-pub(super) struct Look {
+/// An operator reads the present requests of a saga.
+pub(super) struct ReadLiveState {
     pub(super) saga: SagaId,
-    pub(super) to: oneshot::Sender<Live>,
+    pub(super) to: oneshot::Sender<LiveState>,
 }
 
 macro_rules! messages {
     ($($message:ty),* $(,)?) => { $(impl Message for $message { type Result = (); })* };
 }
 
-messages!(Led, Stir, Claimed, Written, Replied, Heard, Wait, Wanted, Look);
+messages! {
+    LeaderChanged, Applied, Claimed, Written, Replied, NewsReceived, WaitForSaga, WaitForCommand,
+    ReadLiveState
+}
 
 impl Coordinator {
-    /// Starts one on the arbiter of its node, if that has one.
-    pub(super) fn launch(office: Office, arbiter: Option<&ArbiterHandle>) -> Addr<Self> {
+    /// Starts a coordinator, on the arbiter of its node if there is one.
+    pub(super) fn launch(context: NodeContext, arbiter: Option<&ArbiterHandle>) -> Addr<Self> {
         let coordinator = Self {
-            office,
-            part: Part::Idle,
+            context,
+            role: Role::Idle,
             waiters: SagaWaiters::default(),
-            asking: false,
-            again: false,
-            alarm: None,
+            is_querying: false,
+            must_query: false,
+            timer: None,
         };
         match arbiter {
             Some(arbiter) => Self::start_in_arbiter(arbiter, move |_| coordinator),
@@ -137,119 +142,123 @@ impl Coordinator {
     }
 
     fn leader(&self) -> Option<NodeId> {
-        self.office.group.status().1.leader
+        self.context.group.status().1.leader
     }
 
     fn leads(&self) -> bool {
-        self.leader() == Some(self.office.node)
+        self.leader() == Some(self.context.node)
     }
 
-    /// Takes the sagas over, if it leads and has not yet; drops them if it does not.
-    fn look(&mut self, ctx: &mut Context<Self>) {
-        match (&self.part, self.leads()) {
-            (Part::Idle, true) => {
-                self.part = Part::Claiming;
-                let (client, coordinator) = (self.office.client.clone(), ctx.address());
-                let id = self.office.id;
+    /// Takes over the sagas if this node leads and has not done so. Drops them if another node
+    /// leads.
+    fn check_leadership(&mut self, ctx: &mut Context<Self>) {
+        match (&self.role, self.leads()) {
+            (Role::Idle, true) => {
+                self.role = Role::Claiming;
+                let (client, coordinator) = (self.context.client.clone(), ctx.address());
+                let id = self.context.id;
                 actix_rt::spawn(async move {
                     coordinator.do_send(Claimed(claim(&client, id).await));
                 });
             }
-            (Part::Reigning(executor, _), false) => {
+            (Role::Executing(executor, _), false) => {
                 let epoch = executor.epoch.0;
-                tracing::info!(group = %self.office.name, epoch, "no longer carries sagas out");
-                self.part = Part::Idle;
+                tracing::info!(group = %self.context.name, epoch, "no longer runs the sagas");
+                self.role = Role::Idle;
             }
-            (Part::Idle | Part::Claiming, false) | (Part::Claiming | Part::Reigning(..), true) => {}
+            (Role::Idle | Role::Claiming, false) | (Role::Claiming | Role::Executing(..), true) => {
+            }
         }
     }
 
-    /// Starts over from what is written, after a pause.
-    fn abdicate(&mut self, ctx: &mut Context<Self>) {
-        self.part = Part::Idle;
-        ctx.run_later(AGAIN, |it, ctx| {
+    /// Drops the sagas. After a pause, takes them over again if this node still leads.
+    fn restart_executor(&mut self, ctx: &mut Context<Self>) {
+        self.role = Role::Idle;
+        ctx.run_later(RETRY_PAUSE, |it, ctx| {
             let _guard = AbortOnPanic("saga coordinator");
-            it.look(ctx);
+            it.check_leadership(ctx);
         });
     }
 
-    /// Asks for news, if anybody here wants any.
-    fn ask(&mut self, ctx: &mut Context<Self>) {
-        if self.asking {
-            self.again = true;
+    /// Sends a query for news, if a caller or the executor waits for any.
+    fn query_news(&mut self, ctx: &mut Context<Self>) {
+        if self.is_querying {
+            self.must_query = true;
             return;
         }
-        let (sagas, wishes) = self.waiters.interest();
-        let (epoch, execute) = match &mut self.part {
-            Part::Reigning(executor, _) => (Some(executor.epoch), Some(executor.asks())),
-            Part::Idle | Part::Claiming => (None, None),
+        let (sagas, wishes) = self.waiters.awaited();
+        let (epoch, execute) = match &mut self.role {
+            Role::Executing(executor, _) => (Some(executor.epoch), Some(executor.read_position())),
+            Role::Idle | Role::Claiming => (None, None),
         };
         if sagas.is_empty() && wishes.is_empty() && execute.is_none() {
             return;
         }
-        (self.asking, self.again) = (true, false);
+        (self.is_querying, self.must_query) = (true, false);
         let query = Query::News { sagas, wishes, execute };
-        // Of this node's own state: what comes later stirs again.
-        let here = CommitToken::new(GroupId::named(&self.office.name), Index::ZERO);
-        let call = self.office.client.answer(&query).after(here).deadline(DEADLINE).token();
+        // Index zero lets this node's own replica answer. Whatever it applies later triggers
+        // another query.
+        let here = CommitToken::new(GroupId::named(&self.context.name), Index::ZERO);
+        let call = self.context.client.answer(&query).after(here).deadline(DEADLINE).token();
         let coordinator = ctx.address();
         actix_rt::spawn(async move {
             let heard = call.await.and_then(|(answer, token)| match answer {
                 Answer::News(news) => Ok((news, token.index())),
-                other => Err(odd(&other)),
+                other => Err(unexpected_answer(&other)),
             });
-            coordinator.do_send(Heard(epoch, heard));
+            coordinator.do_send(NewsReceived(epoch, heard));
         });
     }
 
-    /// Does what the executor's state asks for.
-    fn carry_on(&mut self, ctx: &mut Context<Self>) {
-        let Part::Reigning(executor, over) = &mut self.part else { return };
+    /// Sends the requests and the write that the executor has ready, and sets the timer.
+    fn send_ready_work(&mut self, ctx: &mut Context<Self>) {
+        let Role::Executing(executor, lifetime) = &mut self.role else { return };
+        let steps = self.context.steps.as_ref();
         for attempt in executor.take_attempts() {
-            attempt::launch(attempt, self.office.steps.as_ref(), ctx.address(), over.subscribe());
+            attempt::launch(attempt, steps, ctx.address(), lifetime.subscribe());
         }
         let due = executor.due();
         if let Some(facts) = executor.next_write() {
             self.write(facts, ctx);
         }
-        self.set_alarm(due, ctx);
+        self.set_timer(due, ctx);
     }
 
-    /// Looks at the time when it is due, and not before.
-    fn set_alarm(&mut self, due: Option<Time>, ctx: &mut Context<Self>) {
-        if self.alarm.map(|(at, _)| at) == due {
+    /// Sets the timer to this time. Without a time, removes it.
+    fn set_timer(&mut self, due: Option<Time>, ctx: &mut Context<Self>) {
+        if self.timer.map(|(at, _)| at) == due {
             return;
         }
-        if let Some((_, alarm)) = self.alarm.take() {
-            ctx.cancel_future(alarm);
+        if let Some((_, timer)) = self.timer.take() {
+            ctx.cancel_future(timer);
         }
         let Some(due) = due else { return };
-        let alarm = ctx.run_later(due.since(self.office.clock.now()), |it, ctx| {
+        let timer = ctx.run_later(due.since(self.context.clock.now()), |it, ctx| {
             let _guard = AbortOnPanic("saga coordinator");
-            it.alarm = None;
-            let Part::Reigning(executor, _) = &mut it.part else { return };
-            executor.tick(it.office.clock.now());
-            it.carry_on(ctx);
+            it.timer = None;
+            let Role::Executing(executor, _) = &mut it.role else { return };
+            executor.tick(it.context.clock.now());
+            it.send_ready_work(ctx);
         });
-        self.alarm = Some((due, alarm));
+        self.timer = Some((due, timer));
     }
 
     fn write(&self, facts: Vec<Fact>, ctx: &mut Context<Self>) {
-        let Part::Reigning(executor, _) = &self.part else { return };
+        let Role::Executing(executor, _) = &self.role else { return };
         let epoch = executor.epoch;
-        let call = self.office.client.apply(&Command::Write { epoch, facts }).deadline(DEADLINE);
+        let call = self.context.client.apply(&Command::Write { epoch, facts }).deadline(DEADLINE);
         let coordinator = ctx.address();
         actix_rt::spawn(async move {
             let written = call.await.and_then(|reply| match reply {
                 Reply::Written(written) => Ok(written),
-                other => Err(odd(&other)),
+                other => Err(unexpected_answer(&other)),
             });
             coordinator.do_send(Written(epoch, written));
         });
     }
 
-    /// Ends the actor with its node; tells whether it did.
-    fn ends_with(&self, error: &Error, ctx: &mut Context<Self>) -> bool {
+    /// Stops the actor if the error says that the node is stopping. Returns whether it did.
+    fn stop_with_node(&self, error: &Error, ctx: &mut Context<Self>) -> bool {
         let ends = error.code() == Code::Stopping;
         if ends {
             ctx.stop();
@@ -258,22 +267,23 @@ impl Coordinator {
     }
 }
 
-/// Says that the group answered what it was not asked.
-fn odd(answer: &impl std::fmt::Debug) -> Error {
-    let message = format!("the group of the sagas' logs answered {answer:?}");
+/// Returns the error for an answer that does not belong to the question.
+fn unexpected_answer(answer: &impl std::fmt::Debug) -> Error {
+    let message = format!("the group of the sagas sent an unexpected answer: {answer:?}");
     Error::new(Code::Undecodable, message)
 }
 
-/// Claims an epoch, then reads all logs: nothing of a former executor's is added to them any more.
+/// Claims an epoch, then reads all logs. After the claim, earlier executors can append nothing to
+/// them.
 async fn claim(client: &Client<SagaStore>, id: CoordinatorId) -> Result<Claim> {
     let (reply, token) = client.apply(&Command::Claim(id)).deadline(DEADLINE).token().await?;
-    let Reply::Claimed(claimed) = reply else { return Err(odd(&reply)) };
+    let Reply::Claimed(claimed) = reply else { return Err(unexpected_answer(&reply)) };
     let mut logs: BTreeMap<SagaId, (Place, Vec<Entry>)> = BTreeMap::new();
     let mut from = (SagaId(0), Seq(1));
     loop {
         let query = Query::Records { from, only: false };
         let page = client.answer(&query).after(token).deadline(DEADLINE).await?;
-        let Answer::Records(page) = page else { return Err(odd(&page)) };
+        let Answer::Records(page) = page else { return Err(unexpected_answer(&page)) };
         let Some((saga, _, last)) = page.last() else {
             return Ok(Claim { claimed, logs });
         };
@@ -288,21 +298,24 @@ impl Actor for Coordinator {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        if !runtime::is_running() {
+            return;
+        }
         let _guard = AbortOnPanic("saga coordinator");
-        follow(self.office.group.follow(), ctx.address(), || Led);
-        follow(self.office.group.follow_applied(), ctx.address(), || Stir);
-        self.look(ctx);
+        forward(self.context.group.follow(), ctx.address(), || LeaderChanged);
+        forward(self.context.group.follow_applied(), ctx.address(), || Applied);
+        self.check_leadership(ctx);
     }
 }
 
-/// Sends a message whenever something changes.
-fn follow<M>(mut changes: broadcast::Receiver<()>, to: Addr<Coordinator>, message: fn() -> M)
+/// Sends a message to the coordinator after each change.
+fn forward<M>(mut changes: broadcast::Receiver<()>, to: Addr<Coordinator>, message: fn() -> M)
 where
     M: Message<Result = ()> + Send + 'static,
     Coordinator: Handler<M>,
 {
     actix_rt::spawn(async move {
-        // One that was missed counts like one that came.
+        // A missed notification counts like a received one.
         while !matches!(changes.recv().await, Err(broadcast::error::RecvError::Closed)) {
             if to.send(message()).await.is_err() {
                 return;
@@ -311,21 +324,21 @@ where
     });
 }
 
-impl Handler<Led> for Coordinator {
+impl Handler<LeaderChanged> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, _: Led, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: LeaderChanged, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        self.look(ctx);
+        self.check_leadership(ctx);
     }
 }
 
-impl Handler<Stir> for Coordinator {
+impl Handler<Applied> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, _: Stir, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: Applied, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        self.ask(ctx);
+        self.query_news(ctx);
     }
 }
 
@@ -334,29 +347,30 @@ impl Handler<Claimed> for Coordinator {
 
     fn handle(&mut self, Claimed(claimed): Claimed, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        if !matches!(self.part, Part::Claiming) {
+        if !matches!(self.role, Role::Claiming) {
             return;
         }
         match claimed {
             Ok(claim) if self.leads() => {
-                let group = &*self.office.name;
+                let group = &*self.context.name;
                 tracing::info!(
                     group,
                     epoch = claim.claimed.epoch.0,
                     sagas = claim.logs.len(),
-                    "carries sagas out"
+                    "runs the sagas now"
                 );
-                let means = (Arc::clone(&self.office.definitions), Arc::clone(&self.office.common));
-                let executor = ExecutorState::new(claim, means, self.office.clock.now());
-                self.part = Part::Reigning(Box::new(executor), watch::Sender::new(()));
-                self.carry_on(ctx);
-                self.ask(ctx);
+                let NodeContext { definitions, common, .. } = &self.context;
+                let shared = (Arc::clone(definitions), Arc::clone(common));
+                let executor = ExecutorState::new(claim, shared, self.context.clock.now());
+                self.role = Role::Executing(Box::new(executor), watch::Sender::new(()));
+                self.send_ready_work(ctx);
+                self.query_news(ctx);
             }
-            Ok(_) => self.abdicate(ctx),
+            Ok(_) => self.restart_executor(ctx),
             Err(error) => {
-                if !self.ends_with(&error, ctx) {
-                    tracing::debug!(group = %self.office.name, "cannot take sagas over: {error}");
-                    self.abdicate(ctx);
+                if !self.stop_with_node(&error, ctx) {
+                    tracing::debug!(group = %self.context.name, "cannot take over sagas: {error}");
+                    self.restart_executor(ctx);
                 }
             }
         }
@@ -368,27 +382,29 @@ impl Handler<Written> for Coordinator {
 
     fn handle(&mut self, Written(epoch, written): Written, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        let Part::Reigning(executor, _) = &mut self.part else { return };
+        let Role::Executing(executor, _) = &mut self.role else { return };
         if executor.epoch != epoch {
             return;
         }
         match written {
             Ok(Ok(())) => {
-                executor.written(self.office.clock.now());
-                self.carry_on(ctx);
+                executor.handle_written(self.context.clock.now());
+                self.send_ready_work(ctx);
             }
-            // Whoever is refused knows less than is written: it starts over from there.
+            // The log is ahead of this executor, so the executor restarts from the log.
             Ok(Err(error)) => {
-                tracing::info!(group = %self.office.name, "stops carrying sagas out: {error}");
-                self.abdicate(ctx);
+                tracing::info!(group = %self.context.name, "restarts the saga executor: {error}");
+                self.restart_executor(ctx);
             }
-            Err(error) if self.ends_with(&error, ctx) => {}
+            Err(error) if self.stop_with_node(&error, ctx) => {}
             Err(error) => {
-                tracing::debug!(group = %self.office.name, "cannot write yet: {error}");
-                ctx.run_later(AGAIN, move |it, ctx| {
+                tracing::debug!(group = %self.context.name, "cannot write saga logs yet: {error}");
+                ctx.run_later(RETRY_PAUSE, move |it, ctx| {
                     let _guard = AbortOnPanic("saga coordinator");
-                    let Part::Reigning(executor, _) = &it.part else { return };
-                    if let Some(facts) = executor.rewrite().filter(|_| executor.epoch == epoch) {
+                    let Role::Executing(executor, _) = &it.role else { return };
+                    if executor.epoch == epoch
+                        && let Some(facts) = executor.unconfirmed_write()
+                    {
                         it.write(facts, ctx);
                     }
                 });
@@ -402,40 +418,40 @@ impl Handler<Replied> for Coordinator {
 
     fn handle(&mut self, Replied { call, outcome, reason }: Replied, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        let Part::Reigning(executor, _) = &mut self.part else { return };
+        let Role::Executing(executor, _) = &mut self.role else { return };
         if executor.epoch == call.epoch {
             executor.note_reason(&call, reason);
-            executor.replied(&call, outcome, self.office.clock.now());
-            self.carry_on(ctx);
+            executor.handle_reply(&call, outcome, self.context.clock.now());
+            self.send_ready_work(ctx);
         }
     }
 }
 
-impl Handler<Heard> for Coordinator {
+impl Handler<NewsReceived> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, Heard(epoch, heard): Heard, ctx: &mut Self::Context) {
+    fn handle(&mut self, NewsReceived(epoch, heard): NewsReceived, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        self.asking = false;
+        self.is_querying = false;
         match heard {
             Ok((news, index)) => {
                 self.waiters.answer(&news, index);
-                if let Part::Reigning(executor, _) = &mut self.part
+                if let Role::Executing(executor, _) = &mut self.role
                     && epoch == Some(executor.epoch)
                 {
-                    executor.hear(&news, self.office.clock.now());
+                    executor.handle_news(&news, self.context.clock.now());
                 }
-                self.carry_on(ctx);
-                if self.again || news.more {
-                    self.ask(ctx);
+                self.send_ready_work(ctx);
+                if self.must_query || news.more {
+                    self.query_news(ctx);
                 }
             }
             Err(error) => {
-                if !self.ends_with(&error, ctx) {
-                    tracing::debug!(group = %self.office.name, "cannot hear news yet: {error}");
-                    ctx.run_later(AGAIN, |it, ctx| {
+                if !self.stop_with_node(&error, ctx) {
+                    tracing::debug!(group = %self.context.name, "cannot query sagas yet: {error}");
+                    ctx.run_later(RETRY_PAUSE, |it, ctx| {
                         let _guard = AbortOnPanic("saga coordinator");
-                        it.ask(ctx);
+                        it.query_news(ctx);
                     });
                 }
             }
@@ -443,41 +459,41 @@ impl Handler<Heard> for Coordinator {
     }
 }
 
-impl Handler<Wait> for Coordinator {
+impl Handler<WaitForSaga> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, Wait { saga, since, to }: Wait, ctx: &mut Self::Context) {
+    fn handle(&mut self, WaitForSaga { saga, since, to }: WaitForSaga, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        self.waiters.wait(saga, since, to);
-        self.ask(ctx);
+        self.waiters.wait_for_saga(saga, since, to);
+        self.query_news(ctx);
     }
 }
 
-impl Handler<Wanted> for Coordinator {
+impl Handler<WaitForCommand> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, Wanted { wish, to }: Wanted, ctx: &mut Self::Context) {
+    fn handle(&mut self, WaitForCommand { number, to }: WaitForCommand, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        self.waiters.want(wish, to);
-        self.ask(ctx);
+        self.waiters.wait_for_command(number, to);
+        self.query_news(ctx);
     }
 }
 
-impl Handler<Look> for Coordinator {
+impl Handler<ReadLiveState> for Coordinator {
     type Result = ();
 
-    fn handle(&mut self, Look { saga, to }: Look, _: &mut Self::Context) {
+    fn handle(&mut self, ReadLiveState { saga, to }: ReadLiveState, _: &mut Self::Context) {
         let _guard = AbortOnPanic("saga coordinator");
-        let under_way = match &self.part {
-            Part::Reigning(executor, _) if self.leads() => {
+        let under_way = match &self.role {
+            Role::Executing(executor, _) if self.leads() => {
                 let (under_way, reasons) = executor.under_way(saga);
-                Some(UnderWayNow { now: self.office.clock.now(), under_way, reasons })
+                Some(LiveRequests { now: self.context.clock.now(), under_way, reasons })
             }
-            // One that is about to be replaced is no longer the one to ask.
-            Part::Reigning(..) | Part::Idle | Part::Claiming => None,
+            // Another node leads now, so this executor is about to be replaced.
+            Role::Executing(..) | Role::Idle | Role::Claiming => None,
         };
         let in_charge = self.leader().map(NodeId::number);
-        // Whoever asked may have gone.
-        to.send(Live { in_charge, under_way }).ok();
+        // The caller may have stopped waiting.
+        to.send(LiveState { in_charge, under_way }).ok();
     }
 }

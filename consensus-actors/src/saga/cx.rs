@@ -1,4 +1,4 @@
-//! What a step knows besides the input of its saga.
+//! The context of a step.
 
 use std::{
     any::{Any, TypeId, type_name},
@@ -13,12 +13,12 @@ use serde::de::DeserializeOwned;
 use super::handle::Sagas;
 use crate::{client::decode, error::Result};
 
-/// What all steps of a coordinator know.
+/// The part of the context that is the same for all steps of a coordinator.
 #[derive(Clone, Default)]
 pub(super) struct Common {
-    /// The sagas that they may carry out themselves.
+    /// The sagas of the same group, so that a step can run another saga.
     pub(super) sagas: OnceLock<Sagas>,
-    /// What the program gives them, one value of each type.
+    /// The values that the program gave to its sagas, one of each type.
     values: BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>,
 }
 
@@ -32,8 +32,7 @@ impl Common {
     }
 }
 
-/// What a step knows besides the input of its saga: who asks, under which key, and what came
-/// before.
+/// The context of a step: the request, its key, and the outputs of earlier steps.
 #[derive(Clone)]
 pub struct SagaCx {
     pub(super) request: Request,
@@ -43,65 +42,67 @@ pub struct SagaCx {
 }
 
 impl SagaCx {
-    /// Makes one without a saga behind it.
+    /// Makes a context without a saga.
     #[cfg(test)]
     pub(super) fn of(request: Request) -> Self {
         Self { request, attempt: 1, outputs: BTreeMap::new(), common: Arc::default() }
     }
 
-    /// Returns the key of the effect: the same for all attempts of all executors, and no other
-    /// effect's. As text (`to_string`) it makes an idempotency key.
+    /// Returns the key of the effect. It is the same for all attempts of all executors, and no
+    /// other effect has it. Its text (`to_string`) can be used as an idempotency key.
     pub fn key(&self) -> EffectKey {
         self.request.key
     }
 
-    /// Returns the key under which the step itself is asked for: in a compensation, the one of what
-    /// is to be undone, for a service that knows it by that.
+    /// Returns the key of the step itself. In a compensation this is the key of the step to undo,
+    /// for services that know the effect by that key.
     pub fn action(&self) -> EffectKey {
         match self.key().op {
             Op::Action => self.key(),
-            // What can be undone is asked for in one round only.
+            // A step that can be undone is requested in one round only.
             Op::Undo => EffectKey { op: Op::Action, round: 0, ..self.key() },
         }
     }
 
-    /// Returns the epoch of the executor that asks: a participant obeys the latest it has heard of.
+    /// Returns the epoch of the executor that sent the request. A participant refuses requests of
+    /// an earlier epoch than the latest that it has received.
     pub fn epoch(&self) -> Epoch {
         self.request.epoch
     }
 
-    /// Returns which attempt of this executor this is, from one on.
+    /// Returns the number of this attempt, counted from 1 by each executor.
     pub fn attempt(&self) -> u32 {
         self.attempt
     }
 
-    /// Returns what a [`Guard`](super::Guard) wants to know.
+    /// Returns the request, as a [`Guard`](super::Guard) needs it.
     pub fn request(&self) -> Request {
         self.request
     }
 
-    /// Returns what an earlier step brought: one that this step waits for, itself or through
-    /// others.
+    /// Returns the output of an earlier step that this step waits for, directly or indirectly.
     ///
-    /// `None` of a step that it does not wait for, and of one that an operator skipped.
+    /// Returns `None` for a step that this step does not wait for, and for a step that an operator
+    /// skipped.
     ///
     /// # Errors
-    /// [`Code::Undecodable`](crate::Code::Undecodable) when it is of another type.
+    /// [`Code::Undecodable`](crate::Code::Undecodable) if the output has another type.
     pub fn output<T: DeserializeOwned>(&self, step: StepId) -> Result<Option<T>> {
         self.outputs.get(&step).map(|output| decode(output)).transpose()
     }
 
-    /// Returns the value of this type that the program gave to its sagas:
+    /// Returns the value of this type that the program gave to its sagas, as in
     /// `node.sagas("orders").with(bank)`.
     ///
     /// # Panics
-    /// Panics if it gave none. As with any panic of a step, what came of it is unknown.
+    /// Panics if the program gave no such value. As with any panic of a step, the outcome of the
+    /// step is then unknown.
     pub fn get<T: 'static>(&self) -> &T {
         let Some(value) = self.common.find() else {
             let name = type_name::<T>();
             panic!(
-                "the sagas were given no {name}; give them one by .with(..): of node.sagas(..), or \
-                 of their test"
+                "the sagas have no value of type {name}; add one with `.with(..)` after \
+                 `node.sagas(..)`, or after `.test()`"
             )
         };
         value

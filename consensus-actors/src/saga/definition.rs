@@ -1,4 +1,4 @@
-//! What users say of a saga, and how it is called whatever its type.
+//! The trait by which users define a saga, and the definitions that are registered on a node.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     cx::SagaCx,
-    holds::Holds,
+    lock_keys::LockKeys,
     outcome::{Outcome, Undo, of_action, of_undo},
     testing::SagaTest,
     unknown,
@@ -24,17 +24,19 @@ use crate::{
     error::{Code, Error, Result},
 };
 
-/// A step under way.
+/// The future of a step or of its compensation.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// A saga: the type is its input, and says which steps there are and what each does.
+/// A saga definition. The type is the saga's input and defines the steps.
 ///
-/// A step may be asked for more than once, by executors that do not know of each other; all that
-/// mean one effect bring the same key ([`SagaCx::key`]). What must come about once has to look at
-/// it: a replicated state by a [`Guard`](super::Guard), a service of others by an idempotency key.
-/// A step that panics, takes longer than its timeout, or whose node ends, has an unknown outcome.
+/// A step may be requested more than once, also by executors that do not know of each other. All
+/// requests for the same effect have the same key ([`SagaCx::key`]). If the effect must happen only
+/// once, the participant has to check the key: a replicated state uses a [`Guard`](super::Guard),
+/// an external service an idempotency key. The outcome of a step is unknown if the step panics, if
+/// it takes longer than its timeout, or if its node stops.
 ///
-/// [`#[saga]`](macro@crate::saga) makes it of an impl block. By hand it is this:
+/// The attribute [`#[saga]`](macro@crate::saga) generates the implementation from an impl block.
+/// Written by hand, it looks like this:
 /// ```no_run
 /// use std::time::Duration;
 ///
@@ -87,24 +89,26 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// # fn main() {}
 /// ```
 pub trait SagaDefinition: Serialize + DeserializeOwned + Clone + Send + Sync + 'static {
-    /// What the last step brings, and with it the saga.
+    /// The output of the last step, which is also the output of the saga.
     type Output: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Returns the steps. A saga that is under way rests on all but their times and retries: give
-    /// the graph another version when they change, and keep the former type registered until none
-    /// of its sagas is left.
+    /// Returns the steps.
+    ///
+    /// Sagas that are under way depend on everything in the graph except timeouts, retries and the
+    /// deadline. When anything else changes, give the graph a new version, and keep the old type
+    /// registered until none of its sagas is left.
     fn graph() -> Graph;
 
-    /// Returns what the saga keeps others from while it is under way: nothing, if this is left out.
-    fn holds(&self) -> Holds {
-        Holds::nothing()
+    /// Returns the keys that the saga locks while it is under way. By default it locks none.
+    fn holds(&self) -> LockKeys {
+        LockKeys::nothing()
     }
 
     /// Carries a step out.
     fn act<'a>(&'a self, step: StepId, cx: &'a SagaCx) -> BoxFuture<'a, Outcome<Bytes>>;
 
-    /// Undoes a step, which brought `output` if that is known: it may never have been carried out,
-    /// and then there is nothing to undo.
+    /// Undoes a step. `output` is the output of the step, if it is known. The step may never have
+    /// been carried out; then there is nothing to undo.
     fn undo<'a>(
         &'a self,
         step: StepId,
@@ -112,21 +116,22 @@ pub trait SagaDefinition: Serialize + DeserializeOwned + Clone + Send + Sync + '
         output: Option<Bytes>,
     ) -> BoxFuture<'a, Undo>;
 
-    /// Tests the saga with this input, with which all steps succeed: its steps fail, are repeated
-    /// and lost, and its executors crash, each where they can. It needs no node.
+    /// Tests the saga with this input, with which all steps must succeed. The test makes steps
+    /// fail, repeats and loses requests, and crashes executors, at every point where that is
+    /// possible. It needs no node.
     fn test(self) -> SagaTest<Self> {
         SagaTest::new(self)
     }
 }
 
-/// A definition, whatever its type.
+/// A definition with its type erased.
 pub(super) trait Definition: Send + Sync {
     fn graph(&self) -> &Arc<Graph>;
 
-    /// Tells whether this can be the input.
+    /// Checks that the input can be decoded.
     fn check(&self, input: &Bytes) -> Result;
 
-    /// Carries a step out, or undoes it, whichever the key says.
+    /// Carries out a step or its compensation, depending on the key in `cx`.
     fn run(
         &self,
         input: Bytes,
@@ -159,7 +164,7 @@ impl<S: SagaDefinition> Definition for Typed<S> {
             let input = match decode::<S>(&input) {
                 Ok(input) => input,
                 Err(error) => {
-                    unknown::note(error);
+                    unknown::record(error);
                     return core::Outcome::Unknown;
                 }
             };
@@ -172,11 +177,11 @@ impl<S: SagaDefinition> Definition for Typed<S> {
     }
 }
 
-/// A definition that is registered.
+/// A registered definition.
 #[derive(Clone)]
 pub(super) struct Registered {
     pub(super) definition: Arc<dyn Definition>,
-    /// The steps that each waits for, itself or through others.
+    /// For each step, all steps that it waits for, directly or indirectly.
     before: Arc<BTreeMap<StepId, BTreeSet<StepId>>>,
 }
 
@@ -198,13 +203,13 @@ impl Registered {
         self.definition.graph()
     }
 
-    /// Returns the steps that one waits for, itself or through others.
+    /// Returns all steps that a step waits for, directly or indirectly.
     pub(super) fn before(&self, step: StepId) -> impl Iterator<Item = StepId> {
         self.before.get(&step).into_iter().flatten().copied()
     }
 }
 
-/// The definitions that a node knows, by their digests.
+/// The definitions that are registered on a node, by digest.
 #[derive(Clone, Default)]
 pub(super) struct Definitions(BTreeMap<u128, Registered>);
 

@@ -1,5 +1,6 @@
-//! Whether a node knows what sagas under way rest on: what it lacks is said as soon as it is known,
-//! and what the node in charge lacks is reason to replace it.
+//! Checks whether this node has all definitions that unfinished sagas need. It logs missing
+//! definitions. If the leader lacks a definition and this node lacks none, it makes this node the
+//! leader.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -7,7 +8,7 @@ use consensus_core::{CommitToken, GroupId, Index, NodeId};
 use tokio::time::sleep;
 
 use super::{
-    coordinator::Office,
+    coordinator::NodeContext,
     definition::Definitions,
     store::{Answer, Need, Query, SagaStore},
 };
@@ -17,34 +18,35 @@ use crate::{
     node::Group,
 };
 
-/// The pause between two looks.
+/// The pause between two checks.
 const PERIOD: Duration = Duration::from_secs(10);
-/// The pause before a look that did not work is taken again.
-const AGAIN: Duration = Duration::from_secs(1);
+/// The pause before a failed check is repeated.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Looks, for as long as the node lives.
+/// Checks the definitions repeatedly, until the node stops.
 pub(super) struct DefinitionCheck {
     node: NodeId,
     name: Arc<str>,
     client: Client<SagaStore>,
     group: Arc<dyn Group>,
     definitions: Arc<Definitions>,
-    /// The definitions that it has said to be lacking.
-    told: BTreeSet<u128>,
-    /// Whether it has seen what the group holds, and not just what this node had heard of it.
-    is_begun: bool,
+    /// The missing definitions that were logged already.
+    logged: BTreeSet<u128>,
+    /// Whether a query to the group has succeeded. Before that, this node's replica may lag behind
+    /// the group.
+    has_synced: bool,
 }
 
 impl DefinitionCheck {
-    pub(super) fn new(office: &Office) -> Self {
+    pub(super) fn new(context: &NodeContext) -> Self {
         Self {
-            node: office.node,
-            name: Arc::clone(&office.name),
-            client: office.client.clone(),
-            group: Arc::clone(&office.group),
-            definitions: Arc::clone(&office.definitions),
-            told: BTreeSet::new(),
-            is_begun: false,
+            node: context.node,
+            name: Arc::clone(&context.name),
+            client: context.client.clone(),
+            group: Arc::clone(&context.group),
+            definitions: Arc::clone(&context.definitions),
+            logged: BTreeSet::new(),
+            has_synced: false,
         }
     }
 
@@ -52,22 +54,22 @@ impl DefinitionCheck {
         loop {
             let pause = match self.needs().await {
                 Ok(needs) => {
-                    self.is_begun = true;
-                    self.judge(&needs).await;
+                    self.has_synced = true;
+                    self.check(&needs).await;
                     PERIOD
                 }
                 Err(error) if error.code() == Code::Stopping => return,
-                Err(_) => AGAIN,
+                Err(_) => RETRY_PAUSE,
             };
             sleep(pause).await;
         }
     }
 
-    /// Asks what sagas rest on: first the group, then this node's own state, which costs no
-    /// message.
+    /// Returns the definitions that sagas need. The first query goes to the group. Later ones read
+    /// this node's own replica, which costs no message.
     async fn needs(&self) -> Result<Vec<Need>> {
         let mut call = self.client.answer(&Query::Needs);
-        if self.is_begun {
+        if self.has_synced {
             call = call.after(CommitToken::new(GroupId::named(&self.name), Index::ZERO));
         }
         Ok(match call.await? {
@@ -76,38 +78,38 @@ impl DefinitionCheck {
         })
     }
 
-    /// Says what is lacking; takes the lead where another node lacks something and this one
-    /// nothing.
-    async fn judge(&mut self, needs: &[Need]) {
-        let lacking = lacking(needs, &self.definitions);
-        for need in &lacking {
-            if self.told.insert(need.digest) {
+    /// Logs missing definitions. Takes the lead if another node lacks a definition and this node
+    /// lacks none.
+    async fn check(&mut self, needs: &[Need]) {
+        let missing = missing(needs, &self.definitions);
+        for need in &missing {
+            if self.logged.insert(need.digest) {
                 tracing::error!(group = %self.name, "{}", warning(need));
             }
         }
         let leads = self.group.status().1.leader == Some(self.node);
-        if lacking.is_empty() && !leads && needs.iter().any(|need| need.is_unknown) {
+        if missing.is_empty() && !leads && needs.iter().any(|need| need.is_unknown) {
             tracing::info!(
                 group = %self.name,
-                "takes the lead: the node in charge does not know all sagas, and this one does"
+                "becomes leader, because the leader lacks saga definitions that this node has"
             );
             if let Err(error) = self.client.transfer(Some(self.node.number())).await {
-                tracing::debug!(group = %self.name, "cannot take the lead yet: {error}");
+                tracing::debug!(group = %self.name, "cannot become leader yet: {error}");
             }
         }
     }
 }
 
-/// Returns the definitions that are needed and not registered.
-fn lacking<'a>(needs: &'a [Need], definitions: &Definitions) -> Vec<&'a Need> {
+/// Returns the needed definitions that are not registered.
+fn missing<'a>(needs: &'a [Need], definitions: &Definitions) -> Vec<&'a Need> {
     needs.iter().filter(|need| definitions.find(need.digest).is_none()).collect()
 }
 
 fn warning(Need { digest, definition, sagas, .. }: &Need) -> String {
     format!(
         "{sagas} sagas that have not ended need {definition} (digest {digest:032x}), which is not \
-         registered on this node: they are stuck while it is in charge; register that type and \
-         version here, too, until none of them is left"
+         registered on this node; register that type and version here until these sagas have \
+         ended, or they are stuck whenever this node leads"
     )
 }
 
@@ -115,15 +117,15 @@ fn warning(Need { digest, definition, sagas, .. }: &Need) -> String {
 mod tests {
     use super::*;
 
-    // Goal: what is said of a definition that is lacking names it, how much rests on it, and what
-    // to do.
+    // Goal: the warning about a missing definition names it, how many sagas need it, and what to
+    // do.
     #[test]
-    fn s14_lacking_definition_is_named() {
+    fn s14_missing_definition_is_named() {
         let need =
             Need { digest: 7, definition: "order version 1".into(), sagas: 3, is_unknown: false };
         let needs = [need];
-        let lacking = lacking(&needs, &Definitions::default());
-        let text = warning(lacking[0]);
+        let missing = missing(&needs, &Definitions::default());
+        let text = warning(missing[0]);
         for part in ["3 sagas", "order version 1", "register"] {
             assert!(text.contains(part), "{text}");
         }

@@ -1,56 +1,59 @@
-//! What an executor has in hand from when it claimed an epoch until it is replaced: the sagas, what
-//! is to be written, and whom to ask. It knows no actor, and reads no clock.
+//! The state of an executor, from its claim of an epoch until it is replaced. It uses no actor and
+//! reads no clock.
 //!
 //! # How it works
 //!
-//! The logs of all sagas are a group, whose state is the `SagaStore`: the core's `Ledger` and
-//! `Families`, what is kept of sagas that ended, what is stuck, and what operators wish. Each node
-//! has a `Coordinator`. The one whose node leads the group claims an epoch by a command and then
-//! reads all logs; what a former executor sends later is refused by the state machine itself, so
-//! nothing rests on who believes to lead. A saga that is to hold keys which others hold waits in
-//! `Families` and has no log until they are free, so that no executor knows it. One that is a step
-//! of another is kept with its log when it has ended, until that one has: it may have to be undone.
-//! Its id comes from the step's key and its first record names the step, and none is begun for a
-//! step of which the log says that it is done, refused, given up or undone, nor after an attempt at
-//! it was refused. What a saga and its steps hold they hold in the name of the one that all come
-//! down from, until the last of them is over. From then on an `ExecutorState` holds the planners of
-//! all sagas. It knows no actor and no clock: it is told what was written, what steps came to and
-//! what time it is, and says what to write and whom to ask. One write is under way at a time; what
-//! gathers meanwhile is the next, of all sagas. All due times are in one set. Whatever is odd (a
-//! stale epoch, a record out of place, another leader) replaces the executor, and with it the
-//! futures of its steps: it starts over from what is written.
+//! One group replicates the logs of all sagas. Its state, the `SagaStore`, has the core's `Ledger`
+//! and `NestedSagas`, the results of ended sagas, notes about stuck sagas, and operators' commands.
 //!
-//! Beside each coordinator a `DefinitionCheck` looks which definitions the sagas that have not
-//! ended rest on, in its own replica: it says what its node lacks, and has its node take the lead
-//! where the node in charge lacks something that it does not.
+//! Each node has a `Coordinator`. The one on the group's leader claims an epoch by a command, and
+//! then reads all logs. The state machine refuses later writes of earlier executors, so correctness
+//! does not depend on which node believes that it leads.
 //!
-//! Starting a saga, and stepping in, are commands that any node may send; the coordinator hears of
-//! them as callers hear of their sagas' ends: when something was applied, each node's coordinator
-//! asks its own replica once for all that anybody here wants to know, and nobody when nobody does.
+//! A saga that needs keys which another saga holds waits in `NestedSagas`. It has no log until the
+//! keys are free, so no executor knows it.
 //!
-//! What an operator sees of a saga (`tree.rs`) is its log, and what the planner of its executor has
-//! in flight. That is in the memory of the node in charge alone, and no write is made for it: the
-//! log has the number of attempts with each outcome, and no other. The store keeps the logs of the
-//! sagas that ended last (`past.rs`), which no executor reads.
+//! A saga can be a step of another saga, its parent. After such a nested saga has ended, it is kept
+//! with its log until its parent has ended, because it may have to be undone. Its id is derived
+//! from the key of the step, and its first record names the step. It is not started if the log says
+//! that the step is done, given up, skipped or undone, or that this attempt was refused. Its keys
+//! are held for the root saga, until the root and all sagas below it have ended.
 //!
-//! The test of a saga (`saga/testing/`) is one planner and one ledger around the user's real steps.
-//! `script.rs` says what befalls a run and what must come of it; `runs.rs` derives the runs from
-//! how simpler ones went; `stage.rs` plays one, a record or a request at a time, so that an
-//! executor can stop behind any record, not only where a batch ends.
+//! After the claim, an `ExecutorState` holds the planners of all sagas. Its inputs are finished
+//! writes, outcomes of steps and the time. Its outputs are records to write and requests to send.
+//! One write is in flight at a time. The records of all sagas that accumulate meanwhile form the
+//! next one. All timers are in one set. Anything unexpected (a stale epoch, a record out of place,
+//! another leader) replaces the executor and drops the futures of its steps. The next one starts
+//! from the logs.
 //!
-//! Each request brings its coordinator's id (from what the node drew that was the first in charge),
-//! the epoch, the saga's place among all that were begun, and the place before which all have
-//! ended, durably. A participant refuses earlier epochs and places, and forgets the latter.
+//! Next to each coordinator, a `DefinitionCheck` reads from the node's own replica which
+//! definitions are needed, and logs those that its node lacks. If it lacks none and the leader
+//! does, it takes the lead.
 //!
-//! What a participant remembers of a step is a row of the core's `Barrier`, wherever it is kept. A
-//! `Guard` keeps the whole barrier in a replicated state. `saga/postgres/` keeps rows in the
-//! database of the effect: it loads the one of a request into a barrier, which decides, and writes
-//! what it made of it in the transaction of the effect. Two requests for a step wait for each other
-//! there, by the row's lock; a later epoch waits for the transactions of the former, which hold the
-//! row of their coordinator shared. `Once` (`saga/http/once.rs`) keeps a barrier in a group, with
-//! who is about what (`requests.rs`), and runs handlers (`carrying.rs`). A runner counts
-//! its limit from before it asks, and whoever waits for it from when it first heard of it: so it
-//! has ended when it is taken over, unless its process stood still, and no two clocks are compared.
+//! Any node may start a saga or send an operator's command. When the group has applied something,
+//! the coordinator of each node sends one query to its own replica, for everything that the callers
+//! on this node and the executor wait for. If nothing is waited for, it sends no query.
+//!
+//! The operator's view of a saga (`tree.rs`) shows its log and the requests that its planner has in
+//! flight. Those are only in the memory of the node that carries out the sagas, and nothing is
+//! written for this view. The log counts attempts only together with an outcome. The store keeps
+//! the logs of the sagas that ended last (`ended_logs.rs`); no executor reads them.
+//!
+//! Each request carries the id of its coordinator, the epoch, the place of the saga in the order in
+//! which all sagas began, and the oldest place: all sagas before it have ended, durably. The id is
+//! derived from a number that was drawn by the first node that carried out the sagas. A participant
+//! refuses requests with an earlier epoch or with a place before the oldest, and forgets the sagas
+//! before the oldest.
+//!
+//! What a participant remembers of a step is a row of the core's `Barrier`, in one of three places:
+//! * A `Guard` keeps the whole barrier in a replicated state.
+//! * `saga/postgres/` keeps rows in the database that the step changes. It loads the row of a
+//!   request into a barrier, which decides, and writes the new row in the transaction of the
+//!   effect. Two requests for one step wait for each other by the row's lock. A later epoch waits
+//!   for the transactions of the earlier one, because they hold the row of their coordinator with a
+//!   shared lock.
+//! * `Once` (`saga/http/once.rs`) keeps a barrier in a group, together with the runner of each
+//!   request (`requests.rs`), and runs handlers (`carrying.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -70,15 +73,15 @@ use consensus_core::{
 use super::{
     cx::{Common, SagaCx},
     definition::{Definitions, Registered},
-    json::text,
-    store::{After, Claimed, Ending, Fact, News, Note, OperatorCommand},
+    listed::text,
+    store::{Claimed, Ending, Fact, News, Note, OperatorCommand, ReadPosition},
     unknown::Reasons,
 };
 
-/// How many bytes of facts are written at once: a command holds more than twice that.
+/// The maximum size of the facts in one write. A command has room for more than twice as much.
 const WRITE_BYTES: usize = 384 << 10;
 
-/// A step that is to be asked for.
+/// A request for a step or a compensation.
 #[derive(Clone)]
 pub(super) struct Attempt {
     pub(super) registered: Registered,
@@ -87,7 +90,7 @@ pub(super) struct Attempt {
     pub(super) call: Call,
 }
 
-/// A saga in hand.
+/// A saga that the executor carries out.
 struct Held {
     saga: Saga,
     registered: Registered,
@@ -95,48 +98,46 @@ struct Held {
     due: Option<Time>,
     note: Option<Note>,
     unknown: Reasons,
-    /// The saga whose step it is.
+    /// The parent, if this saga is a step of another.
     parent: Option<SagaId>,
-    /// Whether it has ended, and is here because that one may turn back.
-    rests: bool,
+    /// Whether it has ended, and is kept because its parent may still be undone.
+    is_kept_for_parent: bool,
 }
 
-/// What an executor begins with: what it has claimed, and all logs as they were then or later, with
-/// their places.
+/// The data that an executor starts with: its claim, and all logs with their places, as they were
+/// at the time of the claim or later.
 pub(super) struct Claim {
     pub(super) claimed: Claimed,
     pub(super) logs: BTreeMap<SagaId, (Place, Vec<Entry>)>,
 }
 
-/// What an executor knows while it is in charge.
 pub(super) struct ExecutorState {
     coordinator: CoordinatorId,
     pub(super) epoch: Epoch,
     definitions: Arc<Definitions>,
     common: Arc<Common>,
     held: BTreeMap<SagaId, Held>,
-    /// Sagas that nobody here can go on with.
+    /// Sagas that cannot be continued on this node.
     parked: BTreeMap<SagaId, Place>,
-    /// The places of all that have not ended, or of which that is not written.
+    /// The places of all sagas that have not ended, or whose end is not written yet.
     open: BTreeSet<Place>,
-    /// Sagas that have ended, with whether that is written: news that were asked for before may
-    /// still tell of them.
+    /// Ended sagas, and whether that is written. Earlier queries may still report them as new.
     ended: BTreeMap<SagaId, bool>,
-    /// With which saga's end that is written: its own, or that of the one whose step it is.
+    /// For each saga whose end is to be written, the sagas that are dropped with that write.
     dropped: BTreeMap<SagaId, Vec<(SagaId, Place)>>,
-    /// The sagas that are steps of one.
+    /// The sagas that are steps of a saga.
     children: BTreeMap<SagaId, BTreeSet<SagaId>>,
-    dues: BTreeSet<(Time, SagaId)>,
-    /// What is to be written, in its order.
-    gathered: VecDeque<Fact>,
-    /// What is being written.
+    timers: BTreeSet<(Time, SagaId)>,
+    /// The facts of the next writes, in order.
+    queued: VecDeque<Fact>,
+    /// The facts of the write in flight.
     writing: Vec<Fact>,
     attempts: Vec<Attempt>,
-    after: After,
+    position: ReadPosition,
 }
 
 impl ExecutorState {
-    /// Begins with what was claimed.
+    /// Starts an executor from its claim.
     pub(super) fn new(
         Claim { claimed: Claimed { coordinator, epoch, begun }, logs }: Claim,
         (definitions, common): (Arc<Definitions>, Arc<Common>),
@@ -153,40 +154,42 @@ impl ExecutorState {
             ended: BTreeMap::new(),
             dropped: BTreeMap::new(),
             children: BTreeMap::new(),
-            dues: BTreeSet::new(),
-            gathered: VecDeque::new(),
+            timers: BTreeSet::new(),
+            queued: VecDeque::new(),
             writing: Vec::new(),
             attempts: Vec::new(),
-            after: After { begun, wish: 0 },
+            position: ReadPosition { begun, wish: 0 },
         };
-        // A saga that has ended is kept for the one whose step it is, which may come behind it.
+        // All sagas are loaded before any end is handled. A nested saga that has ended is kept for
+        // its parent, which may come later in this list.
         let taken: Vec<_> = logs
             .iter()
-            .map(|(id, log)| (*id, executor.take_up((*id, log.0), &log.1, now)))
+            .map(|(id, log)| (*id, executor.resume((*id, log.0), &log.1, now)))
             .collect();
-        taken.into_iter().for_each(|(id, out)| executor.absorb(id, out));
+        taken.into_iter().for_each(|(id, out)| executor.handle_effects(id, out));
         executor
     }
 
-    /// Goes on with a saga where its log ends, and returns what is to be done for it; one that
-    /// cannot be gone on with is reported, and concerns no other.
-    fn take_up(&mut self, (id, place): (SagaId, Place), log: &[Entry], now: Time) -> Vec<Effect> {
+    /// Continues a saga from the end of its log, and returns the effects to carry out. A saga that
+    /// cannot be continued is reported as stuck, and does not affect the others.
+    fn resume(&mut self, (id, place): (SagaId, Place), log: &[Entry], now: Time) -> Vec<Effect> {
         let (held, parked) = (self.held.contains_key(&id), self.parked.contains_key(&id));
         if held || parked || self.ended.contains_key(&id) {
             return Vec::new();
         }
         self.open.insert(place);
-        let (saga, registered, out) = match self.resumed(id, log, now) {
+        let (saga, registered, out) = match self.resume_planner(id, log, now) {
             Ok(resumed) => resumed,
             Err(note) => {
                 let (saga, cause) = (format!("{:032x}", id.0), &note.cause);
-                // Of definitions that are not registered is told once, whatever rests on them.
+                // A missing definition is reported once, by `DefinitionCheck`, and not for each of
+                // its sagas.
                 match note.is_unknown {
-                    true => tracing::debug!(saga, "a saga cannot go on: {cause}"),
-                    false => tracing::error!(saga, "a saga cannot go on: {cause}"),
+                    true => tracing::debug!(saga, "a saga cannot continue: {cause}"),
+                    false => tracing::error!(saga, "a saga cannot continue: {cause}"),
                 }
                 self.parked.insert(id, place);
-                self.gathered.push_back(Fact::Stuck(id, Some(note)));
+                self.queued.push_back(Fact::Stuck(id, Some(note)));
                 return Vec::new();
             }
         };
@@ -194,80 +197,85 @@ impl ExecutorState {
         if let Some(parent) = parent {
             self.children.entry(parent).or_default().insert(id);
         }
-        // A note of a former executor's is taken back, or written anew, by what is found now.
+        // An empty note differs from every result of `stuck_note`, so the note of an earlier
+        // executor is always removed or replaced.
         let note = Some(Note::default());
-        let (due, unknown) = (None, Reasons::new());
-        let held = Held { saga, registered, place, due, note, unknown, parent, rests: false };
+        let (due, unknown, is_kept_for_parent) = (None, Reasons::new(), false);
+        let held = Held { saga, registered, place, due, note, unknown, parent, is_kept_for_parent };
         self.held.insert(id, held);
         out
     }
 
-    fn resumed(
+    fn resume_planner(
         &self,
         id: SagaId,
         log: &[Entry],
         now: Time,
     ) -> Result<(Saga, Registered, Vec<Effect>), Note> {
-        let whole = |cause| Note { cause, ..Note::default() };
+        let saga_note = |cause| Note { cause, ..Note::default() };
         let Some(Record::Begun { digest, input, .. }) = log.first().map(|first| &first.record)
         else {
-            return Err(whole("its log does not begin at its beginning".to_owned()));
+            return Err(saga_note("the first record of its log is missing".to_owned()));
         };
         let registered = self.definitions.find(*digest).ok_or_else(|| {
             let cause = format!(
-                "no saga of digest {digest:032x} is registered on the node in charge; register the \
-                 type and version that it was begun with on a node, and it goes on there"
+                "its definition, with digest {digest:032x}, is not registered on the executor; \
+                 register the type and version that it was started with on all nodes"
             );
-            Note { is_unknown: true, ..whole(cause) }
+            Note { is_unknown: true, ..saga_note(cause) }
         })?;
-        registered.definition.check(input).map_err(|error| whole(error.message().to_owned()))?;
+        registered
+            .definition
+            .check(input)
+            .map_err(|error| saga_note(error.message().to_owned()))?;
         let (graph, mut out) = (Arc::clone(registered.graph()), Vec::new());
         let saga = Saga::resume((id, graph), self.epoch, log, now, &mut out);
-        let saga = saga.map_err(|error| whole(error.to_string()))?;
+        let saga = saga.map_err(|error| saga_note(error.to_string()))?;
         Ok((saga, registered.clone(), out))
     }
 
-    /// Returns what it knows of what happens in the book, to ask for the rest.
-    pub(super) fn asks(&mut self) -> After {
+    /// Returns how far the executor knows the store, so that a query returns only later news.
+    pub(super) fn read_position(&mut self) -> ReadPosition {
         self.ended.retain(|_, is_written| !*is_written);
-        self.after
+        self.position
     }
 
-    /// Takes in what has happened in the book.
-    pub(super) fn hear(&mut self, news: &News, now: Time) {
+    /// Handles new sagas and new commands of operators.
+    pub(super) fn handle_news(&mut self, news: &News, now: Time) {
         for (place, saga, first) in &news.begun {
-            self.after.begun = self.after.begun.max(*place);
-            let out = self.take_up((*saga, *place), std::slice::from_ref(first), now);
-            self.absorb(*saga, out);
+            self.position.begun = self.position.begun.max(*place);
+            let out = self.resume((*saga, *place), std::slice::from_ref(first), now);
+            self.handle_effects(*saga, out);
         }
         for (number, wish) in &news.wishes {
-            self.after.wish = self.after.wish.max(*number);
-            let refusal = self.grant(wish, now).err();
-            self.gathered.push_back(Fact::Granted(*number, refusal));
+            self.position.wish = self.position.wish.max(*number);
+            let refusal = self.apply_command(wish, now).err();
+            self.queued.push_back(Fact::Granted(*number, refusal));
         }
     }
 
-    fn grant(&mut self, wish: &OperatorCommand, now: Time) -> Result<(), String> {
+    fn apply_command(&mut self, wish: &OperatorCommand, now: Time) -> Result<(), String> {
         let OperatorCommand { saga, order, reason } = wish;
         if self.parked.contains_key(saga) {
             if *order != Order::Abandon {
-                return Err("it cannot go on here, so it can only be abandoned".to_owned());
+                return Err("the executor cannot continue it; abandon it".to_owned());
             }
             self.end(*saga, Ending::Abandoned);
             return Ok(());
         }
         let Some(held) = self.held.get_mut(saga) else {
-            return Err("the saga has ended; nothing is left to be done about it".to_owned());
+            return Err("the saga has ended already".to_owned());
         };
         let mut out = Vec::new();
         let ordered = held.saga.order(now, order.clone(), reason, &mut out);
         ordered.map_err(|error| error.to_string())?;
-        held.rests = false;
-        self.absorb(*saga, out);
+        held.is_kept_for_parent = false;
+        self.handle_effects(*saga, out);
         Ok(())
     }
 
-    /// Keeps why the outcome of an attempt is unknown; one that is known takes the reason back.
+    /// Stores why the outcome of an attempt is unknown. If the outcome is known, removes the
+    /// reason.
     pub(super) fn note_reason(&mut self, call: &Call, reason: Option<String>) {
         let Some(held) = self.held.get_mut(&call.key.saga) else { return };
         match reason {
@@ -276,48 +284,47 @@ impl ExecutorState {
         }
     }
 
-    /// Takes in what came of an attempt.
-    pub(super) fn replied(&mut self, call: &Call, outcome: Outcome, now: Time) {
+    pub(super) fn handle_reply(&mut self, call: &Call, outcome: Outcome, now: Time) {
         let (key, attempt) = (call.key, call.attempt);
         self.step(key.saga, now, Event::Replied { key, attempt, outcome });
     }
 
-    /// Looks at the time.
+    /// Handles the timers that are due.
     pub(super) fn tick(&mut self, now: Time) {
-        let due = self.dues.iter().take_while(|(due, _)| *due <= now);
+        let due = self.timers.iter().take_while(|(due, _)| *due <= now);
         for saga in due.map(|(_, saga)| *saga).collect::<Vec<_>>() {
             self.step(saga, now, Event::Tick);
         }
     }
 
-    /// Returns when it must look at the time next.
     pub(super) fn due(&self) -> Option<Time> {
-        self.dues.first().map(|(due, _)| *due)
+        self.timers.first().map(|(due, _)| *due)
     }
 
-    /// Returns what is to be written, unless a write is under way.
+    /// Returns the facts of the next write, unless a write is in flight.
     pub(super) fn next_write(&mut self) -> Option<Vec<Fact>> {
         if !self.writing.is_empty() {
             return None;
         }
         let mut bytes = 0;
-        while let Some(fact) = self.gathered.front() {
-            bytes += fact.weight();
+        while let Some(fact) = self.queued.front() {
+            bytes += fact.approx_size();
             if bytes > WRITE_BYTES && !self.writing.is_empty() {
                 break;
             }
-            self.writing.extend(self.gathered.pop_front());
+            self.writing.extend(self.queued.pop_front());
         }
-        self.rewrite()
+        self.unconfirmed_write()
     }
 
-    /// Returns what was being written, which may be written or not: to write it again is harmless.
-    pub(super) fn rewrite(&self) -> Option<Vec<Fact>> {
+    /// Returns the facts of the write in flight, to write them again. It is harmless if they were
+    /// written already.
+    pub(super) fn unconfirmed_write(&self) -> Option<Vec<Fact>> {
         (!self.writing.is_empty()).then(|| self.writing.clone())
     }
 
-    /// What was being written is durable.
-    pub(super) fn written(&mut self, now: Time) {
+    /// Handles the end of the write in flight: its facts are durable.
+    pub(super) fn handle_written(&mut self, now: Time) {
         let mut durable: BTreeMap<SagaId, Seq> = BTreeMap::new();
         for fact in mem::take(&mut self.writing) {
             match fact {
@@ -337,13 +344,13 @@ impl ExecutorState {
         }
     }
 
-    /// Returns what is being asked for on behalf of a saga, and why outcomes are unknown.
+    /// Returns the requests of a saga that are sent or scheduled, and why outcomes are unknown.
     pub(super) fn under_way(&self, id: SagaId) -> (Vec<UnderWay>, Reasons) {
         let held = self.held.get(&id);
         held.map(|held| (held.saga.under_way().collect(), held.unknown.clone())).unwrap_or_default()
     }
 
-    /// Returns the steps that are to be asked for.
+    /// Returns the requests that are to be sent.
     pub(super) fn take_attempts(&mut self) -> Vec<Attempt> {
         mem::take(&mut self.attempts)
     }
@@ -352,52 +359,53 @@ impl ExecutorState {
         let Some(held) = self.held.get_mut(&id) else { return };
         let mut out = Vec::new();
         held.saga.step(now, event, &mut out);
-        self.absorb(id, out);
+        self.handle_effects(id, out);
     }
 
-    fn absorb(&mut self, id: SagaId, out: Vec<Effect>) {
+    fn handle_effects(&mut self, id: SagaId, out: Vec<Effect>) {
         let Some(held) = self.held.get_mut(&id) else { return };
         for effect in out {
             match effect {
-                Effect::Append(entry) => self.gathered.push_back(Fact::Entry(id, entry)),
+                Effect::Append(entry) => self.queued.push_back(Fact::Entry(id, entry)),
                 Effect::Call(call) => {
                     let oldest = self.open.first().copied().unwrap_or_default();
                     let age = Age { place: held.place, oldest };
                     let (of, whose) = ((&held.saga, &held.registered), (self.coordinator, age));
                     self.attempts.push(Attempt::new(of, call, whose, Arc::clone(&self.common)));
                 }
-                // It is written with the record that ends it, as soon as that is decided.
+                // The end is read from the state of the saga below, and written with the record
+                // that causes it.
                 Effect::Ended(_) => {}
             }
         }
         if let Some(due) = held.due.take() {
-            self.dues.remove(&(due, id));
+            self.timers.remove(&(due, id));
         }
-        if held.rests {
+        if held.is_kept_for_parent {
             return;
         }
         if let Some(verdict) = held.saga.state().verdict(held.saga.graph()) {
-            let ending = ended(&held.saga, &verdict, &held.unknown);
+            let ending = ending_of(&held.saga, &verdict, &held.unknown);
             return self.end(id, ending);
         }
         held.due = held.saga.due();
-        self.dues.extend(held.due.map(|due| (due, id)));
-        let note = stuck(&held.saga, &held.unknown);
+        self.timers.extend(held.due.map(|due| (due, id)));
+        let note = stuck_note(&held.saga, &held.unknown);
         if note != held.note {
             held.note.clone_from(&note);
-            self.gathered.push_back(Fact::Stuck(id, note));
+            self.queued.push_back(Fact::Stuck(id, note));
         }
     }
 
-    /// Has it written how a saga ended. It is done with, unless it is a step of another that may
-    /// turn back; with it go those that are steps of it.
+    /// Writes how a saga ended, and drops it together with its nested sagas that have ended. A saga
+    /// whose parent may still be undone is kept.
     fn end(&mut self, id: SagaId, ending: Ending) {
-        self.gathered.push_back(Fact::Ended(id, ending));
+        self.queued.push_back(Fact::Ended(id, ending));
         let parent = self.held.get(&id).and_then(|held| held.parent);
         let is_kept =
             parent.is_some_and(|it| self.held.contains_key(&it) || self.parked.contains_key(&it));
         if let Some(held) = self.held.get_mut(&id).filter(|_| is_kept) {
-            held.rests = true;
+            held.is_kept_for_parent = true;
             return;
         }
         let (mut gone, mut next) = (Vec::new(), vec![id]);
@@ -406,21 +414,21 @@ impl ExecutorState {
             gone.extend(held.or_else(|| self.parked.remove(&id)).map(|place| (id, place)));
             self.ended.insert(id, false);
             let children = self.children.remove(&id).unwrap_or_default();
-            let rests = |child: &SagaId| self.held.get(child).is_some_and(|held| held.rests);
-            next.extend(children.into_iter().filter(rests));
+            let is_kept = |it: &SagaId| self.held.get(it).is_some_and(|it| it.is_kept_for_parent);
+            next.extend(children.into_iter().filter(is_kept));
         }
         self.dropped.insert(id, gone);
     }
 }
 
-/// Returns the saga whose step it is that this log is of.
+/// Returns the parent of the saga that this log belongs to.
 fn parent(log: &[Entry]) -> Option<SagaId> {
     let Record::Begun { parent, .. } = &log.first()?.record else { return None };
     Some((*parent)?.saga)
 }
 
 impl Attempt {
-    /// Makes what a planner asks for: a step is given what those before it have brought by now.
+    /// Makes the request for a call of the planner, with the known outputs of earlier steps.
     pub(super) fn new(
         (saga, registered): (&Saga, &Registered),
         call: Call,
@@ -437,30 +445,26 @@ impl Attempt {
     }
 }
 
-/// Says why a saga does not go on by itself, if it does not.
-pub(super) fn stuck(saga: &Saga, unknown: &Reasons) -> Option<Note> {
+/// Returns why a saga does not continue by itself; `None` if it does.
+pub(super) fn stuck_note(saga: &Saga, unknown: &Reasons) -> Option<Note> {
     let (state, graph) = (saga.state(), saga.graph());
     if let Some(step) = state.stuck(graph).first() {
         let step = *step;
         let cause = match &state.step(step).cause {
             Some(cause) if !cause.is_empty() => text(cause),
-            _ => {
-                let cause = "nobody could say what came of it, however often it was asked for";
-                because(cause, unknown.get(&step))
-            }
+            _ => unknown_outcome(unknown.get(&step)),
         };
         let step = graph.step(step).map(|step| step.name.clone());
         return Some(Note { step, cause, is_unknown: false });
     }
     state.is_quarantined().then(|| {
-        let cause = "executors took it up again and again, and nothing came of it; whatever it \
-                     does may be what ends them";
+        let cause = "it made no progress although many executors resumed it; one of its steps may \
+                     be what makes them crash";
         Note { cause: cause.to_owned(), ..Note::default() }
     })
 }
 
-/// Says how a saga has ended.
-pub(super) fn ended(saga: &Saga, verdict: &Verdict, unknown: &Reasons) -> Ending {
+pub(super) fn ending_of(saga: &Saga, verdict: &Verdict, unknown: &Reasons) -> Ending {
     let (state, graph) = (saga.state(), saga.graph());
     match verdict {
         Verdict::Completed => {
@@ -472,8 +476,9 @@ pub(super) fn ended(saga: &Saga, verdict: &Verdict, unknown: &Reasons) -> Ending
     }
 }
 
-/// Returns a cause with its reason, where that is known.
-fn because(cause: &str, reason: Option<&String>) -> String {
+/// Returns the cause for a step with an unknown outcome, with the reason if that is known.
+fn unknown_outcome(reason: Option<&String>) -> String {
+    let cause = "its outcome is still unknown after all attempts";
     reason.map_or_else(|| cause.to_owned(), |reason| format!("{cause}: {reason}"))
 }
 
@@ -484,12 +489,10 @@ fn compensated(state: &State, graph: &Graph, reason: &Reason, unknown: &Reasons)
             let cause = state.step(*step).cause.as_ref().map(text);
             (name(*step), cause.unwrap_or_default())
         }
-        Reason::Unresolved(step) => {
-            (name(*step), because("nobody could say what came of it", unknown.get(step)))
-        }
+        Reason::Unresolved(step) => (name(*step), unknown_outcome(unknown.get(step))),
         Reason::Deadline => (None, "it was not decided before its deadline".to_owned()),
         Reason::Cancelled => (None, "it was cancelled".to_owned()),
-        Reason::Revoked => (None, "the saga whose step it is turned back".to_owned()),
+        Reason::Revoked => (None, "its parent saga is being undone".to_owned()),
     };
     Ending::Compensated { failed, cause }
 }

@@ -1,4 +1,5 @@
-//! What a replicated state keeps so that steps of sagas change it once and in their order.
+//! The member of a replicated state that lets each step of a saga change the state only once, and
+//! in the right order.
 
 use bytes::Bytes;
 use consensus_core::saga::{Admission, Answer, Barrier, Op, Request};
@@ -7,22 +8,25 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use super::outcome::{Outcome, Undo};
 use crate::{client, deterministic::Deterministic, error::Error};
 
-/// What a guarded state replies.
+/// The reply of a guarded state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Guarded<T> {
-    /// It was carried out, by this request or one before.
+    /// It was carried out, by this request or an earlier one.
     Done(T),
-    /// It was refused, by this request or one before, and has changed nothing.
+    /// It was refused, by this request or an earlier one, and has changed nothing.
     Rejected(String),
-    /// Nothing was done: the request comes too late, of an executor that was replaced or for a step
-    /// that is undone, or what it asks for broke off before.
+    /// Nothing was done. The request is too late, because its executor was replaced or its step is
+    /// undone, or an earlier attempt at the same effect panicked.
     Refused,
 }
 
-/// A member of a replicated state that has each effect of a saga come about once and in its order,
-/// whatever the network does to requests: repeated ones are answered as the first was, a step that
-/// comes after its compensation is refused, a compensation without its step does nothing, and an
-/// executor that was replaced has no say.
+/// A member of a replicated state that lets each effect of a saga happen only once and in the right
+/// order, even if the network repeats or reorders requests.
+///
+/// * A repeated request gets the first answer again.
+/// * A step that arrives after its compensation is refused.
+/// * A compensation without its step does nothing.
+/// * Requests of an executor that was replaced are refused.
 ///
 /// ```
 /// use consensus_actors::{
@@ -58,19 +62,21 @@ pub enum Guarded<T> {
 /// # fn main() {}
 /// ```
 ///
-/// It remembers what it answered until all sagas of the coordinator that are as old have ended,
-/// which each request says, and refuses what still comes for those: so it grows with the sagas that
-/// began since the oldest that goes on, and is not told to forget. One that is stuck and that
-/// nobody sees to keeps what came behind it.
+/// The guard remembers its answers to a saga until this saga and all earlier ones of the same
+/// coordinator have ended. Each request reports which sagas have ended, so the guard needs no call
+/// to forget them; it refuses requests that still arrive for them. Its size therefore grows with
+/// the number of sagas since the oldest unfinished one. A stuck saga that no operator handles keeps
+/// the answers to all later sagas in memory.
 ///
-/// An effect that panics is never answered: what it had changed by then stays, so nobody can tell
-/// what there is to undo, and the saga gets stuck. Check before you change.
+/// An effect that panics is never answered. Changes that it made before the panic stay. It is then
+/// unknown what has to be undone, and the saga gets stuck. So check all conditions before you
+/// change the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Guard(Barrier);
 
 impl Guard {
-    /// Carries a step out, unless it was answered or undone before.
+    /// Carries out a step, unless it was answered or undone before.
     pub fn act<T, E>(&mut self, of: Request, act: impl FnOnce() -> Result<T, E>) -> Guarded<T>
     where
         T: Serialize + DeserializeOwned,
@@ -82,8 +88,8 @@ impl Guard {
         self.carry_out(of, |_| act())
     }
 
-    /// Undoes a step, unless that was answered before or there is nothing to undo; `undo` gets what
-    /// the step brought.
+    /// Undoes a step, unless the compensation was answered before or there is nothing to undo.
+    /// `undo` gets the output of the step.
     pub fn undo<T, E>(&mut self, of: Request, undo: impl FnOnce(T) -> Result<(), E>) -> Guarded<()>
     where
         T: DeserializeOwned,
@@ -99,12 +105,12 @@ impl Guard {
         })
     }
 
-    /// Returns how many steps it remembers.
+    /// Returns how many steps the guard remembers.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Tells whether it remembers no step.
+    /// Tells whether the guard remembers no step.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -140,10 +146,11 @@ impl Guard {
     }
 }
 
-/// Returns what was answered before.
+/// Returns the reply for an earlier answer.
 pub(super) fn replayed<T: DeserializeOwned>(op: Op, answer: Answer) -> Guarded<T> {
     match answer {
-        // Where there was nothing to undo, the barrier's own answer is empty: it stands for unit.
+        // If there was nothing to undo, the barrier's own answer is empty. It stands for the unit
+        // value.
         Answer::Done(output) if output.is_empty() && op == Op::Undo => {
             client::decode(&[NIL]).map_or(Guarded::Refused, Guarded::Done)
         }
@@ -152,23 +159,23 @@ pub(super) fn replayed<T: DeserializeOwned>(op: Op, answer: Answer) -> Guarded<T
     }
 }
 
-/// What encodes unit.
+/// The encoded unit value.
 const NIL: u8 = 0xc0;
 
 impl Deterministic for Guard {}
 impl Deterministic for Request {}
 impl<T: Deterministic> Deterministic for Guarded<T> {}
 
-/// What was not done is asked for again: an executor that was replaced hears nothing of it, and to
-/// who is in charge the answer comes in the end.
+/// A refused request has an unknown outcome, so it is sent again. An executor that was replaced
+/// gets no result from this, and the current executor gets the answer in the end.
 impl<T> From<Guarded<T>> for Outcome<T> {
     fn from(reply: Guarded<T>) -> Self {
         match reply {
             Guarded::Done(value) => Self::Done(value),
             Guarded::Rejected(cause) => Self::Rejected(cause),
             Guarded::Refused => Self::unknown(
-                "the participant refused the request: another executor asks by now, or the step is \
-                 undone already",
+                "the participant refused the request, because a newer executor has taken over or \
+                 the step was undone",
             ),
         }
     }

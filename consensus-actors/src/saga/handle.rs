@@ -1,4 +1,4 @@
-//! What callers and operators have of sagas.
+//! The API for callers and operators of sagas.
 
 use std::{marker::PhantomData, sync::Arc};
 
@@ -12,26 +12,26 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use super::{
-    coordinator::{Coordinator, Look, Wait, Wanted},
+    coordinator::{Coordinator, ReadLiveState, WaitForCommand, WaitForSaga},
     definition::{Definitions, SagaDefinition},
+    listed::{Listed, Saga},
     outcome::PAYLOAD_BYTES_MAX,
     store::{
         ACTIVE_MAX, Answer, Begin, Command, Ending, OperatorCommand, Query, Refusal, Reply, Row,
-        SagaStore, Standing, drawn,
+        SagaStore, Standing, random_id,
     },
     tree::Shown,
-    waiters::unknown,
+    waiters::unknown_saga,
 };
 use crate::{
-    call::Call,
-    client::{Client, decode, encode},
+    client::{Client, call::Call, decode, encode},
     error::{Code, Error, Result},
 };
 
-/// The longest reason of an operator that is kept.
+/// The maximum length of an operator's reason.
 const REASON_BYTES_MAX: usize = 1 << 10;
 
-/// The sagas of a group, from this node: cheap to clone, usable from any thread.
+/// The sagas of a group, as this node accesses them. Cheap to clone, and usable from any thread.
 #[derive(Clone)]
 pub struct Sagas {
     name: Arc<str>,
@@ -41,52 +41,12 @@ pub struct Sagas {
     definitions: Arc<Definitions>,
 }
 
-/// How a saga did.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Saga<T> {
-    /// All steps are done; this is what the last one brought.
-    Completed(T),
-    /// Everything that was done is undone.
-    Compensated {
-        /// The step that was rejected or lost; `None` if it was cancelled or came to its deadline.
-        failed: Option<String>,
-        /// Why.
-        cause: String,
-    },
-    /// It waits for an operator, who may retry, skip or abandon.
-    Stuck {
-        /// The step that cannot go on, or back; `None` if the whole saga cannot.
-        step: Option<String>,
-        /// Why.
-        cause: String,
-        /// What to do.
-        hint: String,
-    },
-    /// An operator gave it up, whatever was half done.
-    Abandoned,
-}
-
-/// A saga in a list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
-    /// Which it is.
-    pub id: SagaId,
-    /// Its name and version.
-    pub definition: String,
-    /// How many records its log has; none if it has ended and its log is kept no longer.
-    pub records: u64,
-    /// How it did; `None` while it is under way. What it brought is as it is encoded.
-    pub standing: Option<Saga<Bytes>>,
-    /// A key that it waits for before it begins, and the saga that holds it.
-    pub waits: Option<(String, SagaId)>,
-}
-
 /// A saga that was started.
-#[must_use = "a saga goes on without its caller; `wait` tells how it did"]
+#[must_use = "the saga runs without its caller; `wait` returns its result"]
 pub struct Run<S> {
     sagas: Sagas,
     id: SagaId,
-    /// From when on it is known.
+    /// The log index from which on the saga is known.
     since: Index,
     definition: PhantomData<fn() -> S>,
 }
@@ -101,40 +61,41 @@ impl Sagas {
         Self { name, salt, client, coordinator, definitions }
     }
 
-    /// Starts a saga: it will be carried out or undone when this returns, whatever becomes of the
-    /// caller and of this node.
+    /// Starts a saga. When this returns, the saga is durable: it will be carried out or undone,
+    /// even if the caller or this node stops.
     ///
     /// # Errors
-    /// Those of any command; of one whose outcome is unknown the saga may have been started.
-    /// [`Code::Busy`] with too many under way, [`Code::TooLarge`] with an input of more than
-    /// [`PAYLOAD_BYTES_MAX`], [`Code::UnknownOperation`] if the type is not registered here.
+    /// Those of any command. If the outcome is unknown, the saga may have been started.
+    /// [`Code::Busy`] if too many sagas are under way, [`Code::TooLarge`] if the input is larger
+    /// than [`PAYLOAD_BYTES_MAX`], [`Code::UnknownOperation`] if the type is not registered on this
+    /// node.
     pub async fn start<S: SagaDefinition>(&self, input: S) -> Result<Run<S>> {
         let mut id = [0; 16];
         getrandom::fill(&mut id).map_err(Error::application)?;
-        self.begin(drawn(u128::from_le_bytes(id)), &input, None).await
+        self.begin(random_id(u128::from_le_bytes(id)), &input, None).await
     }
 
-    /// Starts a saga once for a key of the caller's. A call that repeats the key, on any node,
-    /// until a day after the saga has ended, starts no other.
+    /// Starts a saga once for a key that the caller chooses. Another call with the same key, on any
+    /// node, starts no second saga. This holds until a day after the saga has ended.
     ///
-    /// How a saga ended is known of the last 65,536, or of the last 32 MiB of what they brought.
-    /// When an earlier one is started again, [`Run::wait`] says that it has ended.
+    /// Results are kept of the last 65,536 sagas, as long as their outputs take no more than 32
+    /// MiB. If an older saga is started again, [`Run::wait`] reports only that it has ended.
     ///
     /// # Errors
-    /// As [`Sagas::start`], and [`Code::KeyReused`] when the key was used with another input.
-    /// [`Code::Busy`] also when as many keys are kept as the setting `idempotency_keys_max` allows.
+    /// As [`Sagas::start`], and [`Code::KeyReused`] if the key was used with another input. Also
+    /// [`Code::Busy`] if the number of kept keys has reached the setting `idempotency_keys_max`.
     pub async fn start_once<S: SagaDefinition>(&self, key: &str, input: S) -> Result<Run<S>> {
         let name = S::graph().name().to_owned();
         let text = format!("{}{name:?}{key}", self.salt);
         self.begin(SagaId(twox_hash::XxHash3_128::oneshot(text.as_bytes())), &input, None).await
     }
 
-    /// Returns a saga that was started before, by its id.
+    /// Returns a saga that was started earlier, by its id.
     pub fn run<S: SagaDefinition>(&self, id: SagaId) -> Run<S> {
         Run::of(self, id)
     }
 
-    /// Returns sagas that have not ended, by their ids: up to 1,024 behind `after`.
+    /// Returns sagas that have not ended, sorted by id: up to 1,024 after `after`.
     ///
     /// # Errors
     /// Those of any query.
@@ -142,7 +103,7 @@ impl Sagas {
         self.rows(after, false).await
     }
 
-    /// Returns sagas that wait for an operator, by their ids: up to 1,024 behind `after`.
+    /// Returns sagas that wait for an operator, sorted by id: up to 1,024 after `after`.
     ///
     /// # Errors
     /// Those of any query.
@@ -150,45 +111,46 @@ impl Sagas {
         self.rows(after, true).await
     }
 
-    /// Returns how a saga and its steps stand, and its log; on the node in charge also what is
-    /// being asked for. [`Shown`] says for how long after its end there is more than how it ended.
+    /// Returns the state of a saga and of its steps, and its log. On the node that carries out the
+    /// sagas, also returns the requests in flight. [`Shown`] explains how long the details are kept
+    /// after the end of a saga.
     ///
     /// # Errors
-    /// [`Code::UnknownSaga`] when there is none; and those of any query.
+    /// [`Code::UnknownSaga`] if there is no such saga, and the errors of any query.
     pub async fn show(&self, id: SagaId) -> Result<Shown> {
         let row = match self.client.answer(&Query::Look(id)).await? {
-            Answer::Row(row) => row.ok_or_else(|| unknown(id))?,
-            other => return Err(odd(&other)),
+            Answer::Row(row) => row.ok_or_else(|| unknown_saga(id))?,
+            other => return Err(unexpected_answer(&other)),
         };
         let (mut log, mut from) = (Vec::new(), Seq(1));
         loop {
             let query = Query::Records { from: (id, from), only: true };
             let page = match self.client.answer(&query).await? {
                 Answer::Records(page) => page,
-                other => return Err(odd(&other)),
+                other => return Err(unexpected_answer(&other)),
             };
             let Some((.., last)) = page.last() else { break };
             from = last.seq.next();
             log.extend(page.into_iter().map(|(.., entry)| entry));
         }
-        // What is under way is looked at behind the log, so that it is no older.
+        // The requests in flight are read after the log, so that they are at least as new.
         let (to, live) = oneshot::channel();
-        self.coordinator.do_send(Look { saga: id, to });
+        self.coordinator.do_send(ReadLiveState { saga: id, to });
         let live = live.await.map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied))?;
         let graph = self.graph_of(&log);
         Ok(Shown::new(self.listed(row), log, graph, live))
     }
 
-    /// Has a saga undone, unless it has passed its pivot. The reason is kept in its log.
+    /// Undoes a saga, unless it has passed its pivot. The reason is kept in the log of the saga.
     ///
-    /// # Errors [`Code::OrderRefused`] with what speaks against it, [`Code::InvalidArgument`]
-    /// without a reason, [`Code::UnknownSaga`] when there is no such saga; and those of any
-    /// command.
+    /// # Errors
+    /// [`Code::OrderRefused`] with the reason for the refusal, [`Code::InvalidArgument`] without a
+    /// reason, [`Code::UnknownSaga`] if there is no such saga, and the errors of any command.
     pub async fn cancel(&self, id: SagaId, reason: &str) -> Result {
         self.order(id, Order::Cancel, reason).await
     }
 
-    /// Tries again what is stuck: the steps, the compensations, or the saga as a whole.
+    /// Tries again whatever is stuck: steps, compensations, or the saga as a whole.
     ///
     /// # Errors
     /// As [`Sagas::cancel`].
@@ -196,21 +158,23 @@ impl Sagas {
         self.order(id, Order::Retry(None), reason).await
     }
 
-    /// Goes on as if a step that is stuck, or its compensation, had been done: whoever asks for it
-    /// has seen to that by other means.
+    /// Continues a saga as if a stuck step, or its stuck compensation, had been done. Use it only
+    /// after you have achieved the effect of the step by other means.
     ///
     /// # Errors
     /// As [`Sagas::cancel`].
     pub async fn skip(&self, id: SagaId, step: &str, reason: &str) -> Result {
         let shown = self.show(id).await?;
         let Some(found) = shown.steps.iter().find(|it| it.name == step) else {
-            let message = format!("the saga has no step {step:?}, as far as this node knows it");
+            let message = format!(
+                "the saga has no step {step:?}, or its definition is not registered on this node"
+            );
             return Err(Error::new(Code::InvalidArgument, message));
         };
         self.order(id, Order::Skip(found.id), reason).await
     }
 
-    /// Gives a saga up, whatever is half done.
+    /// Gives up a saga. Steps that are half done stay so.
     ///
     /// # Errors
     /// As [`Sagas::cancel`].
@@ -218,8 +182,8 @@ impl Sagas {
         self.order(id, Order::Abandon, reason).await
     }
 
-    /// Hands the sagas over, with the lead of the group of their logs: to this node, or to
-    /// whichever is fit best. Returns the node that carries them out then.
+    /// Transfers the sagas together with the leadership of the group of their logs, to this node or
+    /// to the one that is best suited. Returns the node that carries out the sagas afterwards.
     ///
     /// # Errors
     /// As [`Client::transfer`].
@@ -227,7 +191,8 @@ impl Sagas {
         self.client.transfer(to)
     }
 
-    /// Returns the definition that a log was begun with, if it is registered here.
+    /// Returns the definition that the saga of this log was started with, if it is registered on
+    /// this node.
     pub(crate) fn graph_of(&self, log: &[Entry]) -> Option<&Graph> {
         let Record::Begun { digest, .. } = log.first()?.record else { return None };
         Some(self.definitions.find(digest)?.graph())
@@ -243,8 +208,8 @@ impl Sagas {
         let (definition, digest) = (graph.to_string(), graph.digest());
         if self.definitions.find(digest).is_none() {
             let message = format!(
-                "{definition} is not registered with the sagas {:?} of this node; register it \
-                 where they are hosted, on all nodes",
+                "{definition} is not registered with the sagas {:?} on this node; register it on \
+                 all nodes, with node.sagas(..).register()",
                 self.name
             );
             return Err(Error::new(Code::UnknownOperation, message));
@@ -254,8 +219,8 @@ impl Sagas {
         let input = encode(input)?;
         if input.len() > PAYLOAD_BYTES_MAX {
             let message = format!(
-                "the input of the saga takes {} bytes, more than {PAYLOAD_BYTES_MAX}; pass where \
-                 it is instead",
+                "the input of the saga takes {} bytes, more than {PAYLOAD_BYTES_MAX}; store the \
+                 data elsewhere, and pass a reference to it",
                 input.len()
             );
             return Err(Error::new(Code::TooLarge, message));
@@ -267,26 +232,26 @@ impl Sagas {
                 let (sagas, since) = (self.clone(), token.index());
                 Ok(Run { sagas, id: saga, since, definition: PhantomData })
             }
-            Reply::Begun(Err(refusal)) => Err(refused(refusal, saga)),
-            other => Err(odd(&other)),
+            Reply::Begun(Err(refusal)) => Err(refusal_error(refusal, saga)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 
     pub(super) async fn order(&self, saga: SagaId, order: Order, reason: &str) -> Result {
         if reason.is_empty() || reason.len() > REASON_BYTES_MAX {
             let message = format!(
-                "say why, in up to {REASON_BYTES_MAX} bytes: the reason is kept in the saga's log"
+                "give a reason of 1 to {REASON_BYTES_MAX} bytes; it is stored in the saga's log"
             );
             return Err(Error::new(Code::InvalidArgument, message));
         }
-        let wish = OperatorCommand { saga, order, reason: reason.to_owned() };
-        let wish = match self.client.apply(&Command::Want(wish)).await? {
-            Reply::Wanted(Ok(wish)) => wish,
-            Reply::Wanted(Err(refusal)) => return Err(refused(refusal, saga)),
-            other => return Err(odd(&other)),
+        let command = OperatorCommand { saga, order, reason: reason.to_owned() };
+        let number = match self.client.apply(&Command::Want(command)).await? {
+            Reply::Wanted(Ok(number)) => number,
+            Reply::Wanted(Err(refusal)) => return Err(refusal_error(refusal, saga)),
+            other => return Err(unexpected_answer(&other)),
         };
         let (to, answer) = oneshot::channel();
-        self.coordinator.do_send(Wanted { wish, to });
+        self.coordinator.do_send(WaitForCommand { number, to });
         let stopping = |_| Error::stopping(consensus_core::Outcome::Unknown);
         match answer.await.map_err(stopping)?? {
             None => Ok(()),
@@ -297,12 +262,12 @@ impl Sagas {
     async fn rows(&self, after: Option<SagaId>, stuck: bool) -> Result<Vec<Listed>> {
         match self.client.answer(&Query::List { after, stuck }).await? {
             Answer::Rows(rows) => Ok(rows.into_iter().map(|row| self.listed(row)).collect()),
-            other => Err(odd(&other)),
+            other => Err(unexpected_answer(&other)),
         }
     }
 
     fn listed(&self, Row { saga, definition, records, standing, waits }: Row) -> Listed {
-        Listed { id: saga, definition, records, standing: judged(saga, standing), waits }
+        Listed { id: saga, definition, records, standing: result_of(saga, standing), waits }
     }
 }
 
@@ -313,22 +278,23 @@ impl std::fmt::Debug for Sagas {
 }
 
 impl<S> Run<S> {
-    /// Returns one that was started before.
+    /// Returns a saga that was started earlier.
     pub(super) fn of(sagas: &Sagas, id: SagaId) -> Self {
         Self { sagas: sagas.clone(), id, since: Index::ZERO, definition: PhantomData }
     }
 
-    /// Returns which saga it is.
+    /// Returns the id of the saga.
     pub fn id(&self) -> SagaId {
         self.id
     }
 
-    /// Waits until the saga has ended, or is stuck. Whoever stops waiting changes nothing for it.
+    /// Waits until the saga has ended or is stuck. To stop waiting has no effect on the saga.
     ///
-    /// # Errors [`Code::UnknownSaga`] when there is no such saga, or it ended so long ago that it
-    /// is forgotten; [`Code::AlreadyAnswered`] when nothing but its key is left;
-    /// [`Code::Undecodable`] when what it brought is of another type, or its last step was skipped;
-    /// [`Code::Busy`] with too many that wait.
+    /// # Errors
+    /// [`Code::UnknownSaga`] if there is no such saga, or if it ended so long ago that nothing of
+    /// it is kept. [`Code::AlreadyAnswered`] if only its key is kept. [`Code::Undecodable`] if the
+    /// output has another type, or if the last step was skipped. [`Code::Busy`] if too many callers
+    /// wait.
     pub async fn wait(&self) -> Result<Saga<S::Output>>
     where
         S: SagaDefinition,
@@ -336,36 +302,36 @@ impl<S> Run<S> {
         self.standing().await?.decoded()
     }
 
-    /// Waits as [`Run::wait`] does; what it brought is as it is encoded.
+    /// Waits like [`Run::wait`], but returns the output encoded.
     pub(super) async fn standing(&self) -> Result<Saga<Bytes>> {
         let since = match self.since {
-            // Whether there is such a saga is not known before the group is asked.
+            // Only the group knows whether there is such a saga.
             Index::ZERO => {
                 let query = Query::Look(self.id);
                 let (row, token) = self.sagas.client.answer(&query).token().await?;
                 if matches!(row, Answer::Row(None)) {
-                    return Err(unknown(self.id));
+                    return Err(unknown_saga(self.id));
                 }
                 token.index()
             }
             since => since,
         };
         let (to, answer) = oneshot::channel();
-        self.sagas.coordinator.do_send(Wait { saga: self.id, since, to });
+        self.sagas.coordinator.do_send(WaitForSaga { saga: self.id, since, to });
         let stopping = |_| Error::stopping(consensus_core::Outcome::Unknown);
         let standing = answer.await.map_err(stopping)??;
         if standing == Standing::EndedLongAgo {
-            let message = "the saga was started under this key before and has ended; how is kept no \
-                           more: read the state of what it changed";
+            let message = "a saga with this key was started before and has ended, but its result \
+                           is no longer kept; read the state that it changed";
             let error = Error::new(Code::AlreadyAnswered, message);
             return Err(error.with_outcome(consensus_core::Outcome::Applied));
         }
-        judged(self.id, standing).ok_or_else(|| unknown(self.id))
+        result_of(self.id, standing).ok_or_else(|| unknown_saga(self.id))
     }
 }
 
 impl Saga<Bytes> {
-    /// Returns it with what it brought as the value that it is.
+    /// Decodes the output.
     pub(super) fn decoded<T: DeserializeOwned>(self) -> Result<Saga<T>> {
         Ok(match self {
             Self::Completed(output) => Saga::Completed(decode(&output)?),
@@ -382,8 +348,8 @@ impl<S> std::fmt::Debug for Run<S> {
     }
 }
 
-/// Says how a saga did; `None` while it is under way.
-pub(super) fn judged(saga: SagaId, standing: Standing) -> Option<Saga<Bytes>> {
+/// Returns the result of a saga; `None` while it is under way.
+pub(super) fn result_of(saga: SagaId, standing: Standing) -> Option<Saga<Bytes>> {
     let note = match standing {
         Standing::UnderWay | Standing::Unknown | Standing::EndedLongAgo => return None,
         Standing::Ended(Ending::Completed(output)) => return Some(Saga::Completed(output)),
@@ -396,53 +362,50 @@ pub(super) fn judged(saga: SagaId, standing: Standing) -> Option<Saga<Bytes>> {
     let id = format!("{:032x}", saga.0);
     let hint = match &note.step {
         Some(step) => format!(
-            "see to what keeps {step:?} from being done, then retry saga {id}; or skip {step:?}, \
-             or abandon the saga"
+            "remove the cause, then retry saga {id}; or skip step {step:?}, or abandon the saga"
         ),
-        None => format!("see to the cause, then retry saga {id}, or abandon it"),
+        None => format!("remove the cause, then retry saga {id}, or abandon it"),
     };
     Some(Saga::Stuck { step: note.step, cause: note.cause, hint })
 }
 
-fn refused(refusal: Refusal, saga: SagaId) -> Error {
+fn refusal_error(refusal: Refusal, saga: SagaId) -> Error {
     match refusal {
         Refusal::Busy(limit) => {
             let what = match limit {
-                ACTIVE_MAX => "sagas are under way",
-                _ => "wait already",
+                ACTIVE_MAX => "sagas are in progress",
+                _ => "sagas or operators' commands are waiting",
             };
-            let message =
-                format!("{limit} {what}, the most there may be; back off, then try again");
+            let message = format!("{limit} {what}, which is the limit; try again later");
             Error::new(Code::Busy, message)
         }
         Refusal::Reused => Error::new(
             Code::KeyReused,
-            "the key was used with another input, or by another version; take a new key",
+            "the key was used with another input or another version of the saga; take a new key",
         ),
-        Refusal::Unknown => unknown(saga),
-        Refusal::Over => Error::new(
-            Code::OrderRefused,
-            "the saga has ended; nothing is left to be done about it",
-        ),
+        Refusal::Unknown => unknown_saga(saga),
+        Refusal::Over => Error::new(Code::OrderRefused, "the saga has ended already"),
         Refusal::Held(key, holder) => {
             let message = format!(
-                "saga {:032x} holds {key:?}; start this one when that has ended, or have it wait",
+                "saga {:032x} holds the key {key:?}; start this saga when that one has ended, or \
+                 let it wait with `LockKeys::waiting`",
                 holder.0
             );
             Error::new(Code::KeyHeld, message)
         }
         Refusal::Circle => Error::new(
             Code::KeyHeld,
-            "a saga that this one would wait for waits for it; hold all keys from the beginning",
+            "deadlock: the saga would wait for a saga that waits for it; lock the keys of a nested \
+             saga already in its parent",
         ),
         Refusal::Late => {
-            Error::new(Code::OrderRefused, "the saga whose step this is asks for that step no more")
+            Error::new(Code::OrderRefused, "the parent saga no longer requests this step")
         }
     }
 }
 
-/// Says that the group answered what it was not asked.
-fn odd(answer: &impl std::fmt::Debug) -> Error {
-    let message = format!("the group of the sagas' logs answered {answer:?}");
+/// Returns the error for an answer that does not belong to the question.
+fn unexpected_answer(answer: &impl std::fmt::Debug) -> Error {
+    let message = format!("the group of the sagas sent an unexpected answer: {answer:?}");
     Error::new(Code::Undecodable, message)
 }

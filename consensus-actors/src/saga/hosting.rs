@@ -6,7 +6,7 @@ use actix::ArbiterHandle;
 use consensus_core::saga::CoordinatorId;
 
 use super::{
-    coordinator::{Coordinator, Office},
+    coordinator::{Coordinator, NodeContext},
     cx::Common,
     definition::{Definitions, SagaDefinition},
     definition_check::DefinitionCheck,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     Protocol,
-    clock::{MachineCalendar, NodeClock},
+    clock::{MachineTimeSource, NodeClock},
     error::Result,
     node::{Hosting, Node},
 };
@@ -32,11 +32,11 @@ pub struct HostingSagas {
 }
 
 impl Node {
-    /// Hosts sagas, and the group `name` that keeps their logs:
+    /// Hosts sagas and the group `name`, which keeps their logs:
     /// `node.sagas("orders").register::<PlaceOrder>().await?`.
     ///
-    /// The node that leads the group carries out the sagas of all nodes, so each is to register the
-    /// same; any of them starts sagas and waits for them. See [`mod@crate::saga`].
+    /// The leader of the group carries out the sagas of all nodes, so all nodes must register the
+    /// same definitions. Any node can start sagas and wait for them. See [`mod@crate::saga`].
     pub fn sagas(&self, name: impl Into<String>) -> HostingSagas {
         let name = name.into();
         HostingSagas {
@@ -51,7 +51,7 @@ impl Node {
 }
 
 impl HostingSagas {
-    /// Registers a saga. Two of one name and version are refused.
+    /// Registers a saga definition. Two definitions with the same name and version are refused.
     pub fn register<S: SagaDefinition>(mut self) -> Self {
         self.definitions = self.definitions.and_then(|mut definitions| {
             definitions.add::<S>()?;
@@ -60,27 +60,29 @@ impl HostingSagas {
         self
     }
 
-    /// Gives steps a value, such as a client, to be had by its type:
+    /// Gives steps a value, such as a client. A step gets it by its type, with
     /// [`SagaCx::get`](super::SagaCx::get).
     pub fn with<T: Send + Sync + 'static>(mut self, value: T) -> Self {
         self.common.add(value);
         self
     }
 
-    /// Has steps run on this arbiter, not on the node's: what blocks there holds up the node.
+    /// Runs steps on this arbiter instead of the node's. A step that blocks the node's arbiter
+    /// would hold up the node.
     pub fn steps_on(mut self, arbiter: ArbiterHandle) -> Self {
         self.steps = Some(arbiter);
         self
     }
 
-    /// Sets the protocol that replicates the logs, whatever flags, environment and file say.
+    /// Sets the protocol that replicates the logs. It takes precedence over flags, environment and
+    /// file.
     pub fn protocol(mut self, protocol: Protocol) -> Self {
         self.hosting = self.hosting.protocol(protocol);
         self
     }
 
-    /// Sets after how many entries a snapshot of the logs is taken, whatever flags, environment and
-    /// file say.
+    /// Sets the number of entries after which a snapshot of the logs is taken. It takes precedence
+    /// over flags, environment and file.
     pub fn snapshot_every(mut self, entries: u64) -> Self {
         self.hosting = self.hosting.snapshot_every(entries);
         self
@@ -104,12 +106,12 @@ impl IntoFuture for HostingSagas {
             let client = hosting.await?;
             let (group, name) = (node.shared.group(&name)?, Arc::<str>::from(name));
             let salt = salt(&node.shared.cluster, &name);
-            // Drawn once in the life of the node's data.
+            // This number was drawn once, when the node's data directory was created.
             let incarnation = node.shared.identity.incarnation;
             let id = CoordinatorId(salt ^ incarnation as u64 ^ (incarnation >> 64) as u64);
             let common = Arc::new(common);
             let arbiter = node.shared.arbiter.clone();
-            let office = Office {
+            let context = NodeContext {
                 node: node.shared.id,
                 id,
                 name: Arc::clone(&name),
@@ -118,16 +120,17 @@ impl IntoFuture for HostingSagas {
                 definitions: Arc::clone(&definitions),
                 common: Arc::clone(&common),
                 steps: steps.or_else(|| arbiter.clone()),
-                clock: NodeClock::start(Arc::new(MachineCalendar)),
+                clock: NodeClock::start(Arc::new(MachineTimeSource)),
             };
-            let check = DefinitionCheck::new(&office);
+            let check = DefinitionCheck::new(&context);
             match &arbiter {
                 Some(arbiter) => drop(arbiter.spawn(check.run())),
                 None => drop(actix_rt::spawn(check.run())),
             }
-            let coordinator = Coordinator::launch(office, arbiter.as_ref());
+            let coordinator = Coordinator::launch(context, arbiter.as_ref());
             let sagas = Sagas::new((Arc::clone(&name), salt), client, coordinator, definitions);
-            // Steps run from now on; one that is earlier asks again.
+            // From here on, steps can run nested sagas. A step that tried it earlier has an unknown
+            // outcome and is requested again.
             common.sagas.set(sagas.clone()).ok();
             node.shared.add_sagas(&name, &sagas);
             Ok(sagas)
@@ -135,8 +138,8 @@ impl IntoFuture for HostingSagas {
     }
 }
 
-/// Returns what the ids of these sagas are drawn with, so that those of other groups and clusters
-/// have others: services that know them by their ids may serve several.
+/// Returns the salt for the ids of these sagas. It makes them differ from ids of other groups and
+/// clusters, because one service may serve several of them.
 fn salt(cluster: &str, group: &str) -> u64 {
     twox_hash::XxHash3_64::oneshot(format!("{cluster:?}{group:?}").as_bytes())
 }

@@ -1,4 +1,4 @@
-//! Sagas as tools are told of them, in JSON.
+//! Sagas as JSON, for tools.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use consensus_core::saga::{Entry, Graph, Order, Reason, Record, SagaId, StepId};
 use serde_json::{Value, json};
 
 use super::{
-    handle::{Listed, Saga},
+    listed::{Listed, Saga, text},
     tree::{Now, Shown, ShownStep},
 };
 use crate::{
@@ -15,16 +15,16 @@ use crate::{
     error::{Code, Error, Result},
 };
 
-/// Reads an id as it is written.
+/// Parses the id of a saga.
 pub(crate) fn read_id(text: &str) -> Result<SagaId> {
     let id = u128::from_str_radix(text, 16).ok().filter(|_| text.len() == 32);
     id.map(SagaId).ok_or_else(|| {
-        let message = format!("{text:?} is no saga; its id has 32 hexadecimal digits");
+        let message = format!("{text:?} is not the id of a saga, which has 32 hexadecimal digits");
         Error::new(Code::InvalidArgument, message)
     })
 }
 
-/// Tells how a saga stands.
+/// Returns the state of a saga.
 pub(crate) fn row(listed: &Listed) -> Value {
     let Listed { id, definition, records, standing, waits } = listed;
     let mut told = json!({
@@ -56,7 +56,8 @@ pub(crate) fn row(listed: &Listed) -> Value {
     told
 }
 
-/// Tells all that is known of a saga; what its log says in names where the definition is known.
+/// Returns everything that is known about a saga. Steps in the log have names if the definition is
+/// known.
 pub(crate) fn shown(shown: &Shown, graph: Option<&Graph>) -> Value {
     let mut told = row(&shown.listed);
     told["input"] = shown.input.as_ref().map_or(Value::Null, value);
@@ -67,7 +68,7 @@ pub(crate) fn shown(shown: &Shown, graph: Option<&Graph>) -> Value {
     told
 }
 
-/// Tells how a step stands.
+/// Returns the state of a step.
 fn step(step: &ShownStep) -> Value {
     json!({
         "step": step.name,
@@ -94,12 +95,12 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Tells what a log says; steps have names where the definition is known.
+/// Returns the records of a log. Steps have names if the definition is known.
 fn log(log: &[Entry], graph: Option<&Graph>) -> Value {
     log.iter().map(|entry| one(entry, graph)).collect()
 }
 
-/// Tells what a record says.
+/// Returns one record.
 pub(super) fn one(entry: &Entry, graph: Option<&Graph>) -> Value {
     let name = |step: &StepId| {
         let known = graph.and_then(|graph| graph.step(*step));
@@ -146,12 +147,7 @@ pub(super) fn one(entry: &Entry, graph: Option<&Graph>) -> Value {
     })
 }
 
-/// Tells what is encoded there.
+/// Returns an encoded value as JSON; `null` if it cannot be decoded.
 pub(super) fn value(bytes: &Bytes) -> Value {
     to_json(bytes).unwrap_or(Value::Null)
-}
-
-/// Returns a cause as it is told.
-pub(super) fn text(bytes: &Bytes) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
 }

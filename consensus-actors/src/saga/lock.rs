@@ -1,4 +1,5 @@
-//! The file that keeps the fingerprints of sagas, so that nobody changes their steps unawares.
+//! The lock file with the fingerprints of sagas. It prevents accidental changes to the steps of a
+//! saga.
 
 use std::{
     fs,
@@ -8,14 +9,14 @@ use std::{
 
 use consensus_core::saga::Graph;
 
-/// Tests of one program share the file.
+/// Protects the file, which the tests of one program share.
 static FILE: Mutex<()> = Mutex::new(());
 
-/// Compares a graph with its line in a file, `place-order 1 <digest>`, or writes that line if the
-/// environment says `UPDATE_SAGA_LOCK=1`.
+/// Compares a graph with its line in a file, `place-order 1 <digest>`. With the environment
+/// variable `UPDATE_SAGA_LOCK=1`, it writes that line instead.
 ///
 /// # Panics
-/// Panics when there is no such line, or another digest stands in it.
+/// Panics if there is no such line, or if it has another digest.
 pub fn check_lock(graph: &Graph, folder: &str, file: &str) {
     let _alone = FILE.lock().unwrap_or_else(PoisonError::into_inner);
     let path = Path::new(folder).join(file);
@@ -51,10 +52,10 @@ fn compare(graph: &Graph, path: &Path, update: bool) -> Result<(), String> {
              the file with the source"
         ),
         Some(_) => format!(
-            "the steps of saga {graph} are no longer those in {file}, and sagas under way could \
-             not be gone on with; give it the next version, and keep the former type registered \
-             until none of its sagas is left. If no saga of it was ever started, run the tests \
-             once with UPDATE_SAGA_LOCK=1"
+            "the steps of saga {graph} differ from those in {file}, and running sagas could not \
+             continue with them; give the saga the next version, and keep the former type \
+             registered until its sagas have ended. If none was ever started, run the tests once \
+             with UPDATE_SAGA_LOCK=1"
         ),
     })
 }
@@ -74,10 +75,10 @@ mod tests {
         Graph::new(("order", version), None, steps).unwrap()
     }
 
-    // Goal: a saga must be in the file as it is; only who asks for it has the file written, and
-    // then nothing but that saga's line changes.
+    // Goal: a saga must match its line in the file. The file is written only if the caller requests
+    // it, and then only the line of that saga changes.
     #[test]
-    fn steps_are_kept() {
+    fn changed_steps_are_found() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("saga.lock");
         let absent = compare(&graph(1, "ship"), &path, false).unwrap_err();

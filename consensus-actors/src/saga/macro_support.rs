@@ -1,4 +1,4 @@
-//! What `#[saga]` expands to, and nobody else uses.
+//! Support for the code that `#[saga]` generates. Not for other use.
 
 use std::{fmt::Display, time::Duration};
 
@@ -14,17 +14,17 @@ use crate::client::decode;
 
 pub use super::lock::check_lock;
 
-/// What a step returns.
+/// The return type of a step.
 #[diagnostic::on_unimplemented(
     message = "a step returns `Outcome<T, E>`, and this is `{Self}`",
     label = "not the outcome of a step",
     note = "`T` is `Serialize` and `Deserialize`, and `E` is `Display`"
 )]
 pub trait Brings {
-    /// What it brings when it is carried out.
+    /// The output of a step that was carried out.
     type Output: Serialize + DeserializeOwned + Send + Sync + 'static;
 
-    /// Returns it as it stands in the log.
+    /// Returns the outcome as the log stores it.
     fn encoded(self) -> Outcome<Bytes>;
 }
 
@@ -40,43 +40,44 @@ where
     }
 }
 
-/// Why a method cannot be called: the output of a step cannot be read.
+/// The output of a step cannot be read, so the method that needs it cannot be called.
 #[derive(Debug)]
 pub struct Lacking(String);
 
 impl Lacking {
     fn new(name: &str, why: impl Display) -> Self {
         Self(format!(
-            "what step {name:?} brought is not what it is declared to bring; give the saga another \
-             version when that changes: {why}"
+            "the output of step {name:?} does not have the declared type; if the type was changed, \
+             give the saga a new version: {why}"
         ))
     }
 
-    /// Returns what comes of the step that needs it: a program that can read it may have asked for
-    /// the step.
+    /// Returns the outcome of the step that needs the output. It is unknown, because another
+    /// version of the program, which can read the output, may have requested the step already.
     pub fn outcome(self, _: &SagaCx) -> Outcome<Bytes> {
         Outcome::unknown(self.0)
     }
 
-    /// Returns what comes of the compensation that needs it.
+    /// Returns the outcome of the compensation that needs the output.
     pub fn undo(self, _: &SagaCx) -> Undo {
         Undo::Failed(self.0)
     }
 }
 
-/// Returns what a step brought that is done: operators cannot skip what others wait for.
+/// Returns the output of a step that is done. An operator cannot skip a step that other steps wait
+/// for.
 ///
 /// # Errors
-/// [`Lacking`] when it brought something else.
+/// [`Lacking`] if there is no output, or if it has another type.
 pub fn needed<T: DeserializeOwned>(cx: &SagaCx, step: StepId, name: &str) -> Result<T, Lacking> {
     let output = cx.output(step).map_err(|error| Lacking::new(name, error))?;
-    output.ok_or_else(|| Lacking::new(name, "it brought nothing"))
+    output.ok_or_else(|| Lacking::new(name, "it has no output"))
 }
 
-/// Returns what the step brought that is to be undone, if that is known.
+/// Returns the output of the step that is to be undone, if it is known.
 ///
 /// # Errors
-/// [`Lacking`] when it brought something else.
+/// [`Lacking`] if the output has another type.
 pub fn own<T: DeserializeOwned>(output: &Option<Bytes>, name: &str) -> Result<Option<T>, Lacking> {
     output
         .as_ref()
@@ -90,7 +91,7 @@ pub fn graph(named: (&str, u32), deadline: Option<Duration>, steps: Vec<Step>) -
     Graph::new(named, deadline, steps).unwrap_or_else(|error| panic!("{}: {error}", named.0))
 }
 
-/// Says that nothing was defined for a step.
+/// Panics, because the saga defines no method for this step.
 pub fn none(step: StepId) -> ! {
-    panic!("the saga defines nothing for step number {}", step.0)
+    panic!("the saga has no method for step number {}", step.0)
 }

@@ -1,13 +1,15 @@
-//! Sagas: transactions across services and replicated actors that always end, carried out or
+//! Sagas: transactions across services and replicated actors that always end, either completed or
 //! undone.
 //!
-//! A saga is a type, its input, with steps, each of which can be undone, or decides, or comes after
-//! what decided. [`#[saga]`](macro@crate::saga) makes it of an impl block; what it makes is a
-//! [`SagaDefinition`], which can be written by hand.
+//! A saga is a type with steps. The value of the type is the input of the saga. Each step can be
+//! undone, or is the pivot, which decides that the saga will complete, or comes after the pivot.
+//! [`#[saga]`](macro@crate::saga) generates a [`SagaDefinition`] from an impl block. It can also be
+//! written by hand.
+//!
 //! `node.sagas("orders").register::<PlaceOrder>().await?` hosts a group that replicates the logs of
-//! all sagas, under either protocol. The node that leads it carries them out; when it fails, or
-//! another leads, the next goes on from the logs. [`Sagas::start`] works on any node, and what it
-//! started is durable when it returns.
+//! all sagas, under either protocol. The leader of the group carries out the sagas. When it fails
+//! or another node becomes the leader, the next leader continues from the logs. [`Sagas::start`]
+//! works on any node, and the saga is durable when it returns.
 //!
 //! ```no_run
 //! use consensus_actors::{
@@ -72,18 +74,19 @@
 //!
 //! # What holds
 //!
-//! * What [`consensus_core::saga`] says of the log, of outcomes and of compensations.
-//! * Whoever executes has claimed an epoch in the replicated log. What an executor that was
-//!   replaced still writes is refused there; what it still asks for is refused by every [`Guard`]
-//!   that has heard of a later one.
-//! * A saga that cannot be gone on with (its definition is not registered, its log contradicts it)
-//!   is stuck, and concerns no other. What a node lacks it says in its log, and a node that knows
-//!   all that is needed takes the lead from one that does not.
+//! * The guarantees of [`consensus_core::saga`] about the log, outcomes and compensations.
+//! * Every executor has claimed an epoch in the replicated log. After an executor was replaced, the
+//!   log refuses its writes. Its requests are refused by every [`Guard`] that has received a
+//!   request of a later epoch.
+//! * A saga that cannot be continued, because its definition is not registered or its log is
+//!   inconsistent, is stuck and does not affect others. A node logs the definitions that it lacks.
+//!   A node that lacks none takes the lead from a node that lacks one.
 //!
 //! # What does not
 //!
-//! Sagas are not isolated: others see what is done before it is undone. What a step changes at a
-//! service without a [`Guard`] comes about once only if the service keeps to the key of the effect.
+//! Sagas are not isolated: others see the changes of a step before they are undone. At a service
+//! without a [`Guard`], a step has its effect only once if the service checks the key of the
+//! effect.
 
 mod attempt;
 mod coordinator;
@@ -93,11 +96,12 @@ mod definition_check;
 mod executor;
 mod guard;
 mod handle;
-mod holds;
 mod hosting;
 pub mod http;
 pub(crate) mod json;
+mod listed;
 mod lock;
+mod lock_keys;
 #[doc(hidden)]
 pub mod macro_support;
 mod nested;
@@ -121,10 +125,13 @@ pub use consensus_core::saga::{
 pub use cx::SagaCx;
 pub use definition::{BoxFuture, SagaDefinition};
 pub use guard::{Guard, Guarded};
-pub use handle::{Listed, Run, Saga, Sagas};
-pub use holds::Holds;
+pub use handle::{Run, Sagas};
 pub use hosting::HostingSagas;
 pub use http::FromSaga;
+pub use listed::{Listed, Saga};
+#[allow(deprecated, reason = "the former name")]
+pub use lock_keys::Holds;
+pub use lock_keys::LockKeys;
 pub use outcome::{Outcome, PAYLOAD_BYTES_MAX, Undo};
 pub use testing::{Broken, RUNS_MAX, Report, SagaTest, Trial};
 pub use tree::{Now, Shown, ShownStep, Stands};

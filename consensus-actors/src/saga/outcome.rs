@@ -1,4 +1,4 @@
-//! What comes of a step and of its compensation.
+//! The outcomes of steps and of compensations.
 
 use std::{any::Any, fmt};
 
@@ -9,44 +9,44 @@ use serde::Serialize;
 use super::unknown;
 use crate::{client::encode_outcome, error::Error};
 
-/// The largest output that a step may have, and the largest input of a saga, encoded: both stand in
-/// a log of which many must fit into a command.
+/// The maximum size of a step's output and of a saga's input, encoded. Both are kept in the log,
+/// and many log records must fit into one command.
 pub const PAYLOAD_BYTES_MAX: usize = 64 << 10;
 
-/// How much of a cause is kept.
+/// The maximum size of a cause. Longer causes are cut off.
 const CAUSE_BYTES_MAX: usize = 1 << 10;
 
-/// What came of a step.
+/// The outcome of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<T, E = String> {
-    /// It was carried out, by this attempt or an earlier one.
+    /// The step was carried out, by this attempt or an earlier one.
     Done(T),
-    /// It was refused, for good, and has changed nothing.
+    /// The step was refused for good, and has changed nothing.
     Rejected(E),
-    /// Nobody can say: it is asked for again, under the same key.
+    /// It is not known whether the step was carried out. It is requested again, under the same key.
     Unknown,
 }
 
 impl<T, E> Outcome<T, E> {
-    /// Judges a call of a replicated actor whose commands are not refused.
+    /// Converts the result of a call to a replicated actor whose commands are never refused.
     ///
-    /// Every error is [`Outcome::Unknown`]. One that says of itself that nothing was applied is so
-    /// too: no leader, no room or a deadline are no refusals by the actor, but reasons to ask
-    /// again, as the saga does.
+    /// Every error becomes [`Outcome::Unknown`], even an error which says that nothing was applied.
+    /// Errors such as no leader, no room or a missed deadline are not refusals by the actor. They
+    /// are reasons to send the request again, and the saga does that.
     pub fn called(result: Result<T, Error>) -> Self {
         result.map_or_else(Self::unknown, Self::Done)
     }
 
-    /// Returns [`Outcome::Unknown`], and notes why. Operators see the reason in the node's log, and
-    /// in what [`Sagas::show`](super::Sagas::show) tells of the step.
+    /// Returns [`Outcome::Unknown`] and records the reason. Operators see the reason in the node's
+    /// log and in the step's entry in [`Sagas::show`](super::Sagas::show).
     pub fn unknown(reason: impl fmt::Display) -> Self {
-        unknown::note(reason);
+        unknown::record(reason);
         Self::Unknown
     }
 }
 
-/// What a service replied: its errors are refusals. The framework's own are none, as
-/// [`Outcome::called`] says.
+/// Converts the reply of a service. Its errors are refusals, except for errors of the framework:
+/// see [`Outcome::called`].
 impl<T, E: 'static> From<Result<T, E>> for Outcome<T, E> {
     fn from(result: Result<T, E>) -> Self {
         match result {
@@ -59,7 +59,8 @@ impl<T, E: 'static> From<Result<T, E>> for Outcome<T, E> {
     }
 }
 
-/// The reply of a replicated actor that may refuse; see [`Outcome::called`] for its errors.
+/// Converts the reply of a replicated actor that may refuse. See [`Outcome::called`] for errors of
+/// the framework.
 impl<T, E: 'static> From<Result<Result<T, E>, Error>> for Outcome<T, E> {
     fn from(result: Result<Result<T, E>, Error>) -> Self {
         result.map_or_else(Self::unknown, Self::from)
@@ -74,16 +75,16 @@ impl<T, E> From<Error> for Outcome<T, E> {
 }
 
 impl<T: Serialize, E: fmt::Display> Outcome<T, E> {
-    /// Returns it as it stands in the log: the value encoded, the reason as text.
+    /// Returns the outcome as the log stores it: the value encoded, the cause as text.
     ///
-    /// A value that cannot be encoded, or takes more than [`PAYLOAD_BYTES_MAX`], cannot be kept:
-    /// the step has happened, and what came of it is unknown.
+    /// A value that cannot be encoded, or that is larger than [`PAYLOAD_BYTES_MAX`], cannot be
+    /// stored. The outcome is then unknown, although the step was carried out.
     pub fn encoded(self) -> Outcome<Bytes> {
         match self {
             Self::Done(value) => match encode_outcome(&value) {
                 Ok(bytes) => Outcome::Done(bytes),
                 Err(error) => {
-                    Outcome::unknown(format_args!("the output of the step cannot be kept: {error}"))
+                    Outcome::unknown(format_args!("cannot store the output of the step: {error}"))
                 }
             },
             Self::Rejected(cause) => Outcome::Rejected(cause.to_string()),
@@ -92,21 +93,22 @@ impl<T: Serialize, E: fmt::Display> Outcome<T, E> {
     }
 }
 
-/// What came of undoing a step.
+/// The outcome of a compensation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Undo {
-    /// It is undone, or there was nothing to undo.
+    /// The step is undone, or there was nothing to undo.
     Done,
-    /// It cannot be undone: an operator is needed.
+    /// The step cannot be undone. An operator has to act.
     Failed(String),
-    /// Nobody can say: it is asked for again, under the same key.
+    /// It is not known whether the step was undone. The compensation is requested again, under the
+    /// same key.
     Unknown,
 }
 
 impl Undo {
-    /// Returns [`Undo::Unknown`], and notes why, as [`Outcome::unknown`] does.
+    /// Returns [`Undo::Unknown`] and records the reason, as [`Outcome::unknown`] does.
     pub fn unknown(reason: impl fmt::Display) -> Self {
-        unknown::note(reason);
+        unknown::record(reason);
         Self::Unknown
     }
 }
@@ -128,34 +130,34 @@ impl From<Result<(), Error>> for Undo {
     }
 }
 
-/// Returns what the planner is told of a step.
+/// Converts the outcome of a step for the planner.
 pub(super) fn of_action(outcome: Outcome<Bytes>) -> core::Outcome {
     match outcome {
         Outcome::Done(output) if output.len() > PAYLOAD_BYTES_MAX => {
-            unknown::note(format_args!(
-                "the output of the step takes {} bytes, more than {PAYLOAD_BYTES_MAX}, and cannot \
-                 be kept; return where it is instead",
+            unknown::record(format_args!(
+                "the output of the step takes {} bytes, more than {PAYLOAD_BYTES_MAX}; store the \
+                 data elsewhere, and return a reference to it",
                 output.len()
             ));
             core::Outcome::Unknown
         }
         Outcome::Done(output) => core::Outcome::Done(output),
-        Outcome::Rejected(cause) => core::Outcome::Rejected(kept(&cause)),
+        Outcome::Rejected(cause) => core::Outcome::Rejected(truncate_cause(&cause)),
         Outcome::Unknown => core::Outcome::Unknown,
     }
 }
 
-/// Returns what the planner is told of a compensation.
+/// Converts the outcome of a compensation for the planner.
 pub(super) fn of_undo(undo: Undo) -> core::Outcome {
     match undo {
         Undo::Done => core::Outcome::Done(Bytes::new()),
-        Undo::Failed(cause) => core::Outcome::Rejected(kept(&cause)),
+        Undo::Failed(cause) => core::Outcome::Rejected(truncate_cause(&cause)),
         Undo::Unknown => core::Outcome::Unknown,
     }
 }
 
-/// Returns as much of a text as is kept.
-pub(super) fn kept(cause: &str) -> Bytes {
+/// Returns a cause, cut to the maximum size.
+pub(super) fn truncate_cause(cause: &str) -> Bytes {
     let end = cause.floor_char_boundary(CAUSE_BYTES_MAX);
     Bytes::copy_from_slice(cause.get(..end).unwrap_or_default().as_bytes())
 }

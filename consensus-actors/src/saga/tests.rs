@@ -1,4 +1,5 @@
-//! Executors that fall asleep after any write, and wake when others have gone on.
+//! Tests with executors that are suspended after any write, and continue after others have taken
+//! over.
 
 use std::{
     collections::BTreeMap,
@@ -10,8 +11,8 @@ use bytes::Bytes;
 use consensus_core::{
     Cx, GroupId, Index, StateMachine, Time, WallTime,
     saga::{
-        Age, AppendError, Class, CoordinatorId, Entry, Epoch, Graph, Op, Order, Outcome as Came,
-        Parent, Place, Record, Retry, SagaId, Seq, Step, StepId,
+        Age, AppendError, Class, CoordinatorId, Entry, Epoch, Graph, Op, Order,
+        Outcome as StepOutcome, Parent, Place, Record, Retry, SagaId, Seq, Step, StepId,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -21,10 +22,10 @@ use super::{
     cx::Common,
     definition::Definitions,
     executor::{Attempt, Claim, ExecutorState},
-    holds::Holds,
+    lock_keys::LockKeys,
     store::{
         ACTIVE_MAX, Answer, Begin, Claimed, Command, Ending, Fact, News, Note, OperatorCommand,
-        Query, Refusal, Reply, SagaStore, Standing, drawn,
+        Query, Refusal, Reply, SagaStore, Standing, random_id,
     },
 };
 use crate::{paused::Inspect, sync::lock};
@@ -35,24 +36,24 @@ mod start_keys;
 
 const SAGA: SagaId = SagaId(7);
 
-/// When an executor falls asleep.
+/// The moment at which an executor is suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum When {
-    /// Before it is told of its last write.
-    Untold,
-    /// Before it asks for what rests on it.
-    BeforeCalls,
-    /// Before it writes what came of that.
-    BeforeWrite,
+enum SuspendedBefore {
+    /// Before it learns that its last write is durable.
+    Confirmation,
+    /// Before it sends the requests that depend on that write.
+    Calls,
+    /// Before it writes the outcomes of those requests.
+    Write,
 }
 
-/// After how many writes an executor falls asleep, and when.
-type Sleep = (usize, When);
+/// After how many writes an executor is suspended, and at which moment.
+type Pause = (usize, SuspendedBefore);
 
-/// Never.
-const AWAKE: Sleep = (usize::MAX, When::Untold);
+/// The executor is never suspended.
+const NO_PAUSE: Pause = (usize::MAX, SuspendedBefore::Confirmation);
 
-/// A purse that steps take from, one each.
+/// A participant that counts how often each step was carried out and undone.
 #[derive(Clone, Debug, Default)]
 struct Purse {
     guard: Guard,
@@ -81,7 +82,7 @@ impl Purse {
     }
 }
 
-/// Three steps, of which the last may be refused.
+/// A saga of three steps, of which the last may be refused.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Three {
     refused: bool,
@@ -118,10 +119,10 @@ impl SagaDefinition for Three {
     }
 }
 
-/// The book, and what executors need.
-struct Stage {
+/// The store, and the data that executors need.
+struct Setup {
     store: SagaStore,
-    /// What the group of the book goes by.
+    /// The version of the state machine in the group.
     version: u32,
     index: u64,
     now: Time,
@@ -131,7 +132,7 @@ struct Stage {
     runtime: tokio::runtime::Runtime,
 }
 
-impl Stage {
+impl Setup {
     fn new(knows: bool) -> Self {
         let purse = Arc::<Mutex<Purse>>::default();
         let (mut definitions, mut common) = (Definitions::default(), Common::default());
@@ -168,7 +169,7 @@ impl Stage {
         let input = crate::client::encode(input).unwrap();
         self.apply(Command::Begin(
             saga,
-            Begin { definition, digest, input, holds: Holds::nothing(), parent: None },
+            Begin { definition, digest, input, holds: LockKeys::nothing(), parent: None },
         ))
     }
 
@@ -202,35 +203,35 @@ impl Stage {
 
     fn claim(&mut self) -> ExecutorState {
         let claimed = self.claimed();
-        let means = (Arc::clone(&self.definitions), Arc::clone(&self.common));
+        let shared = (Arc::clone(&self.definitions), Arc::clone(&self.common));
         let claim = Claim { claimed, logs: self.logs() };
-        ExecutorState::new(claim, means, self.now)
+        ExecutorState::new(claim, shared, self.now)
     }
 
     fn news(&self, executor: &mut ExecutorState) -> News {
-        let execute = Some(executor.asks());
+        let execute = Some(executor.read_position());
         let query = Query::News { sagas: vec![SAGA], wishes: Vec::new(), execute };
         let Answer::News(news) = self.store.answer(query) else { panic!("news") };
         news
     }
 
-    fn run(&self, attempt: Attempt) -> Came {
+    fn run(&self, attempt: Attempt) -> StepOutcome {
         let Attempt { registered, input, cx, call } = attempt;
         self.runtime.block_on(registered.definition.run(input, cx, call.output))
     }
 
-    /// Has an executor do what it can, for so many writes at most; tells whether it did them all.
-    /// Returns what it was about to ask for, too.
-    fn carry_on(
+    /// Runs an executor for at most this number of writes. Returns whether it reached that number,
+    /// and the requests that it was about to send.
+    fn run_executor(
         &mut self,
         executor: &mut ExecutorState,
-        (writes, when): Sleep,
+        (writes, when): Pause,
     ) -> (bool, Vec<Attempt>) {
         let mut done = 0;
         loop {
             self.now = self.now + Duration::from_millis(10);
             let news = self.news(executor);
-            executor.hear(&news, self.now);
+            executor.handle_news(&news, self.now);
             let attempts = executor.take_attempts();
             let Some(facts) = executor.next_write() else {
                 if attempts.is_empty() && executor.due().is_none() {
@@ -238,8 +239,8 @@ impl Stage {
                 }
                 for attempt in attempts {
                     let call = attempt.call.clone();
-                    let came = self.run(attempt);
-                    executor.replied(&call, came, self.now);
+                    let outcome = self.run(attempt);
+                    executor.handle_reply(&call, outcome, self.now);
                 }
                 executor.tick(self.now);
                 continue;
@@ -249,17 +250,17 @@ impl Stage {
             }
             done += 1;
             assert_eq!(self.write(executor.epoch, facts), Ok(()));
-            if done == writes && when == When::Untold {
+            if done == writes && when == SuspendedBefore::Confirmation {
                 return (true, attempts);
             }
-            executor.written(self.now);
-            if done == writes && when == When::BeforeCalls {
+            executor.handle_written(self.now);
+            if done == writes && when == SuspendedBefore::Calls {
                 return (true, executor.take_attempts());
             }
             for attempt in attempts {
                 let call = attempt.call.clone();
-                let came = self.run(attempt);
-                executor.replied(&call, came, self.now);
+                let outcome = self.run(attempt);
+                executor.handle_reply(&call, outcome, self.now);
             }
         }
     }
@@ -269,27 +270,29 @@ fn completed() -> Ending {
     Ending::Completed(crate::client::encode(&2_u16).unwrap())
 }
 
-// Goal: wherever an executor falls asleep, the next ends its saga whole, with each effect once;
-// when it wakes, what it asks for is refused by the participants and what it writes by the book.
-// Method: it is put to sleep after each of its writes, at three moments, and so is the next.
+// Goal: wherever an executor is suspended, the next one brings its saga to an end, with each effect
+// once. When the first one continues, participants refuse its requests and the store refuses its
+// writes.
+// Method: the executor is suspended after each of its writes, at three moments, and so is the next
+// one.
 #[test]
-fn an_executor_that_wakes_is_refused() {
-    let whens = [When::Untold, When::BeforeCalls, When::BeforeWrite];
-    let sleeps = (0..14).flat_map(|writes| whens.map(|when| (writes, when)));
-    let mut woken = 0;
-    let twice = sleeps.clone().flat_map(|first| sleeps.clone().map(move |second| (first, second)));
+fn suspended_executor_is_refused_after_it_was_replaced() {
+    let whens = [SuspendedBefore::Confirmation, SuspendedBefore::Calls, SuspendedBefore::Write];
+    let pauses = (0..14).flat_map(|writes| whens.map(|when| (writes, when)));
+    let mut refusals = 0;
+    let twice = pauses.clone().flat_map(|first| pauses.clone().map(move |second| (first, second)));
     let cases = twice.flat_map(|(first, second)| [(false, first, second), (true, first, second)]);
     for (refused, first, second) in cases {
-        let mut stage = Stage::new(true);
-        assert_eq!(stage.begin(SAGA, refused), Reply::Begun(Ok(())));
-        let mut asleep = Vec::new();
-        for sleep in [first, second, AWAKE] {
-            let mut executor = stage.claim();
-            let (sleeps, attempts) = stage.carry_on(&mut executor, sleep);
-            assert!(sleep != AWAKE || !sleeps);
-            asleep.push((sleeps, executor, attempts));
+        let mut setup = Setup::new(true);
+        assert_eq!(setup.begin(SAGA, refused), Reply::Begun(Ok(())));
+        let mut executors = Vec::new();
+        for pause in [first, second, NO_PAUSE] {
+            let mut executor = setup.claim();
+            let (is_paused, attempts) = setup.run_executor(&mut executor, pause);
+            assert!(pause != NO_PAUSE || !is_paused);
+            executors.push((is_paused, executor, attempts));
         }
-        let ending = match stage.store.answer(Query::Look(SAGA)) {
+        let ending = match setup.store.answer(Query::Look(SAGA)) {
             Answer::Row(Some(row)) => row.standing,
             other => panic!("{other:?}"),
         };
@@ -297,157 +300,159 @@ fn an_executor_that_wakes_is_refused() {
         let undone = Ending::Compensated { failed, cause };
         assert_eq!(ending, Standing::Ended(if refused { undone } else { completed() }));
         let once = |steps: u16| (0..steps).map(|step| (StepId(step), 1)).collect();
-        let purse = lock(&stage.purse).clone();
+        let purse = lock(&setup.purse).clone();
         assert_eq!(purse.taken, once(if refused { 2 } else { 3 }), "{first:?} {second:?}");
         assert_eq!(purse.put_back, once(if refused { 2 } else { 0 }), "{first:?} {second:?}");
 
-        let latest = asleep.last().unwrap().1.epoch;
-        for (sleeps, mut executor, attempts) in asleep.into_iter().take(2) {
+        let latest = executors.last().unwrap().1.epoch;
+        for (is_paused, mut executor, attempts) in executors.into_iter().take(2) {
             let epoch = executor.epoch;
             assert!(epoch < latest);
             for attempt in attempts {
                 let call = attempt.call.clone();
-                assert_eq!(stage.run(attempt), Came::Unknown);
-                woken += 1;
-                executor.replied(&call, Came::Unknown, stage.now);
+                assert_eq!(setup.run(attempt), StepOutcome::Unknown);
+                refusals += 1;
+                executor.handle_reply(&call, StepOutcome::Unknown, setup.now);
             }
-            if let Some(facts) = executor.rewrite().filter(|_| sleeps) {
-                assert_eq!(stage.write(epoch, facts), Err(AppendError::Stale(latest)));
+            if let Some(facts) = executor.unconfirmed_write().filter(|_| is_paused) {
+                assert_eq!(setup.write(epoch, facts), Err(AppendError::Stale(latest)));
             }
         }
         assert_eq!((purse.taken, purse.put_back), {
-            let purse = lock(&stage.purse);
+            let purse = lock(&setup.purse);
             (purse.taken.clone(), purse.put_back.clone())
         });
     }
-    assert!(woken > 0, "some had something in hand");
+    assert!(refusals > 0, "some executors had requests to send");
 }
 
-// Goal: a group's coordinator has one id, that of its first claim, whoever claims later:
-// participants know it by that, and one that is made anew draws another.
+// Goal: the coordinator of a group keeps the id of its first claim, whichever node claims later.
+// Participants identify the coordinator by that id. A group that is created again gets another id.
 #[test]
 fn a_coordinator_keeps_the_id_of_its_first_claim() {
-    let mut stage = Stage::new(true);
+    let mut setup = Setup::new(true);
     for (drawn, epoch) in [(7, 1), (8, 2)] {
-        let reply = stage.apply(Command::Claim(CoordinatorId(drawn)));
+        let reply = setup.apply(Command::Claim(CoordinatorId(drawn)));
         let Reply::Claimed(claimed) = reply else { panic!("it is claimed") };
         assert_eq!((claimed.coordinator, claimed.epoch), (CoordinatorId(7), Epoch(epoch)));
     }
 }
 
-// Goal: news that are late tell of nothing that has ended since.
-// Method: a saga is begun between a claim and the reading of the logs, and has ended when its birth
-// is heard of.
+// Goal: late news do not start a saga again that has ended since.
+// Method: a saga begins between a claim and the reading of the logs. It has ended when the news of
+// its start arrive.
 #[test]
-fn late_news_begin_nothing() {
-    let mut stage = Stage::new(true);
-    let claimed = stage.claimed();
-    assert_eq!(stage.begin(SAGA, false), Reply::Begun(Ok(())));
-    let means = (Arc::clone(&stage.definitions), Arc::clone(&stage.common));
-    let mut executor = ExecutorState::new(Claim { claimed, logs: stage.logs() }, means, stage.now);
-    let late = stage.news(&mut executor);
+fn late_news_do_not_restart_an_ended_saga() {
+    let mut setup = Setup::new(true);
+    let claimed = setup.claimed();
+    assert_eq!(setup.begin(SAGA, false), Reply::Begun(Ok(())));
+    let shared = (Arc::clone(&setup.definitions), Arc::clone(&setup.common));
+    let mut executor = ExecutorState::new(Claim { claimed, logs: setup.logs() }, shared, setup.now);
+    let late = setup.news(&mut executor);
     assert_eq!(late.begun.len(), 1);
     while let Some(facts) = executor.next_write() {
-        assert_eq!(stage.write(claimed.epoch, facts), Ok(()));
-        executor.written(stage.now);
+        assert_eq!(setup.write(claimed.epoch, facts), Ok(()));
+        executor.handle_written(setup.now);
         for attempt in executor.take_attempts() {
             let call = attempt.call.clone();
-            let came = stage.run(attempt);
-            executor.replied(&call, came, stage.now);
+            let outcome = setup.run(attempt);
+            executor.handle_reply(&call, outcome, setup.now);
         }
     }
-    executor.hear(&late, stage.now);
+    executor.handle_news(&late, setup.now);
     assert_eq!(executor.next_write(), None);
-    assert_eq!(stage.news(&mut executor).told, [(SAGA, Standing::Ended(completed()))]);
+    assert_eq!(setup.news(&mut executor).told, [(SAGA, Standing::Ended(completed()))]);
 }
 
-// Goal: what cannot be gone on with is stuck, is all an operator can abandon, and concerns no
-// other.
+// Goal: a saga that cannot be continued is stuck. An operator can only abandon it, and it does not
+// affect others.
 #[test]
-fn what_is_unknown_is_parked() {
-    let mut stage = Stage::new(false);
-    assert_eq!(stage.begin(SAGA, false), Reply::Begun(Ok(())));
-    let mut executor = stage.claim();
-    assert!(!stage.carry_on(&mut executor, AWAKE).0);
-    let told = stage.news(&mut executor).told;
+fn unregistered_saga_is_stuck() {
+    let mut setup = Setup::new(false);
+    assert_eq!(setup.begin(SAGA, false), Reply::Begun(Ok(())));
+    let mut executor = setup.claim();
+    assert!(!setup.run_executor(&mut executor, NO_PAUSE).0);
+    let told = setup.news(&mut executor).told;
     assert!(matches!(&told[..], [(SAGA, Standing::Stuck(_))]), "{told:?}");
     for (order, refused) in [(Order::Retry(None), true), (Order::Abandon, false)] {
         let wish = OperatorCommand { saga: SAGA, order, reason: "why".to_owned() };
-        let Reply::Wanted(Ok(number)) = stage.apply(Command::Want(wish)) else { panic!("wanted") };
-        stage.carry_on(&mut executor, AWAKE);
+        let Reply::Wanted(Ok(number)) = setup.apply(Command::Want(wish)) else { panic!("wanted") };
+        setup.run_executor(&mut executor, NO_PAUSE);
         let query = Query::News { sagas: Vec::new(), wishes: vec![number], execute: None };
-        let Answer::News(news) = stage.store.answer(query) else { panic!("news") };
+        let Answer::News(news) = setup.store.answer(query) else { panic!("news") };
         assert_eq!(news.granted.len(), 1);
         assert_eq!(news.granted[0].1.is_some(), refused, "{:?}", news.granted);
     }
-    assert_eq!(stage.news(&mut executor).told, [(SAGA, Standing::Ended(Ending::Abandoned))]);
+    assert_eq!(setup.news(&mut executor).told, [(SAGA, Standing::Ended(Ending::Abandoned))]);
 }
 
-// Goal: an id begins one saga, before and after it has ended, and none with another input.
+// Goal: an id starts only one saga, before and after that saga has ended. With another input it is
+// refused.
 #[test]
-fn an_id_begins_one_saga() {
-    let mut stage = Stage::new(true);
+fn one_id_starts_one_saga() {
+    let mut setup = Setup::new(true);
     for _ in 0..2 {
-        assert_eq!(stage.begin(SAGA, false), Reply::Begun(Ok(())));
-        assert_eq!(stage.begin(SAGA, true), Reply::Begun(Err(Refusal::Reused)));
-        let mut executor = stage.claim();
-        assert!(!stage.carry_on(&mut executor, AWAKE).0);
+        assert_eq!(setup.begin(SAGA, false), Reply::Begun(Ok(())));
+        assert_eq!(setup.begin(SAGA, true), Reply::Begun(Err(Refusal::Reused)));
+        let mut executor = setup.claim();
+        assert!(!setup.run_executor(&mut executor, NO_PAUSE).0);
     }
-    assert_eq!(lock(&stage.purse).taken.values().sum::<u32>(), 3);
-    let bytes = rmp_serde::to_vec_named(&stage.store).unwrap();
+    assert_eq!(lock(&setup.purse).taken.values().sum::<u32>(), 3);
+    let bytes = rmp_serde::to_vec_named(&setup.store).unwrap();
     let restored: SagaStore = rmp_serde::from_slice(&bytes).unwrap();
     assert_eq!(rmp_serde::to_vec_named(&restored).unwrap(), bytes);
 }
 
-// Goal: there is a limit to how many sagas are under way, to which those that are stuck do not
-// count; where one has ended there is room again.
+// Goal: the number of sagas under way is limited. Stuck sagas do not count, and a saga that ends
+// makes room for another.
 #[test]
-fn too_many_are_refused() {
-    let mut stage = Stage::new(false);
+fn too_many_sagas_are_refused() {
+    let mut setup = Setup::new(false);
     let saga = |number: usize| SagaId(number as u128);
     for number in 0..ACTIVE_MAX {
-        assert_eq!(stage.begin(saga(number), false), Reply::Begun(Ok(())));
+        assert_eq!(setup.begin(saga(number), false), Reply::Begun(Ok(())));
     }
     let busy = Reply::Begun(Err(Refusal::Busy(ACTIVE_MAX)));
-    assert_eq!(stage.begin(saga(ACTIVE_MAX), false), busy);
-    let epoch = stage.claimed().epoch;
+    assert_eq!(setup.begin(saga(ACTIVE_MAX), false), busy);
+    let epoch = setup.claimed().epoch;
     let note = Note { cause: "why".to_owned(), ..Note::default() };
     let facts = vec![Fact::Stuck(saga(0), Some(note)), Fact::Ended(saga(1), Ending::Abandoned)];
-    assert_eq!(stage.write(epoch, facts), Ok(()));
+    assert_eq!(setup.write(epoch, facts), Ok(()));
     for number in [ACTIVE_MAX, ACTIVE_MAX + 1] {
-        assert_eq!(stage.begin(saga(number), false), Reply::Begun(Ok(())));
+        assert_eq!(setup.begin(saga(number), false), Reply::Begun(Ok(())));
     }
-    assert_eq!(stage.begin(saga(ACTIVE_MAX + 2), false), busy);
+    assert_eq!(setup.begin(saga(ACTIVE_MAX + 2), false), busy);
     let facts = vec![Fact::Stuck(saga(0), None)];
-    assert_eq!(stage.write(Epoch(epoch.0 - 1), facts), Err(AppendError::Stale(epoch)));
+    assert_eq!(setup.write(Epoch(epoch.0 - 1), facts), Err(AppendError::Stale(epoch)));
 }
 
-// Goal: what sagas brought that have ended is kept within a bound; the oldest goes first, and its
-// id is as good as new then.
+// Goal: the total size of the results of ended sagas is limited. The oldest result is removed
+// first, and its id can then be used again.
 #[test]
-fn the_oldest_are_forgotten() {
-    let mut stage = Stage::new(false);
-    let epoch = stage.claimed().epoch;
+fn oldest_results_are_removed_first() {
+    let mut setup = Setup::new(false);
+    let epoch = setup.claimed().epoch;
     let output = Bytes::from(vec![0; 64 << 10]);
-    let look = |stage: &Stage, saga| match stage.store.answer(Query::Look(saga)) {
+    let look = |setup: &Setup, saga| match setup.store.answer(Query::Look(saga)) {
         Answer::Row(row) => row.map(|row| row.standing),
         other => panic!("{other:?}"),
     };
     for number in 0..=512 {
         let ended = Standing::Ended(Ending::Completed(output.clone()));
-        assert!(number == 0 || look(&stage, SagaId(0)) == Some(ended), "{number}");
-        assert_eq!(stage.begin(SagaId(number), false), Reply::Begun(Ok(())));
+        assert!(number == 0 || look(&setup, SagaId(0)) == Some(ended), "{number}");
+        assert_eq!(setup.begin(SagaId(number), false), Reply::Begun(Ok(())));
         let ended = Fact::Ended(SagaId(number), Ending::Completed(output.clone()));
-        assert_eq!(stage.write(epoch, vec![ended]), Ok(()));
+        assert_eq!(setup.write(epoch, vec![ended]), Ok(()));
     }
-    assert_eq!(look(&stage, SagaId(0)), None);
-    assert!(look(&stage, SagaId(1)).is_some());
-    assert_eq!(stage.begin(SagaId(0), true), Reply::Begun(Ok(())));
+    assert_eq!(look(&setup, SagaId(0)), None);
+    assert!(look(&setup, SagaId(1)).is_some());
+    assert_eq!(setup.begin(SagaId(0), true), Reply::Begun(Ok(())));
 }
 
-// Goal: a guard answers each request once and for good: repeated, refused, undone, come too late.
+// Goal: a guard gives each request one final answer, whether it is repeated, refused, undone or too
+// late.
 #[test]
-fn a_guard_lets_each_effect_come_about_once() {
+fn guard_applies_each_effect_once() {
     let mut purse = Purse::default();
     let request = |step: u16, op, epoch| Request {
         key: super::EffectKey { saga: SAGA, step: StepId(step), op, round: 0 },

@@ -1,4 +1,5 @@
-//! A saga for who looks at one: its steps as the log has them, and what the executor is about.
+//! The detailed view of a saga for operators: its steps according to the log, and its requests that
+//! are in flight.
 
 use std::time::Duration;
 
@@ -8,78 +9,83 @@ use consensus_core::{
     saga::{Class, Entry, Graph, Op, Order, Phase, Record, StepId, UnderWay},
 };
 
-use super::{handle::Listed, json::text, unknown::Reasons};
+use super::{
+    listed::{Listed, text},
+    unknown::Reasons,
+};
 
 /// A saga as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
-    /// How it stands.
+    /// The saga as it appears in a list.
     pub listed: Listed,
-    /// What it was started with, as it is encoded; `None` where there is no log.
+    /// The encoded input; `None` if there is no log.
     pub input: Option<Bytes>,
-    /// Its steps, in their order; none where there is no log, or the definition that it was begun
-    /// with is not registered on this node.
+    /// The steps, in order. Empty if there is no log, or if the definition that the saga was
+    /// started with is not registered on this node.
     pub steps: Vec<ShownStep>,
-    /// Its log. There is none while it waits for what others hold. When it has ended it is kept
-    /// for as long as it is among the last 1,024 that completed, or the last 1,024 that did not,
-    /// and the logs of either kind take no more than about 4 MiB.
+    /// The log. It is empty while the saga waits for keys that other sagas hold. After the saga has
+    /// ended, its log is kept as long as the saga is among the last 1,024 that completed, or among
+    /// the last 1,024 that did not. The logs of each of these two groups take no more than about 4
+    /// MiB.
     pub log: Vec<Entry>,
-    /// The node that carries sagas out, as far as this one knows.
+    /// The node that carries out the sagas, as far as this node knows.
     pub in_charge: Option<u64>,
-    /// Whether that is this node, so that the steps say what is being asked for: no other knows.
+    /// Whether this node carries out the sagas. Only then do the steps show which requests are in
+    /// flight.
     pub is_live: bool,
 }
 
-/// A step as operators see it. Times are those at which the saga had been at work so long, by the
+/// A step as operators see it. Times are the time that the saga had been running, measured by the
 /// monotonic clocks of its executors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShownStep {
-    /// Which it is.
+    /// The id of the step.
     pub id: StepId,
     /// Its name.
     pub name: String,
-    /// How many steps stand above it, one waiting for the other.
+    /// The number of steps before it, on the longest chain of steps that wait for each other.
     pub depth: usize,
-    /// What is done about it when the saga cannot go on.
+    /// How the step is treated when the saga cannot go on.
     pub class: Class,
-    /// The steps that it names as those that it waits for.
+    /// The names of the steps that its definition lists as the ones to wait for.
     pub after: Vec<String>,
-    /// How it stands.
+    /// The state of the step.
     pub stands: Stands,
-    /// When it was first asked for.
+    /// When the step was first requested.
     pub asked: Option<Duration>,
-    /// When its outcome was known.
+    /// When its outcome became known.
     pub ended: Option<Duration>,
-    /// When it was undone, or that failed.
+    /// When it was undone, or when undoing it failed.
     pub undone: Option<Duration>,
-    /// How often it was asked for, as [`Record`] counts it. Where the node in charge is asked,
-    /// those are counted too that have no outcome yet.
+    /// How often the step was requested, as [`Record`] counts it. On the node that carries out the
+    /// sagas, this includes requests that have no outcome yet.
     pub attempts: u32,
-    /// The same of its compensation.
+    /// How often the compensation was requested, counted in the same way.
     pub undo_attempts: u32,
     /// How often it was refused.
     pub refused: u32,
-    /// What it brought, as it is encoded.
+    /// The encoded output.
     pub output: Option<Bytes>,
-    /// Why it was refused, or could not be undone; on the node in charge also why the outcome of
-    /// its last attempt is unknown.
+    /// Why the step was refused or could not be undone. On the node that carries out the sagas,
+    /// also why the outcome of the last attempt is unknown.
     pub cause: Option<String>,
-    /// What the executor is about, if this node is in charge.
+    /// The request that is in flight or scheduled, if this node carries out the sagas.
     pub now: Option<Now>,
 }
 
-/// How a step stands by the log.
+/// The state of a step according to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stands {
-    /// It was not asked for.
+    /// It was not requested yet.
     Waits,
-    /// It was asked for, or is about to be.
+    /// It was requested, or is about to be.
     Asked,
     /// It was carried out.
     Done,
     /// It was refused.
     Rejected,
-    /// Nobody could say what came of it.
+    /// Its outcome was still unknown after the last attempt.
     Unknown,
     /// It was undone.
     Undone,
@@ -89,25 +95,25 @@ pub enum Stands {
     Skipped,
 }
 
-/// What an executor is about.
+/// The state of a request for a step or a compensation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Now {
-    /// It has asked for this so long ago, and has no answer.
+    /// The request was sent this long ago, and has no answer yet.
     Asked(Op, Duration),
-    /// It asks for this in so long.
+    /// The request will be sent after this time.
     Rests(Op, Duration),
 }
 
-/// What a coordinator knows of a saga that is in no log.
-pub(super) struct Live {
+/// What a coordinator knows about a saga that is not in the log.
+pub(super) struct LiveState {
     /// The node that leads the group of the logs.
     pub(super) in_charge: Option<u64>,
-    /// What is under way at this moment, if that is this node.
-    pub(super) under_way: Option<UnderWayNow>,
+    /// The requests of the saga, if this node carries out the sagas.
+    pub(super) under_way: Option<LiveRequests>,
 }
 
-/// What the executor of a saga is about.
-pub(super) struct UnderWayNow {
+/// The requests of a saga that its executor has sent or scheduled.
+pub(super) struct LiveRequests {
     pub(super) now: Time,
     pub(super) under_way: Vec<UnderWay>,
     /// Why the last outcomes of steps are unknown.
@@ -115,7 +121,7 @@ pub(super) struct UnderWayNow {
 }
 
 impl Stands {
-    /// Returns the word that tools have for it.
+    /// Returns the name of the state, as tools print it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Waits => "waits",
@@ -131,18 +137,23 @@ impl Stands {
 }
 
 impl Shown {
-    pub(super) fn new(listed: Listed, log: Vec<Entry>, graph: Option<&Graph>, live: Live) -> Self {
+    pub(super) fn new(
+        listed: Listed,
+        log: Vec<Entry>,
+        graph: Option<&Graph>,
+        live: LiveState,
+    ) -> Self {
         let mut input = None;
         if let Some(Record::Begun { input: begun, .. }) = log.first().map(|first| &first.record) {
             input = Some(begun.clone());
         }
         let mut steps = graph.map_or_else(Vec::new, |graph| steps(&log, graph));
         let is_live = live.under_way.is_some();
-        if let Some(UnderWayNow { now, under_way, mut reasons }) = live.under_way {
+        if let Some(LiveRequests { now, under_way, mut reasons }) = live.under_way {
             for step in &mut steps {
                 let id = step.id;
                 let of = under_way.iter().filter(|of| of.step == id);
-                of.for_each(|of| step.see(*of, now));
+                of.for_each(|of| step.add_request(*of, now));
                 step.cause = reasons.remove(&id).or_else(|| step.cause.take());
             }
         }
@@ -151,7 +162,7 @@ impl Shown {
 }
 
 impl ShownStep {
-    fn note(&mut self, entry: &Entry) {
+    fn add_record(&mut self, entry: &Entry) {
         let (step, at) = (self.id, Some(entry.spent));
         match entry.record.attempts() {
             Some(((id, Op::Action), attempts)) if id == step => self.attempts = attempts,
@@ -197,8 +208,8 @@ impl ShownStep {
         }
     }
 
-    /// Takes in what its executor is about, which may be ahead of the log that was read.
-    fn see(&mut self, UnderWay { op, attempts, phase, .. }: UnderWay, now: Time) {
+    /// Adds the state of a request in the executor, which may be newer than the log that was read.
+    fn add_request(&mut self, UnderWay { op, attempts, phase, .. }: UnderWay, now: Time) {
         let known = match op {
             Op::Action => &mut self.attempts,
             Op::Undo => &mut self.undo_attempts,
@@ -211,7 +222,7 @@ impl ShownStep {
     }
 }
 
-/// Returns each step with what it waits for, how deep that makes it, and what the log says of it.
+/// Returns each step with its dependencies, its depth, and its state according to the log.
 fn steps(log: &[Entry], graph: &Graph) -> Vec<ShownStep> {
     let mut steps: Vec<ShownStep> = Vec::new();
     for (id, step) in graph.steps() {
@@ -235,7 +246,7 @@ fn steps(log: &[Entry], graph: &Graph) -> Vec<ShownStep> {
             cause: None,
             now: None,
         };
-        log.iter().for_each(|entry| shown.note(entry));
+        log.iter().for_each(|entry| shown.add_record(entry));
         steps.push(shown);
     }
     steps

@@ -1,4 +1,5 @@
-//! Where this node's callers wait: for sagas to end or get stuck, and for what comes of wishes.
+//! The callers on this node that wait: for a saga to end or get stuck, or for the result of an
+//! operator's command.
 
 use std::collections::BTreeMap;
 
@@ -11,43 +12,47 @@ use crate::error::{Code, Error, Result};
 /// How many callers may wait.
 const WAITING_MAX: usize = 16_384;
 
-/// Whoever waits is answered at this index of the log or later.
+/// A caller that waits. It is answered from the state at this log index or later.
 type Since<T> = (Index, oneshot::Sender<Result<T>>);
 
-/// Those who wait.
+/// The callers that wait.
 #[derive(Default)]
 pub(super) struct SagaWaiters {
     sagas: BTreeMap<SagaId, Vec<Since<Standing>>>,
-    wishes: BTreeMap<u64, Since<Option<String>>>,
+    commands: BTreeMap<u64, Since<Option<String>>>,
 }
 
 impl SagaWaiters {
-    /// Waits for a saga that is known from `since` on.
-    pub(super) fn wait(
+    /// Adds a caller that waits for a saga. The saga is in the log from index `since` on.
+    pub(super) fn wait_for_saga(
         &mut self,
         saga: SagaId,
         since: Index,
         to: oneshot::Sender<Result<Standing>>,
     ) {
-        self.tidy();
+        self.remove_closed();
         if self.is_full() {
-            to.send(Err(Error::no_place(WAITING_MAX))).ok();
+            to.send(Err(Error::too_many_waiting(WAITING_MAX))).ok();
             return;
         }
         self.sagas.entry(saga).or_default().push((since, to));
     }
 
-    /// Waits for a wish to be granted or refused.
-    pub(super) fn want(&mut self, wish: u64, to: oneshot::Sender<Result<Option<String>>>) {
-        self.wishes.insert(wish, (Index(wish), to));
+    /// Adds a caller that waits for the result of an operator's command.
+    pub(super) fn wait_for_command(
+        &mut self,
+        number: u64,
+        to: oneshot::Sender<Result<Option<String>>>,
+    ) {
+        self.commands.insert(number, (Index(number), to));
     }
 
     fn is_full(&self) -> bool {
-        self.sagas.len() + self.wishes.len() >= WAITING_MAX
+        self.sagas.len() + self.commands.len() >= WAITING_MAX
     }
 
-    /// Forgets who waits no longer.
-    fn tidy(&mut self) {
+    /// If the limit is reached, removes callers that have stopped waiting.
+    fn remove_closed(&mut self) {
         if !self.is_full() {
             return;
         }
@@ -55,42 +60,42 @@ impl SagaWaiters {
             waiting.retain(|(_, to)| !to.is_closed());
             !waiting.is_empty()
         });
-        self.wishes.retain(|_, (_, to)| !to.is_closed());
+        self.commands.retain(|_, (_, to)| !to.is_closed());
     }
 
-    /// Returns what they wait for.
-    pub(super) fn interest(&self) -> (Vec<SagaId>, Vec<u64>) {
-        (self.sagas.keys().copied().collect(), self.wishes.keys().copied().collect())
+    /// Returns the sagas and the operators' commands that callers wait for.
+    pub(super) fn awaited(&self) -> (Vec<SagaId>, Vec<u64>) {
+        (self.sagas.keys().copied().collect(), self.commands.keys().copied().collect())
     }
 
-    /// Answers whom the news concern; they are of the state at `index`.
+    /// Answers the callers that the news concern. The news describe the state at log index `index`.
     pub(super) fn answer(&mut self, news: &News, index: Index) {
         for (saga, standing) in &news.told {
             let Some(waiting) = self.sagas.remove(saga) else { continue };
             for (since, to) in waiting {
                 match standing {
-                    // This node may not have heard of it yet.
+                    // This node's replica may not have applied the start of the saga yet.
                     Standing::Unknown if index < since => {
                         self.sagas.entry(*saga).or_default().push((since, to));
                     }
-                    Standing::Unknown => drop(to.send(Err(unknown(*saga)))),
+                    Standing::Unknown => drop(to.send(Err(unknown_saga(*saga)))),
                     known => drop(to.send(Ok(known.clone()))),
                 }
             }
         }
-        for (wish, refusal) in &news.granted {
-            if let Some((_, to)) = self.wishes.remove(wish) {
+        for (number, refusal) in &news.granted {
+            if let Some((_, to)) = self.commands.remove(number) {
                 to.send(Ok(refusal.clone())).ok();
             }
         }
     }
 }
 
-/// Says that there is no such saga.
-pub(super) fn unknown(saga: SagaId) -> Error {
+/// Returns the error for a saga that does not exist.
+pub(super) fn unknown_saga(saga: SagaId) -> Error {
     let message = format!(
-        "there is no saga {:032x}: it was never begun here, or ended so long ago that it is \
-         forgotten",
+        "there is no saga {:032x}: it was never started here, or ended so long ago that nothing of \
+         it is kept",
         saga.0
     );
     Error::new(Code::UnknownSaga, message)

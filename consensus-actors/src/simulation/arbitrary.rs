@@ -1,8 +1,8 @@
-//! Values of any type, made up from what its `Deserialize` asks for.
+//! Generates values of any type, by answering what its `Deserialize` asks for.
 //!
-//! Values are small and alike, so that operations meet; now and then one is at the edge of what its
-//! type holds. It never reads anything: a type that looks first what there is, as untagged enums
-//! do, cannot be made up.
+//! Values are small and often equal, so that operations use the same keys. Now and then a value is
+//! at the limit of its type. There is no input that a type could inspect. So types that first look
+//! at their input, as untagged enums do, cannot be generated.
 
 use std::fmt;
 
@@ -15,74 +15,74 @@ use serde::{
     },
 };
 
-/// How often a value is made up anew that its type refuses, as `NonZeroU32` does zero.
+/// How often a value is generated again if its type refuses it, as `NonZeroU32` refuses zero.
 const ATTEMPTS_MAX: usize = 100;
-/// From this depth on, nothing is in a list that may be empty, so that recursive types end.
+/// From this nesting depth on, options, lists and maps are empty, so that recursive types end.
 const DEPTH_SMALL: usize = 8;
-/// What is deeper is made up anew.
+/// The greatest nesting depth. A deeper value is discarded and generated again.
 const DEPTH_MAX: usize = 32;
-/// The most entries of a list or a map.
+/// The greatest number of entries of a list or a map.
 const ENTRIES_MAX: u64 = 3;
-/// One in so many values is a strange one.
-const STRANGE: u64 = 24;
+/// One in so many values is an unusual one.
+const UNUSUAL: u64 = 24;
 
-/// Why a value could not be made up.
+/// Why a value could not be generated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Refused {
-    /// The type does not say what it wants.
-    Unsaid,
+pub(super) enum GenerateError {
+    /// The type does not say which format it expects.
+    NoFormat,
     /// The type has no values.
-    Empty,
-    /// The value is not one of the type.
+    NoValues,
+    /// The type refuses the value.
     Invalid(String),
-    /// The value was about to become too deep.
-    Deep,
+    /// The value would be nested too deeply.
+    TooDeep,
 }
 
-impl fmt::Display for Refused {
+impl fmt::Display for GenerateError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unsaid => f.write_str(
-                "a type does not say what it wants (it is untagged, internally tagged, flattened, \
-                 or holds any JSON)",
+            Self::NoFormat => f.write_str(
+                "a type does not describe its format (it is untagged, internally tagged or \
+                 flattened, or holds any JSON value)",
             ),
-            Self::Empty => f.write_str("a type has no values"),
+            Self::NoValues => f.write_str("a type has no values"),
             Self::Invalid(why) => {
-                write!(f, "a type refuses {ATTEMPTS_MAX} values, the last one since: {why}")
+                write!(f, "a type refuses {ATTEMPTS_MAX} values, the last one because: {why}")
             }
-            Self::Deep => write!(f, "a type is deeper than {DEPTH_MAX} levels"),
+            Self::TooDeep => write!(f, "a type is nested deeper than {DEPTH_MAX} levels"),
         }
     }
 }
 
-impl std::error::Error for Refused {}
+impl std::error::Error for GenerateError {}
 
-impl de::Error for Refused {
+impl de::Error for GenerateError {
     fn custom<T: fmt::Display>(message: T) -> Self {
         Self::Invalid(message.to_string())
     }
 }
 
-/// Makes up a value.
-pub(super) fn value<T: DeserializeOwned>(random: &mut Random) -> Result<T, Refused> {
-    let mut last = Refused::Deep;
+/// Generates a value.
+pub(super) fn value<T: DeserializeOwned>(random: &mut Random) -> Result<T, GenerateError> {
+    let mut last = GenerateError::TooDeep;
     for _ in 0..ATTEMPTS_MAX {
         match T::deserialize(Arbitrary { random: &mut *random, depth: 0 }) {
-            Err(refused @ (Refused::Invalid(_) | Refused::Deep)) => last = refused,
-            done @ (Ok(_) | Err(Refused::Unsaid | Refused::Empty)) => return done,
+            Err(refused @ (GenerateError::Invalid(_) | GenerateError::TooDeep)) => last = refused,
+            done @ (Ok(_) | Err(GenerateError::NoFormat | GenerateError::NoValues)) => return done,
         }
     }
     Err(last)
 }
 
-/// Makes up a text.
+/// Generates a text.
 pub(super) fn string(random: &mut Random) -> String {
     const USUAL: [&str; 5] = ["a", "b", "c", "d", "key"];
-    const STRANGE_ONES: [&str; 6] = ["", " ", "größe", "🦀", "a \"quoted\" / text\n", "\0"];
-    if random.below(STRANGE) > 0 {
+    const UNUSUAL_ONES: [&str; 6] = ["", " ", "größe", "🦀", "a \"quoted\" / text\n", "\0"];
+    if random.below(UNUSUAL) > 0 {
         return random.pick(&USUAL).copied().unwrap_or_default().to_owned();
     }
-    match random.pick(&STRANGE_ONES) {
+    match random.pick(&UNUSUAL_ONES) {
         Some(text) if random.below(8) > 0 => (*text).to_owned(),
         Some(_) | None => "long ".repeat(100),
     }
@@ -94,17 +94,17 @@ struct Arbitrary<'a> {
 }
 
 impl Arbitrary<'_> {
-    /// Returns the source of what stands within this value.
-    fn within(&mut self) -> Result<Arbitrary<'_>, Refused> {
+    /// Returns the source of the values nested in this one.
+    fn nested(&mut self) -> Result<Arbitrary<'_>, GenerateError> {
         if self.depth >= DEPTH_MAX {
-            return Err(Refused::Deep);
+            return Err(GenerateError::TooDeep);
         }
         Ok(Arbitrary { random: self.random, depth: self.depth + 1 })
     }
 
     /// Draws a number from `low` to `high`, mostly a small one.
     fn whole(&mut self, low: i128, high: i128) -> i128 {
-        if self.random.below(STRANGE) == 0 {
+        if self.random.below(UNUSUAL) == 0 {
             let edges = [low, high, -1, 0, high - 1, low + 1];
             let edge = self.random.pick(&edges).copied().unwrap_or_default();
             return edge.clamp(low, high);
@@ -120,14 +120,14 @@ impl Arbitrary<'_> {
 
 macro_rules! whole {
     ($($ask:ident $visit:ident $kind:ty),* $(,)?) => {
-        $(fn $ask<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+        $(fn $ask<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, GenerateError> {
             visitor.$visit(self.whole(<$kind>::MIN as i128, <$kind>::MAX as i128) as $kind)
         })*
     };
 }
 
 impl<'de> Deserializer<'de> for Arbitrary<'_> {
-    type Error = Refused;
+    type Error = GenerateError;
 
     whole!(
         deserialize_i8 visit_i8 i8,
@@ -140,11 +140,11 @@ impl<'de> Deserializer<'de> for Arbitrary<'_> {
         deserialize_u64 visit_u64 u64,
     );
 
-    fn deserialize_i128<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_i128<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, GenerateError> {
         visitor.visit_i128(self.whole(i128::MIN, i128::MAX))
     }
 
-    fn deserialize_u128<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_u128<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, GenerateError> {
         let number = match self.whole(0, i128::MAX) {
             i128::MAX => u128::MAX,
             number => number as u128,
@@ -152,52 +152,55 @@ impl<'de> Deserializer<'de> for Arbitrary<'_> {
         visitor.visit_u128(number)
     }
 
-    fn deserialize_f32<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_f32<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, GenerateError> {
         visitor.visit_f32(self.whole(-1_000_000, 1_000_000) as f32 / 4.0)
     }
 
-    fn deserialize_f64<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_f64<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, GenerateError> {
         visitor.visit_f64(self.whole(-1_000_000_000, 1_000_000_000) as f64 / 4.0)
     }
 
-    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, GenerateError> {
         visitor.visit_bool(self.random.below(2) == 0)
     }
 
-    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_char<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, GenerateError> {
         const USUAL: [char; 4] = ['a', 'b', 'c', 'x'];
-        const STRANGE_ONES: [char; 4] = [' ', '\0', 'ß', '🦀'];
-        let strange = self.random.below(STRANGE) == 0;
-        let choices = if strange { STRANGE_ONES } else { USUAL };
+        const UNUSUAL_ONES: [char; 4] = [' ', '\0', 'ß', '🦀'];
+        let unusual = self.random.below(UNUSUAL) == 0;
+        let choices = if unusual { UNUSUAL_ONES } else { USUAL };
         visitor.visit_char(self.random.pick(&choices).copied().unwrap_or_default())
     }
 
-    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, GenerateError> {
         visitor.visit_string(string(self.random))
     }
 
-    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, GenerateError> {
         self.deserialize_str(visitor)
     }
 
-    fn deserialize_bytes<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_bytes<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, GenerateError> {
         let bytes = (0..self.entries()).map(|_| self.random.any() as u8).collect();
         visitor.visit_byte_buf(bytes)
     }
 
-    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_byte_buf<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, GenerateError> {
         self.deserialize_bytes(visitor)
     }
 
-    fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_option<V: Visitor<'de>>(
+        mut self,
+        visitor: V,
+    ) -> Result<V::Value, GenerateError> {
         if self.depth >= DEPTH_SMALL || self.random.below(4) == 0 {
             visitor.visit_none()
         } else {
-            visitor.visit_some(self.within()?)
+            visitor.visit_some(self.nested()?)
         }
     }
 
-    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, GenerateError> {
         visitor.visit_unit()
     }
 
@@ -205,7 +208,7 @@ impl<'de> Deserializer<'de> for Arbitrary<'_> {
         self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Refused> {
+    ) -> Result<V::Value, GenerateError> {
         visitor.visit_unit()
     }
 
@@ -213,11 +216,11 @@ impl<'de> Deserializer<'de> for Arbitrary<'_> {
         mut self,
         _: &'static str,
         visitor: V,
-    ) -> Result<V::Value, Refused> {
-        visitor.visit_newtype_struct(self.within()?)
+    ) -> Result<V::Value, GenerateError> {
+        visitor.visit_newtype_struct(self.nested()?)
     }
 
-    fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, GenerateError> {
         let left = self.entries();
         visitor.visit_seq(Entries { of: self, left })
     }
@@ -226,7 +229,7 @@ impl<'de> Deserializer<'de> for Arbitrary<'_> {
         self,
         left: usize,
         visitor: V,
-    ) -> Result<V::Value, Refused> {
+    ) -> Result<V::Value, GenerateError> {
         visitor.visit_seq(Entries { of: self, left })
     }
 
@@ -235,11 +238,11 @@ impl<'de> Deserializer<'de> for Arbitrary<'_> {
         _: &'static str,
         left: usize,
         visitor: V,
-    ) -> Result<V::Value, Refused> {
+    ) -> Result<V::Value, GenerateError> {
         visitor.visit_seq(Entries { of: self, left })
     }
 
-    fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Refused> {
+    fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, GenerateError> {
         let left = self.entries();
         visitor.visit_map(Entries { of: self, left })
     }
@@ -249,8 +252,9 @@ impl<'de> Deserializer<'de> for Arbitrary<'_> {
         _: &'static str,
         fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Refused> {
-        // By place and not by name: `fields` has other names of a field as well.
+    ) -> Result<V::Value, GenerateError> {
+        // Fields are given by position and not by name, since `fields` also has the aliases of
+        // fields.
         visitor.visit_seq(Entries { of: self, left: fields.len() })
     }
 
@@ -259,31 +263,31 @@ impl<'de> Deserializer<'de> for Arbitrary<'_> {
         _: &'static str,
         variants: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Refused> {
+    ) -> Result<V::Value, GenerateError> {
         let none = if self.depth == 0 {
-            Refused::Empty
+            GenerateError::NoValues
         } else {
-            Refused::Invalid("an enum without variants has no values".to_owned())
+            GenerateError::Invalid("an enum without variants has no values".to_owned())
         };
         let name = self.random.pick(variants).copied().ok_or(none)?;
         visitor.visit_enum(Variant { of: self, name })
     }
 
-    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Refused> {
-        Err(Refused::Unsaid)
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, GenerateError> {
+        Err(GenerateError::NoFormat)
     }
 
-    fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Refused> {
-        Err(Refused::Unsaid)
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, GenerateError> {
+        Err(GenerateError::NoFormat)
     }
 
-    fn deserialize_identifier<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Refused> {
-        // A flattened struct asks a map for the names of its fields.
-        Err(Refused::Unsaid)
+    fn deserialize_identifier<V: Visitor<'de>>(self, _: V) -> Result<V::Value, GenerateError> {
+        // A flattened struct reads a map and asks for the names of its fields.
+        Err(GenerateError::NoFormat)
     }
 
     fn is_human_readable(&self) -> bool {
-        // The log's encoding is not.
+        // The log has an encoding that is not human-readable.
         false
     }
 }
@@ -295,15 +299,15 @@ struct Entries<'a> {
 }
 
 impl<'de> SeqAccess<'de> for Entries<'_> {
-    type Error = Refused;
+    type Error = GenerateError;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(
         &mut self,
         seed: T,
-    ) -> Result<Option<T::Value>, Refused> {
+    ) -> Result<Option<T::Value>, GenerateError> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
-        seed.deserialize(self.of.within()?).map(Some)
+        seed.deserialize(self.of.nested()?).map(Some)
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -312,17 +316,20 @@ impl<'de> SeqAccess<'de> for Entries<'_> {
 }
 
 impl<'de> MapAccess<'de> for Entries<'_> {
-    type Error = Refused;
+    type Error = GenerateError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(
         &mut self,
         seed: K,
-    ) -> Result<Option<K::Value>, Refused> {
+    ) -> Result<Option<K::Value>, GenerateError> {
         self.next_element_seed(seed)
     }
 
-    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Refused> {
-        seed.deserialize(self.of.within()?)
+    fn next_value_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<T::Value, GenerateError> {
+        seed.deserialize(self.of.nested()?)
     }
 }
 
@@ -333,14 +340,14 @@ struct Variant<'a> {
 }
 
 impl<'de, 'a> EnumAccess<'de> for Variant<'a> {
-    type Error = Refused;
+    type Error = GenerateError;
     type Variant = Fields<'a>;
 
     fn variant_seed<T: DeserializeSeed<'de>>(
         self,
         seed: T,
-    ) -> Result<(T::Value, Fields<'a>), Refused> {
-        let name: StrDeserializer<'_, Refused> = self.name.into_deserializer();
+    ) -> Result<(T::Value, Fields<'a>), GenerateError> {
+        let name: StrDeserializer<'_, GenerateError> = self.name.into_deserializer();
         Ok((seed.deserialize(name)?, Fields(self.of)))
     }
 }
@@ -349,20 +356,24 @@ impl<'de, 'a> EnumAccess<'de> for Variant<'a> {
 struct Fields<'a>(Arbitrary<'a>);
 
 impl<'de> VariantAccess<'de> for Fields<'_> {
-    type Error = Refused;
+    type Error = GenerateError;
 
-    fn unit_variant(self) -> Result<(), Refused> {
+    fn unit_variant(self) -> Result<(), GenerateError> {
         Ok(())
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(
         mut self,
         seed: T,
-    ) -> Result<T::Value, Refused> {
-        seed.deserialize(self.0.within()?)
+    ) -> Result<T::Value, GenerateError> {
+        seed.deserialize(self.0.nested()?)
     }
 
-    fn tuple_variant<V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Refused> {
+    fn tuple_variant<V: Visitor<'de>>(
+        self,
+        left: usize,
+        visitor: V,
+    ) -> Result<V::Value, GenerateError> {
         visitor.visit_seq(Entries { of: self.0, left })
     }
 
@@ -370,7 +381,7 @@ impl<'de> VariantAccess<'de> for Fields<'_> {
         self,
         fields: &'static [&'static str],
         visitor: V,
-    ) -> Result<V::Value, Refused> {
+    ) -> Result<V::Value, GenerateError> {
         visitor.visit_seq(Entries { of: self.0, left: fields.len() })
     }
 }

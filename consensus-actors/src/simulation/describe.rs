@@ -1,13 +1,13 @@
-//! Operations and replies as people write them: `add {"by":3}` and `4`.
+//! Operations and replies as readable text: `add {"by":3}` and `4`.
 
 use serde_json::Value;
 
 use crate::json::Json;
 
-/// The most characters of a text: a screen is narrow.
+/// The greatest length of a text in characters, so that it fits on a screen.
 const CHARACTERS_MAX: usize = 80;
 
-/// Tells what an encoded command or query is.
+/// Describes an encoded command or query.
 pub(super) fn operation(bytes: &[u8]) -> String {
     let text = match read(bytes) {
         None => return unreadable(bytes),
@@ -20,7 +20,7 @@ pub(super) fn operation(bytes: &[u8]) -> String {
     shortened(text)
 }
 
-/// Tells what an encoded reply is.
+/// Describes an encoded reply.
 pub(super) fn reply(bytes: &[u8]) -> String {
     read(bytes).map_or_else(|| unreadable(bytes), |value| shortened(value.to_string()))
 }

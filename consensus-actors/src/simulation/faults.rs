@@ -4,7 +4,8 @@ use consensus_core::sim::{Fault, Faults, Incident, Profile};
 
 use crate::suggest;
 
-/// Every word with the kinds of fault that it stands for. `consensus-macros` knows them as well.
+/// Each word with the kinds of fault that it stands for. `consensus-macros` has a list of the same
+/// words.
 const WORDS: [(&str, &[Fault]); 23] = [
     (
         "crash",
@@ -40,14 +41,15 @@ const WORDS: [(&str, &[Fault]); 23] = [
     ("lease", &[Fault::Temptation]),
 ];
 
-/// The words for incidents. Those that are about releases have none: a simulated state has one.
+/// The words for incidents. Incidents between several releases have no words, since a simulated
+/// state has only one release.
 const INCIDENTS: [(&str, Incident); 2] =
     [("old_disk", Incident::OldDisk), ("clock_ahead", Incident::ClockAhead)];
 
 /// Returns the kinds of fault that `word` stands for.
 ///
 /// # Errors
-/// A text for people, where it stands for none.
+/// A message for the user if the word is unknown.
 pub(super) fn named(word: &str) -> Result<Faults, String> {
     match word {
         "all" => return Ok(Profile::All.faults()),
@@ -74,7 +76,7 @@ pub(super) fn word(fault: Fault) -> &'static str {
 /// Returns the faults of a profile.
 ///
 /// # Errors
-/// A text for people, where there is no such profile.
+/// A message for the user if there is no such profile.
 pub(super) fn profile(name: &str) -> Result<Faults, String> {
     name.parse::<Profile>().map(Profile::faults).map_err(|()| {
         let known = || Profile::ALL.iter().map(|profile| profile.name());
@@ -87,7 +89,7 @@ pub(super) fn profile(name: &str) -> Result<Faults, String> {
 mod tests {
     use super::*;
 
-    // Goal: whatever may happen has a word, so that what is missing can be named.
+    // Goal: every kind of fault has a word, so that a report can name the ones that never happened.
     #[test]
     fn every_kind_has_a_word() {
         let all: Faults = WORDS.iter().flat_map(|(_, kinds)| kinds.iter().copied()).collect();

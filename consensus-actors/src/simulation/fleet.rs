@@ -1,4 +1,4 @@
-//! Many seeds on all cores, their results in the order of the seeds whoever was first.
+//! Runs many seeds on all cores, and returns their results in the order of the seeds.
 
 use std::{
     collections::BTreeMap,
@@ -11,10 +11,10 @@ use std::{
     thread,
 };
 
-/// Does `work` for each seed, each thread taking the next; hands the results to `take` in the order
-/// of the seeds, until it breaks.
+/// Calls `work` for each seed, on several threads. Passes the results to `take` in the order of the
+/// seeds, until `take` breaks.
 ///
-/// What `take` is given does not depend on the number of threads.
+/// What `take` receives does not depend on the number of threads.
 pub(crate) fn in_order<T: Send>(
     threads: NonZeroUsize,
     seeds: Range<u64>,
@@ -32,7 +32,7 @@ pub(crate) fn in_order<T: Send>(
                     let taken =
                         next.fetch_update(loose, loose, |next| (next < end).then(|| next + 1));
                     let Ok(seed) = taken else { return };
-                    // Nobody waits for results any more once one of them ended it all.
+                    // Sending fails after `take` has broken: no more results are needed.
                     if done.send((seed, work(seed))).is_err() {
                         return;
                     }
@@ -58,7 +58,8 @@ pub(crate) fn in_order<T: Send>(
 mod tests {
     use super::*;
 
-    // Goal: results come in the order of their seeds, up to the one that ends it, on any threads.
+    // Goal: with any number of threads, results come in the order of their seeds, up to the one at
+    // which `take` breaks.
     #[test]
     fn results_come_in_order() {
         for threads in [1, 2, 7] {

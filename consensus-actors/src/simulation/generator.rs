@@ -1,4 +1,4 @@
-//! What a closure makes up operations with.
+//! The source of values for closures that generate operations.
 
 use std::ops::RangeInclusive;
 
@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::arbitrary;
 
-/// Makes up values, the same ones for the same seed.
+/// Generates values. The same seed gives the same values.
 #[derive(Debug)]
 pub struct Generator<'a> {
     random: &'a mut Random,
@@ -23,50 +23,51 @@ impl<'a> Generator<'a> {
         Self { random }
     }
 
-    /// Makes up a whole number of a range, its ends included: `g.in_range(-9..=9)`.
+    /// Generates a whole number of a range, both ends included: `g.in_range(-9..=9)`.
     ///
     /// # Panics
-    /// If the range is empty, or reaches beyond 128 bits with a sign.
+    /// If the range is empty, or has an end that does not fit into an `i128`.
     pub fn in_range<T: Whole>(&mut self, range: RangeInclusive<T>) -> T {
-        let wide = |end: T| end.try_into().ok().expect("a range within 128 bits with a sign");
+        let wide = |end: T| end.try_into().ok().expect("the range fits into an i128");
         let (low, high): (i128, i128) = (wide(*range.start()), wide(*range.end()));
-        assert!(low <= high, "an empty range has no number to make up");
+        assert!(low <= high, "an empty range has no number to draw");
         let width = high.wrapping_sub(low) as u128;
         let drawn = u128::from(self.random.any()) << 64 | u128::from(self.random.any());
         let offset = width.checked_add(1).map_or(drawn, |width| drawn % width);
         let number = low.wrapping_add(offset as i128);
-        T::try_from(number).ok().expect("between two numbers of a type are numbers of it")
+        T::try_from(number).ok().expect("a number between two others of its type fits")
     }
 
-    /// Makes up a choice: `g.pick(&["red", "green"])`.
+    /// Returns one of the choices: `g.pick(&["red", "green"])`.
     ///
     /// # Panics
-    /// If there is nothing to choose from.
+    /// If there are no choices.
     pub fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
         assert!(!choices.is_empty(), "an empty list has nothing to pick");
         self.random.pick(choices).expect("it is not empty").clone()
     }
 
-    /// Makes up a truth value.
+    /// Generates a boolean.
     pub fn bool(&mut self) -> bool {
         self.random.below(2) == 0
     }
 
-    /// Tells whether something happens that does so in `percent` of a hundred cases.
+    /// Returns true in `percent` of a hundred cases.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.random.below(100) < percent
     }
 
-    /// Makes up a text: mostly one of a few short ones, so that keys meet, now and then a strange
-    /// one.
+    /// Generates a text. Most texts are one of a few short ones, so that operations use the same
+    /// keys. Now and then a text is an unusual one.
     pub fn string(&mut self) -> String {
         arbitrary::string(self.random)
     }
 
-    /// Makes up a value of any type that owns its data, from what its `Deserialize` asks for.
+    /// Generates a value of any type that owns its data, by answering what its `Deserialize` asks
+    /// for.
     ///
     /// # Panics
-    /// If the type does not say what it wants, as untagged enums do not.
+    /// If the type does not say which format it expects, as untagged enums do not.
     pub fn any<T: DeserializeOwned>(&mut self) -> T {
         arbitrary::value(self.random).unwrap_or_else(|refused| panic!("{refused}"))
     }

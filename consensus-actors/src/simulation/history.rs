@@ -1,8 +1,8 @@
-//! What callers of a run saw, as the JSON lines that `check --model kv` reads
+//! The calls of a run and their results, as the JSON lines that `check --model kv` reads
 //! (`docs/histories.md`).
 //!
-//! Of commands a history has what they change; that their replies are right is judged in the run
-//! itself. Stamps have no place in it: they are about other state.
+//! Of a command, a history has only the change that it makes. The run itself checks the replies to
+//! commands. `Stamp` commands are left out, since they change another part of the state.
 
 use std::{
     fs::File,
@@ -26,10 +26,10 @@ struct Event {
     op: &'static str,
     key: String,
     value: Option<String>,
-    /// What a read was promised, if that is less than linearizability.
+    /// The guarantee of a read, if it is weaker than linearizability.
     #[serde(skip_serializing_if = "Option::is_none")]
     level: Option<&'static str>,
-    /// How old the state may be that it saw, in nanoseconds of virtual time.
+    /// The greatest age of the state that a read may see, in nanoseconds of virtual time.
     #[serde(skip_serializing_if = "Option::is_none")]
     bound: Option<u64>,
     /// In nanoseconds of virtual time.
@@ -39,7 +39,7 @@ struct Event {
 /// Writes the history of a run whose callers used a [`Store`](consensus_core::sim::Store).
 ///
 /// # Errors
-/// As writing a file has them.
+/// Any error of writing the file.
 pub(crate) fn write(path: &Path, history: &[Asked]) -> io::Result<()> {
     let mut events: Vec<(Moment, Event)> = history.iter().flat_map(events).flatten().collect();
     events.sort_by_key(|(moment, _)| *moment);
@@ -51,7 +51,7 @@ pub(crate) fn write(path: &Path, history: &[Asked]) -> io::Result<()> {
     file.flush()
 }
 
-/// Returns how an operation began, and how it ended if it has.
+/// Returns the event of a call, and that of its result if there is one.
 fn events(asked: &Asked) -> [Option<(Moment, Event)>; 2] {
     let Some((op, key, argument)) = called(&asked.body) else { return [None, None] };
     let event = |r#type, value, time: Time| {
@@ -59,7 +59,7 @@ fn events(asked: &Asked) -> [Option<(Moment, Event)>; 2] {
         let (level, bound) = (None, None);
         Event { process: asked.process, r#type, op, key: key.clone(), value, level, bound, time }
     };
-    // Only reads are promised less than commands are.
+    // Only reads can have a weaker guarantee.
     let (level, bound) = match op {
         "get" => promised(asked.level, asked.clocks_betray),
         _ => (None, None),
@@ -69,11 +69,11 @@ fn events(asked: &Asked) -> [Option<(Moment, Event)>; 2] {
     let ended = asked.returned.as_ref().map(|(moment, at, ended)| {
         let (kind, value) = match ended {
             Ended::Ok(reply) if op == "get" => ("ok", answer(reply)),
-            // What a read returned that has no answer is not known.
+            // It is unknown what a read without an answer returned.
             Ended::Applied(_) | Ended::Unanswered(_) | Ended::Unknown(_) if op == "get" => {
                 ("info", None)
             }
-            // A command that panicked has changed what it had changed by then.
+            // A command that panicked made its change before that.
             Ended::Ok(_) | Ended::Applied(_) => ("ok", None),
             Ended::Unanswered(_) | Ended::NotApplied(_) => ("fail", None),
             Ended::Unknown(_) => ("info", None),
@@ -83,13 +83,13 @@ fn events(asked: &Asked) -> [Option<(Moment, Event)>; 2] {
     [Some(begun), ended]
 }
 
-/// Returns what a read was promised: its level, and how old the state may be that it saw.
+/// Returns the guarantee of a read: its level, and the greatest age of the state that it may see.
 fn promised(level: ReadLevel, clocks_betray: bool) -> (Option<&'static str>, Option<u64>) {
     match level {
         ReadLevel::Lease if clocks_betray => (Some("stale"), None),
         ReadLevel::Linearizable | ReadLevel::Lease => (None, None),
         ReadLevel::Stale { max_lag } => (Some("stale"), Some(nanoseconds(in_true_time(max_lag)))),
-        // The format has no tokens; that they are kept is judged in the run.
+        // The format has no tokens. The run itself checks reads after a token.
         ReadLevel::After { .. } => (Some("stale"), None),
     }
 }
@@ -98,7 +98,7 @@ fn nanoseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Returns operation, key and value of what was called; `None` for what is not about texts.
+/// Returns operation, key and value of a call, or `None` if the call does not concern texts.
 fn called(body: &Body) -> Option<(&'static str, String, Option<String>)> {
     match body {
         Body::Query(bytes) => {
@@ -106,7 +106,7 @@ fn called(body: &Body) -> Option<(&'static str, String, Option<String>)> {
             Some(("get", key, None))
         }
         Body::Command(bytes) => match rmp_serde::from_slice(bytes).ok()? {
-            // It sets the text before it panics, on every replica alike.
+            // The command sets the text before it panics, on every replica.
             Change::Put { key, value } | Change::Panic { key, value } => {
                 Some(("put", key, Some(value)))
             }
@@ -117,7 +117,8 @@ fn called(body: &Body) -> Option<(&'static str, String, Option<String>)> {
     }
 }
 
-/// Returns what a query answered; what is no answer of a store is what nobody ever wrote.
+/// Returns the answer to a query. An answer that a store cannot give becomes a text that no caller
+/// ever wrote.
 fn answer(reply: &Bytes) -> Option<String> {
     rmp_serde::from_slice(reply).unwrap_or_else(|_| Some(format!("no text but {reply:?}")))
 }

@@ -1,7 +1,8 @@
-//! The simulator for users: what `#[simulate]`, [`Sim`] and the command `sim` do.
+//! The simulator for users: `#[simulate]`, [`Sim`] and the command `sim`.
 //!
-//! The cluster, its faults and the judgement are `consensus_core::sim`; here are operations made up
-//! from types, many seeds on all cores, silent, and what is told and written of a run.
+//! `consensus_core::sim` has the cluster, its faults and the checks. This module generates
+//! operations from types, runs many seeds on all cores without printing their panics, and writes
+//! the reports of runs.
 
 mod arbitrary;
 mod describe;
@@ -21,8 +22,8 @@ mod trace;
 mod tests;
 
 use consensus_core::{
-    StateMachine,
-    sim::{Deciding, Flaw, Plan, Report, Shrunk, Simulated, Workload},
+    LogProtocol, StateMachine,
+    sim::{Deciding, Flaw, Plan, Report, Shrunk, Workload},
 };
 
 pub(crate) use self::{
@@ -33,82 +34,98 @@ pub use self::{
     sim::{Checked, Sim},
 };
 
-/// What a timeline is of.
+/// The run that a timeline shows.
 #[derive(Clone, Debug)]
 pub(crate) struct About {
-    /// The seed, and what came of it.
+    /// The name of the run, and its outcome if that is known.
     pub(crate) title: String,
-    /// The command line that gives this run again.
+    /// The command line that repeats this run.
     pub(crate) command: String,
-    /// How many nodes there are, numbered from 1.
+    /// The number of nodes. Their ids begin with 1.
     pub(crate) nodes: u64,
 }
 
-/// Runs `plan` without a word; a panic is a finding, with its place as evidence.
+/// Runs `plan` without printing panics. A panic is a finding, with its location as evidence.
 ///
 /// # Errors
-/// A text for people, where the workload cannot make up an operation.
-pub(crate) fn run<P: Simulated, S: StateMachine>(
+/// A message for the user if the workload cannot generate an operation.
+pub(crate) fn run<P: LogProtocol, S: StateMachine>(
     plan: &Plan,
     workload: &dyn Workload<S>,
 ) -> Result<Report, String> {
-    let (report, place) = quiet::quietly(|| consensus_core::sim::run::<P, S>(plan, workload));
+    let (report, location) =
+        quiet::without_panic_output(|| consensus_core::sim::run::<P, S>(plan, workload));
     let mut report = report?;
-    add_place(&mut report, place);
+    add_panic_location(&mut report, location);
     Ok(report)
 }
 
-/// Shrinks the run of `plan` without a word; `None` if it does not fail.
+/// Shrinks the run of `plan` without printing panics. Returns `None` if the run does not fail.
 ///
 /// # Errors
-/// A text for people, where the workload cannot make up an operation.
-pub(crate) fn shrink<P: Simulated, S: StateMachine>(
+/// A message for the user if the workload cannot generate an operation.
+pub(crate) fn shrink<P: LogProtocol, S: StateMachine>(
     plan: &Plan,
     workload: &dyn Workload<S>,
 ) -> Result<Option<Shrunk>, String> {
-    let (shrunk, place) = quiet::quietly(|| consensus_core::sim::shrink::<P, S>(plan, workload));
+    let (shrunk, location) =
+        quiet::without_panic_output(|| consensus_core::sim::shrink::<P, S>(plan, workload));
     let mut shrunk = shrunk?;
     if let Some(shrunk) = &mut shrunk {
-        add_place(&mut shrunk.report, place);
+        add_panic_location(&mut shrunk.report, location);
     }
     Ok(shrunk)
 }
 
-/// Runs the decisions of `plan` without a word, as [`run`] does.
+/// Runs the decisions of `plan` without printing panics, as [`run`] does.
 pub(crate) fn decide<P: Deciding>(plan: &Plan) -> Report {
-    let (mut report, place) = quiet::quietly(|| consensus_core::sim::decide::<P>(plan));
-    add_place(&mut report, place);
-    report
+    run_quietly(|| consensus_core::sim::decide::<P>(plan))
 }
 
-/// Shrinks the run of a plan of decisions without a word; `None` if it does not fail.
+/// Shrinks the run of a plan of decisions without printing panics. Returns `None` if the run does
+/// not fail.
 pub(crate) fn shrink_decisions<P: Deciding>(plan: &Plan) -> Option<Shrunk> {
-    let (shrunk, place) = quiet::quietly(|| consensus_core::sim::shrink_decisions::<P>(plan));
-    let mut shrunk = shrunk?;
-    add_place(&mut shrunk.report, place);
-    Some(shrunk)
+    shrink_quietly(|| consensus_core::sim::shrink_decisions::<P>(plan))
 }
 
-/// Runs the sagas of `plan` without a word, as [`run`] does.
+/// Runs the sagas of `plan` without printing panics, as [`run`] does.
 pub(crate) fn sagas(plan: &Plan) -> Report {
-    let (mut report, place) = quiet::quietly(|| consensus_core::sim::sagas(plan));
-    add_place(&mut report, place);
+    run_quietly(|| consensus_core::sim::sagas(plan))
+}
+
+/// Shrinks the run of a plan of sagas, as [`shrink_decisions`] does for decisions.
+pub(crate) fn shrink_sagas(plan: &Plan) -> Option<Shrunk> {
+    shrink_quietly(|| consensus_core::sim::shrink_sagas(plan))
+}
+
+/// Runs the transactions of `plan` without printing panics, as [`run`] does.
+pub(crate) fn transactions(plan: &Plan) -> Report {
+    run_quietly(|| consensus_core::sim::transactions(plan))
+}
+
+/// Shrinks the run of a plan of transactions, as [`shrink_decisions`] does for decisions.
+pub(crate) fn shrink_transactions(plan: &Plan) -> Option<Shrunk> {
+    shrink_quietly(|| consensus_core::sim::shrink_transactions(plan))
+}
+
+fn run_quietly(run: impl FnOnce() -> Report) -> Report {
+    let (mut report, location) = quiet::without_panic_output(run);
+    add_panic_location(&mut report, location);
     report
 }
 
-/// Shrinks the run of a plan of sagas without a word; `None` if it does not fail.
-pub(crate) fn shrink_sagas(plan: &Plan) -> Option<Shrunk> {
-    let (shrunk, place) = quiet::quietly(|| consensus_core::sim::shrink_sagas(plan));
+fn shrink_quietly(shrink: impl FnOnce() -> Option<Shrunk>) -> Option<Shrunk> {
+    let (shrunk, location) = quiet::without_panic_output(shrink);
     let mut shrunk = shrunk?;
-    add_place(&mut shrunk.report, place);
+    add_panic_location(&mut shrunk.report, location);
     Some(shrunk)
 }
 
-/// Adds where the code stopped itself.
-fn add_place(report: &mut Report, place: Option<String>) {
-    if let (Some(failure), Some(place)) = (&mut report.failure, place)
+/// Adds the location of a panic to the evidence.
+fn add_panic_location(report: &mut Report, location: Option<String>) {
+    if let (Some(failure), Some(location)) = (&mut report.failure, location)
         && failure.flaw == Flaw::Panic
     {
-        failure.evidence.push(format!("panicked at {place}"));
+        failure.evidence.push(format!("panicked at {location}"));
     }
 }

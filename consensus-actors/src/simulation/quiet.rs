@@ -1,4 +1,4 @@
-//! Panics of simulated runs are findings or part of a run: they are noted and not printed.
+//! Panics in simulated runs are findings or a part of the run. They are recorded and not printed.
 
 use std::{
     cell::{Cell, RefCell},
@@ -8,16 +8,17 @@ use std::{
 };
 
 thread_local! {
-    /// This thread is within a simulated run.
+    /// Whether this thread is in a simulated run.
     static SIMULATES: Cell<bool> = const { Cell::new(false) };
-    /// Where the last panic of the run was, and what it said.
+    /// The location and the message of the last panic of the run.
     static LAST: RefCell<Option<(String, String)>> = const { RefCell::new(None) };
 }
 
 static HOOK: Once = Once::new();
 
-/// Lets panics within simulated runs print nothing; all others do as before.
-fn be_quiet() {
+/// Installs a hook that records panics in simulated runs and does not print them. All other panics
+/// go to the hook that was there before.
+fn install_hook() {
     let others = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         if SIMULATES.get() {
@@ -29,10 +30,11 @@ fn be_quiet() {
     }));
 }
 
-/// Ends the silence of a thread, also where a panic escapes from the run: that one is printed.
-struct Within;
+/// Ends the recording of a thread's panics when it is dropped. If a panic escapes from the run,
+/// that one is printed.
+struct PanicRecording;
 
-impl Drop for Within {
+impl Drop for PanicRecording {
     fn drop(&mut self) {
         SIMULATES.set(false);
         if thread::panicking()
@@ -43,14 +45,14 @@ impl Drop for Within {
     }
 }
 
-/// Does `work` with its panics noted; returns where the last one was.
-pub(super) fn quietly<T>(work: impl FnOnce() -> T) -> (T, Option<String>) {
-    HOOK.call_once(be_quiet);
+/// Runs `work` and records its panics. Returns the location of the last one.
+pub(super) fn without_panic_output<T>(work: impl FnOnce() -> T) -> (T, Option<String>) {
+    HOOK.call_once(install_hook);
     LAST.set(None);
     SIMULATES.set(true);
-    let within = Within;
+    let recording = PanicRecording;
     let done = work();
-    drop(within);
+    drop(recording);
     (done, LAST.take().map(|(place, _)| place))
 }
 
@@ -60,13 +62,13 @@ mod tests {
 
     use super::*;
 
-    // Goal: the place of a panic within a run is known, whatever the run comes to.
+    // Goal: the location of a panic in a run is known, whatever the run returns.
     #[test]
     fn panics_within_runs_are_noted() {
         let panics = || catch_unwind(|| panic!("on purpose")).is_err();
-        let (caught, place) = quietly(panics);
+        let (caught, place) = without_panic_output(panics);
         assert!(caught && place.is_some_and(|place| place.contains("quiet.rs")));
-        assert_eq!(quietly(|| 1), (1, None));
+        assert_eq!(without_panic_output(|| 1), (1, None));
         assert!(!SIMULATES.get(), "panics print again");
     }
 }

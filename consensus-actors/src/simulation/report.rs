@@ -1,4 +1,4 @@
-//! What is said of a failure: one screen, and a page.
+//! Reports a failure, as a message that fits on one screen and as a page.
 
 use std::{
     env, fs,
@@ -14,7 +14,7 @@ const LINES_MAX: usize = 20;
 /// The most lines of evidence.
 const EVIDENCE_MAX: usize = 8;
 
-/// Tells of a seed that failed, in one screen.
+/// Describes a seed that failed, in a message that fits on one screen.
 pub(super) fn failure(about: &About, shrunk: &Shrunk, seeds: u64) -> String {
     let (report, title) = (&shrunk.report, &about.title);
     let mut lines = vec![format!("{title}: seed {:#x} of {seeds} fails", report.seed)];
@@ -22,42 +22,43 @@ pub(super) fn failure(about: &About, shrunk: &Shrunk, seeds: u64) -> String {
         lines.push(String::new());
         lines.push(failure.to_string());
         indent(&mut lines, failure.evidence.iter().take(EVIDENCE_MAX));
-        lines.extend(hint(failure.flaw).map(str::to_owned));
+        lines.extend(usual_cause(failure.flaw).map(str::to_owned));
     }
-    let ((operations, operations_before), (strikes, strikes_before)) =
-        ((shrunk.operations.1, shrunk.operations.0), (shrunk.faults.1, shrunk.faults.0));
+    let ((operations_before, operations), (faults_before, faults)) =
+        (shrunk.operations, shrunk.faults);
     lines.push(String::new());
     lines.push(format!(
-        "What is left of {operations_before} operations and {strikes_before} faults when all that \
-         can be is left out ({operations} and {strikes}):"
+        "The shrunk run has {operations} of {operations_before} operations and {faults} of \
+         {faults_before} faults:"
     ));
     let history = history(&report.trace);
-    // What is near the end is near the failure.
+    // The last lines are the nearest to the failure.
     let earlier = history.len().saturating_sub(LINES_MAX);
     if earlier > 0 {
-        lines.push(format!("  .. {earlier} lines, and then"));
+        lines.push(format!("  .. {earlier} earlier lines"));
     }
     indent(&mut lines, history.iter().skip(earlier));
     lines.push(String::new());
-    lines.extend(again(about, report));
+    lines.extend(repeat_lines(about, report));
     lines.join("\n")
 }
 
-/// Tells of a seed that failed once and not again.
-pub(super) fn fickle(about: &About, seed: u64) -> String {
+/// Describes a seed that failed once and then passed.
+pub(super) fn unstable(about: &About, seed: u64) -> String {
     let About { title, command, .. } = about;
     format!(
-        "{title}: seed {seed:#x} fails, and passes when it is run again\n\n\
-         divergence: the state machine is not deterministic: the same commands give another state \
-         from run to run; look for what differs (hash maps, clocks, addresses)\n\nrun it  {command}"
+        "{title}: seed {seed:#x} failed, and passed when it was repeated\n\n\
+         divergence: the state machine is not deterministic: the same commands give different \
+         states in different runs; look for the order of hash maps, clocks, random numbers and \
+         addresses\n\nrepeat    {command}"
     )
 }
 
-/// Returns where to look for what is mostly behind a flaw.
-fn hint(flaw: Flaw) -> Option<&'static str> {
+/// Returns a hint at the usual cause of a flaw.
+fn usual_cause(flaw: Flaw) -> Option<&'static str> {
     match flaw {
         Flaw::Divergence => Some(
-            "The state is not the same everywhere: look for the order of a hash map, a clock, \
+            "Replicas or copies of the state differ: look for the order of a hash map, a clock, \
              random numbers,\nor a field that the encoding leaves out, such as `#[serde(skip)]`.",
         ),
         Flaw::Invariant
@@ -71,19 +72,19 @@ fn hint(flaw: Flaw) -> Option<&'static str> {
     }
 }
 
-/// Writes the page, and tells how to see the run again.
-fn again(about: &About, report: &Report) -> Vec<String> {
+/// Writes the page, and returns how to run the seed again and where the page is.
+fn repeat_lines(about: &About, report: &Report) -> Vec<String> {
     let page = match write_page(about, report) {
-        Ok(path) => format!("look at it    {}", path.display()),
-        Err(error) => format!("the page that shows it cannot be written: {error}"),
+        Ok(path) => format!("timeline  {}", path.display()),
+        Err(error) => format!("the timeline cannot be written: {error}"),
     };
-    vec![format!("run it again  {}", about.command), page]
+    vec![format!("repeat    {}", about.command), page]
 }
 
-/// Writes the page that shows a run; returns where it is.
+/// Writes the page that shows a run, and returns its path.
 pub(super) fn write_page(about: &About, report: &Report) -> Result<PathBuf, String> {
-    let folder = target().join("simulate");
-    // A title may hold what no file's name may.
+    let folder = target_directory().join("simulate");
+    // A title may have characters that a file name may not have.
     let name = about.title.replace(|letter: char| !letter.is_alphanumeric() && letter != '_', "-");
     let path = folder.join(format!("{name}.html"));
     let page = timeline::page(about, report);
@@ -91,8 +92,8 @@ pub(super) fn write_page(about: &About, report: &Report) -> Result<PathBuf, Stri
     written.map(|()| path.clone()).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Returns the directory that cargo builds into: the one with its mark, above this program.
-fn target() -> PathBuf {
+/// Returns cargo's target directory: the directory above this program that has a `CACHEDIR.TAG`.
+fn target_directory() -> PathBuf {
     let program = env::current_exe().unwrap_or_default();
     let marked = |folder: &&Path| folder.join("CACHEDIR.TAG").is_file();
     program.ancestors().find(marked).map_or_else(|| PathBuf::from("target"), Path::to_path_buf)
@@ -102,17 +103,17 @@ fn indent<'a>(lines: &mut Vec<String>, more: impl Iterator<Item = &'a String>) {
     lines.extend(more.map(|line| format!("  {line}")));
 }
 
-/// Returns what callers and faults did, a line each, until everything was mended.
+/// Returns a line for each event of callers and faults, up to the end of all faults.
 fn history(trace: &[Line]) -> Vec<String> {
     let during = trace.iter().take_while(|line| line.what != What::Mended);
-    let mut lines: Vec<String> = during.filter_map(told).collect();
+    let mut lines: Vec<String> = during.filter_map(describe_line).collect();
     if trace.iter().any(|line| line.what == What::Mended) {
-        lines.push("then everything is mended, and every node is asked".to_owned());
+        lines.push("then all faults are repaired, and every node is called".to_owned());
     }
     lines
 }
 
-fn told(line: &Line) -> Option<String> {
+fn describe_line(line: &Line) -> Option<String> {
     let text = match &line.what {
         What::Call { operation, text, .. } => format!("#{operation} {text}"),
         What::Return { operation, text } => format!("#{operation} -> {text}"),
@@ -121,7 +122,7 @@ fn told(line: &Line) -> Option<String> {
             format!("{word}: {text}")
         }
         What::Down { text } => format!("down, {text}"),
-        // All of them start in the beginning.
+        // All nodes start at the beginning of a run.
         What::Up { .. } if line.time == 0 => return None,
         What::Up { .. } => "up".to_owned(),
         What::Broken { text } => text.clone(),

@@ -1,26 +1,25 @@
-//! Many seeds on all cores, until one fails.
+//! Runs many seeds on all cores, until one fails.
 
 use std::{num::NonZeroUsize, ops::ControlFlow, thread};
 
 use consensus_core::{
     StateMachine,
-    raft::Raft,
     sim::{Counts, Plan, Report, Shrunk},
 };
 
 use super::{fleet::in_order, operations::Operations};
-use crate::{Protocol, multi_paxos::MultiPaxos};
+use crate::group::protocols::{Protocol, with_protocol};
 
-/// What is run: a plan whose seed is left open.
+/// What all runs have in common. Only the seed differs.
 pub(super) struct Runs<'a, S: StateMachine> {
     pub(super) protocol: Protocol,
     pub(super) plan: &'a Plan,
     pub(super) operations: &'a Operations<S>,
 }
 
-/// What came of the seeds that were run.
+/// The totals of the seeds that were run.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sum {
+pub(super) struct Totals {
     pub(super) operations: usize,
     pub(super) answered: usize,
     pub(super) counts: Counts,
@@ -28,8 +27,8 @@ pub(super) struct Sum {
     pub(super) failed: Option<u64>,
 }
 
-impl Sum {
-    /// Adds what another protocol's seeds came to.
+impl Totals {
+    /// Adds the totals of another protocol.
     pub(super) fn add(&mut self, other: &Self) {
         self.operations += other.operations;
         self.answered += other.answered;
@@ -39,13 +38,13 @@ impl Sum {
 }
 
 impl<S: StateMachine> Runs<'_, S> {
-    /// Runs the seeds below `count`, on all cores, up to the lowest that fails.
+    /// Runs the seeds below `count` on all cores, up to the lowest one that fails.
     ///
     /// # Errors
-    /// A text for people, where no operation can be made up.
-    pub(super) fn all(&self, count: u64) -> Result<Sum, String> {
+    /// A message for the user if no operation can be generated.
+    pub(super) fn run_all(&self, count: u64) -> Result<Totals, String> {
         let threads = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
-        let (mut sum, mut ended) = (Sum::default(), Ok(()));
+        let (mut totals, mut ended) = (Totals::default(), Ok(()));
         let run = |seed| self.run(&self.plan.with_seed(seed));
         in_order(threads, 0..count, run, |seed, done| {
             let report = match done {
@@ -55,42 +54,36 @@ impl<S: StateMachine> Runs<'_, S> {
                     return ControlFlow::Break(());
                 }
             };
-            sum.operations += report.operations;
-            sum.answered += report.answered;
-            sum.counts.add(&report.counts);
+            totals.operations += report.operations;
+            totals.answered += report.answered;
+            totals.counts.add(&report.counts);
             if report.failure.is_some() {
-                sum.failed = Some(seed);
+                totals.failed = Some(seed);
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
         });
-        ended.map(|()| sum)
+        ended.map(|()| totals)
     }
 
     /// Runs one seed and keeps its trace.
     ///
     /// # Errors
-    /// As [`all`](Self::all).
-    pub(super) fn one(&self, seed: u64) -> Result<Report, String> {
+    /// As [`run_all`](Self::run_all).
+    pub(super) fn run_one(&self, seed: u64) -> Result<Report, String> {
         self.run(&self.plan.with_seed(seed).recording(true))
     }
 
-    /// Shrinks the run of a seed; `None` if it does not fail.
+    /// Shrinks the run of a seed. Returns `None` if the run does not fail.
     ///
     /// # Errors
-    /// As [`all`](Self::all).
-    pub(super) fn shrunk(&self, seed: u64) -> Result<Option<Shrunk>, String> {
+    /// As [`run_all`](Self::run_all).
+    pub(super) fn shrink(&self, seed: u64) -> Result<Option<Shrunk>, String> {
         let plan = self.plan.with_seed(seed);
-        match self.protocol {
-            Protocol::Raft => super::shrink::<Raft, S>(&plan, self.operations),
-            Protocol::MultiPaxos => super::shrink::<MultiPaxos, S>(&plan, self.operations),
-        }
+        with_protocol!(self.protocol, P => super::shrink::<P, S>(&plan, self.operations))
     }
 
     fn run(&self, plan: &Plan) -> Result<Report, String> {
-        match self.protocol {
-            Protocol::Raft => super::run::<Raft, S>(plan, self.operations),
-            Protocol::MultiPaxos => super::run::<MultiPaxos, S>(plan, self.operations),
-        }
+        with_protocol!(self.protocol, P => super::run::<P, S>(plan, self.operations))
     }
 }

@@ -1,4 +1,4 @@
-//! What is made up, and how it is described.
+//! Tests of generated values, and of the descriptions of operations.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,17 +13,17 @@ use consensus_core::sim::Random;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    arbitrary::{self, Refused},
+    arbitrary::{self, GenerateError},
     describe,
     generator::Generator,
 };
 
 const VALUES: usize = 2_000;
 
-/// Makes up many values, each of which survives the log's encoding.
+/// Generates many values, and checks that each can be encoded for the log and decoded again.
 fn many<T: Serialize + DeserializeOwned + PartialEq + Debug>() -> Vec<T> {
     let mut random = Random::new(1, 1);
-    let values = (0..VALUES).map(|_| arbitrary::value(&mut random).expect("it can be made up"));
+    let values = (0..VALUES).map(|_| arbitrary::value(&mut random).expect("it can be generated"));
     let values: Vec<T> = values.collect();
     for value in &values {
         let bytes = rmp_serde::to_vec_named(value).expect("it encodes");
@@ -45,10 +45,10 @@ enum Shape {
     },
 }
 
-// Goal: every variant and every edge of a number is met, and names that stand for another are no
-// fields of their own.
+// Goal: every variant and the limits of numbers are generated, and aliases are not taken for
+// further fields.
 #[test]
-fn all_kinds_of_values_are_made_up() {
+fn all_kinds_of_values_are_generated() {
     let shapes = many::<Shape>();
     for kind in ["Unit", "Newtype", "Tuple", "Struct"] {
         let count = shapes.iter().filter(|shape| format!("{shape:?}").starts_with(kind)).count();
@@ -68,9 +68,9 @@ fn all_kinds_of_values_are_made_up() {
     many::<((), Duration, IpAddr, CString, f32)>();
 }
 
-// Goal: keys meet, and strange texts are among them.
+// Goal: many texts are equal, so that operations use the same keys, and some texts are unusual.
 #[test]
-fn texts_are_few_and_now_and_then_strange() {
+fn texts_are_few_and_sometimes_unusual() {
     let texts = many::<String>();
     let usual = texts.iter().filter(|text| *text == "key").count();
     assert!(usual > VALUES / 8, "{usual}");
@@ -86,9 +86,9 @@ enum Tree {
     List(Vec<Self>, Option<Box<Self>>),
 }
 
-// Goal: types that contain themselves end, and what a type refuses is made up anew.
+// Goal: generating a recursive type ends, and a value that its type refuses is generated again.
 #[test]
-fn recursive_and_choosy_types_are_made_up() {
+fn recursive_and_restricted_types_are_generated() {
     many::<Tree>();
     many::<(NonZeroU8, NonZeroU8)>();
 }
@@ -120,22 +120,22 @@ impl<'de> Deserialize<'de> for Never {
     }
 }
 
-// Goal: what cannot be made up is refused for the reason, and in bounded time.
+// Goal: if no value of a type can be generated, the error has the reason and comes in bounded time.
 #[test]
-fn what_cannot_be_made_up_is_refused() {
-    fn refused<T: DeserializeOwned + Debug>() -> Refused {
+fn types_without_values_are_refused() {
+    fn refused<T: DeserializeOwned + Debug>() -> GenerateError {
         arbitrary::value::<T>(&mut Random::new(1, 1)).expect_err("it is refused")
     }
-    assert_eq!(refused::<Untagged>(), Refused::Unsaid);
-    assert_eq!(refused::<Flattened>(), Refused::Unsaid);
-    assert_eq!(refused::<serde_json::Value>(), Refused::Unsaid);
-    assert_eq!(refused::<Nothing>(), Refused::Empty);
+    assert_eq!(refused::<Untagged>(), GenerateError::NoFormat);
+    assert_eq!(refused::<Flattened>(), GenerateError::NoFormat);
+    assert_eq!(refused::<serde_json::Value>(), GenerateError::NoFormat);
+    assert_eq!(refused::<Nothing>(), GenerateError::NoValues);
     assert!(refused::<Never>().to_string().ends_with("no value will do"));
 }
 
-// Goal: a range is drawn from as a whole, its ends included, whatever its type.
+// Goal: every number of a range can be drawn, both ends included, for each type of number.
 #[test]
-fn ranges_are_drawn_from_as_a_whole() {
+fn every_number_of_a_range_is_drawn() {
     let mut random = Random::new(1, 1);
     let mut generator = Generator::new(&mut random);
     let drawn: BTreeSet<i8> = (0..1_000).map(|_| generator.in_range(-3..=3)).collect();
@@ -146,7 +146,7 @@ fn ranges_are_drawn_from_as_a_whole() {
     assert!(generator.chance(100) && !generator.chance(0));
 }
 
-// Goal: operations read as people write them.
+// Goal: operations are described as readable text.
 #[test]
 fn operations_are_described_in_words() {
     let encoded = |value: &Shape| rmp_serde::to_vec_named(value).expect("it encodes");

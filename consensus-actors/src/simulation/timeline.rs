@@ -1,7 +1,8 @@
-//! One page that shows a simulated run: a lane a node, messages between lanes, faults, operations.
+//! One page that shows a simulated run: a lane for each node, messages between lanes, faults,
+//! operations.
 //!
-//! The page is one file. It asks no network for anything, and what it shows stands in it as data,
-//! never as markup: a caller's text may hold any character.
+//! The page is one file, and fetches nothing from a network. The run is embedded as data and never
+//! as markup, since a caller's text may have any character.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -15,7 +16,7 @@ use super::About;
 
 const PAGE: &str = include_str!("timeline/page.html");
 const STYLE: &str = include_str!("timeline/page.css");
-/// In the order in which they define what the next ones use.
+/// The scripts of the page. Each may use definitions of those before it.
 const SCRIPTS: [&str; 7] = [
     include_str!("timeline/model.js"),
     include_str!("timeline/head.js"),
@@ -26,19 +27,21 @@ const SCRIPTS: [&str; 7] = [
     include_str!("timeline/main.js"),
 ];
 
-/// The most bytes of one text of the trace: a page shows lines, and a longer text fills screens.
+/// The greatest length of one text of the trace, in bytes. A page shows lines, and a longer text
+/// would fill whole screens.
 const TEXT_BYTES_MAX: usize = 4_096;
 
 /// Returns the page of a run, in HTML. The same run gives the same page.
 pub(crate) fn page(about: &About, report: &Report) -> String {
     let run = serde_json::to_string(&Run::new(about, report));
     let run = run.expect("texts and numbers are JSON");
-    // A browser looks for the end of a script in its text. In JSON `<` stands in strings only.
+    // A browser looks for the end tag of a script in the script's text. In JSON, `<` occurs only in
+    // strings.
     let run = run.replace('<', "\\u003c");
     let mut page = String::with_capacity(run.len() + 128 * 1024);
     let mut rest = PAGE;
     for (place, content) in [("/*style*/", STYLE), ("/*run*/", &run), ("/*scripts*/", "")] {
-        // One after the other, since what is filled in may look like a place.
+        // The places are filled one after the other, since inserted text may look like a place.
         let (before, after) = rest.split_once(place).expect("the page has a place for each");
         page.push_str(before);
         page.push_str(content);
@@ -49,7 +52,7 @@ pub(crate) fn page(about: &About, report: &Report) -> String {
     page
 }
 
-/// What the page's scripts are given. Numbers beyond what they count exactly are texts.
+/// The data for the page's scripts. Numbers that JavaScript cannot represent exactly are texts.
 #[derive(Serialize)]
 struct Run<'a> {
     title: &'a str,
@@ -62,7 +65,7 @@ struct Run<'a> {
     terms: usize,
     simulated: u64,
     failure: Option<Broken<'a>>,
-    /// How many faults of a kind there were, without those that there were not.
+    /// How often each kind of fault happened, without kinds that never happened.
     faults: Vec<(&'static str, u64)>,
     texts: Vec<Cow<'a, str>>,
     events: Vec<Vec<u64>>,
@@ -115,7 +118,8 @@ impl<'a> Broken<'a> {
     }
 }
 
-/// Texts, each once: messages go to all peers, and entries are applied by all.
+/// The texts of the trace, each stored once. Many are repeated, since messages go to all peers and
+/// all nodes apply the same entries.
 #[derive(Default)]
 struct Texts<'a> {
     all: Vec<Cow<'a, str>>,
@@ -140,13 +144,13 @@ fn shortened(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns an event as numbers: its kind, the time since the one before, its node or zero, and what
-/// its kind has, in the order in which `model.js` reads it.
+/// Returns an event as numbers: its kind, the time since the event before it, its node or zero, and
+/// the details of its kind, in the order in which `model.js` reads them.
 fn event<'a>(line: &'a Line, before: u64, texts: &mut Texts<'a>) -> Vec<u64> {
     let (kind, rest) = match &line.what {
         What::Role { role, term } => (0, vec![texts.place(role), *term]),
         What::Send { to, message, text, arrives } => {
-            // One more than how long it takes; zero for a message that is lost.
+            // The delay plus one, or zero for a lost message.
             let takes = arrives.map_or(0, |at| at.saturating_sub(line.time) + 1);
             (1, vec![*to, *message, texts.place(text), takes])
         }
@@ -202,7 +206,7 @@ mod tests {
         run::<Raft, Store>(&plan, &StoreWorkload).unwrap()
     }
 
-    /// Returns what a browser would take for the data: all up to the next end of a script.
+    /// Returns the data as a browser reads it: up to the next end tag of a script.
     fn embedded(page: &str) -> Value {
         let (_, rest) = page.split_once("<script type=\"application/json\" id=\"run\">").unwrap();
         let (data, _) = rest.split_once("</script>").unwrap();
@@ -210,7 +214,7 @@ mod tests {
     }
 
     // Goal: the page works offline, from a file.
-    // Method: look for whatever makes a browser fetch.
+    // Method: search the page for everything that makes a browser load something.
     #[test]
     fn a_page_fetches_nothing() {
         let page = page(&about(), &report());
@@ -222,8 +226,9 @@ mod tests {
         assert!(page.contains("default-src 'none'"));
     }
 
-    // Goal: no text of a run becomes markup, and none is changed.
-    // Method: put the worst into every place, count the page's scripts, and read the data back.
+    // Goal: no text of a run becomes markup, and no text is changed.
+    // Method: use a text with markup in every place, count the page's scripts, and read the data
+    // back.
     #[test]
     fn hostile_texts_stay_texts() {
         let plain = page(&about(), &report());
@@ -251,7 +256,7 @@ mod tests {
         assert_eq!(texts.last().unwrap(), HOSTILE);
     }
 
-    // Goal: the data is the trace.
+    // Goal: the page's data has every event of the trace.
     // Method: read each event's time, node and text back.
     #[test]
     fn the_data_holds_every_event() {
@@ -275,15 +280,15 @@ mod tests {
         }
     }
 
-    // Goal: pages can be compared.
-    // Method: make the same one twice.
+    // Goal: the same run gives the same page, so that pages can be compared.
+    // Method: make the same page twice.
     #[test]
     fn the_same_run_gives_the_same_page() {
         assert_eq!(page(&about(), &report()), page(&about(), &report()));
     }
 
-    // Goal: one huge text cannot fill the page.
-    // Method: a text of which a character straddles the bound.
+    // Goal: one very long text cannot fill the page.
+    // Method: a text in which the limit is in the middle of a character.
     #[test]
     fn a_long_text_is_cut_between_characters() {
         let text = "\u{e9}".repeat(TEXT_BYTES_MAX);

@@ -11,7 +11,7 @@ use consensus_core::sim::Line;
 /// Writes the events of a run.
 ///
 /// # Errors
-/// As writing a file has them.
+/// Any error of writing the file.
 pub(crate) fn write(path: &Path, lines: &[Line]) -> io::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     for line in lines {

@@ -1,27 +1,30 @@
-//! Memory that messages share as they are encoded.
+//! Shared memory for encoded messages.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use consensus_core::codec::Encode;
 
 /// Pieces of memory, each for as many messages as it has room for.
 ///
-/// A log keeps what it was sent for as long as its entries, where the network lies within the
-/// process. Each in a memory of its own, they would be let go of one by one, long after the caches
-/// have forgotten them. An entry keeps its whole piece, of 64 KiB at the most.
+/// If the network is within the process, a log keeps the memory of received messages for as long as
+/// its entries. With an allocation for each message, every one would be freed separately, long
+/// after it has left the CPU's caches. An entry keeps its whole piece in memory, which has 64 KiB
+/// at most.
 #[derive(Debug, Default)]
 pub(crate) struct Arena {
     piece: BytesMut,
-    /// The length of the latest piece: who sends little keeps little.
+    /// The length of the latest piece. It grows with use, so that a group that sends little keeps
+    /// little memory.
     length: usize,
-    /// What is encoded now.
+    /// The message that is being encoded.
     scratch: Vec<u8>,
 }
 
 const PIECE_MIN: usize = 1 << 10;
 const PIECE_MAX: usize = 64 << 10;
 
-/// From this length on a message has a memory of its own: others should not keep it, nor it them.
-const ALONE: usize = 4 << 10;
+/// From this length on, a message has an allocation of its own. So it does not keep other messages
+/// in memory, nor do they keep it.
+const OWN_ALLOCATION_MIN: usize = 4 << 10;
 
 impl Arena {
     /// Encodes a message.
@@ -29,7 +32,7 @@ impl Arena {
         self.scratch.clear();
         self.scratch.reserve(message.size_hint());
         message.encode(&mut self.scratch);
-        if self.scratch.len() >= ALONE {
+        if self.scratch.len() >= OWN_ALLOCATION_MIN {
             return std::mem::take(&mut self.scratch).into();
         }
         if self.piece.capacity() < self.scratch.len() {
@@ -53,11 +56,12 @@ mod tests {
         }
     }
 
-    // Goal: whatever the lengths, each message is what was encoded, short ones in the memory of
-    // others and long ones in their own.
+    // Goal: each message has the bytes that were encoded, whatever its length. Short messages share
+    // memory, and long ones have their own.
     #[test]
     fn messages_are_what_was_encoded() {
-        let lengths = (0..200).map(|n| n * 7).chain([ALONE - 1, ALONE, 3 * PIECE_MAX, 1]);
+        let long = [OWN_ALLOCATION_MIN - 1, OWN_ALLOCATION_MIN, 3 * PIECE_MAX, 1];
+        let lengths = (0..200).map(|n| n * 7).chain(long);
         let texts: Vec<Text> = lengths.map(|length| Text(vec![length as u8; length])).collect();
         let mut arena = Arena::default();
         let encoded: Vec<Bytes> = texts.iter().map(|text| arena.encode(text)).collect();

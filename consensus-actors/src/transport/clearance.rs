@@ -1,10 +1,12 @@
-//! Whether this node may say anything in its groups: not before its peers have judged its disk.
+//! Whether this node may send messages in its groups. It may not before its peers have checked its
+//! disk.
 //!
-//! Votes and acknowledgements of a node count that has forgotten what it said before. So a node
-//! that starts greets its peers first: one that knows better refuses it ([`disks`](super::disks)).
-//! Those that do not answer are waited for no longer than a while, and not at all once a majority
-//! has answered that is in service: it remembers how far this node's journal was. What groups have
-//! to say before that waits in the queues of the links.
+//! A node that has forgotten its earlier votes and acknowledgements must not send new ones, since
+//! the earlier ones still count. So a node that starts greets its peers first. A peer that knows of
+//! records that the node has lost refuses it ([`disks`](super::disks)). The node waits only for a
+//! limited time for peers that do not answer. It stops waiting as soon as a majority has answered
+//! that is in service, since such a majority remembers how far this node's journal was. Until then,
+//! messages of the groups wait in the queues of the links.
 
 use std::{
     collections::BTreeSet,
@@ -28,132 +30,135 @@ use super::{
 };
 use crate::sync::lock;
 
-/// The least time for which peers are waited for that do not answer: those that were started
-/// together with this node have read their journals by then.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+/// The shortest time to wait for peers that do not answer. Peers that were started together with
+/// this node have read their journals by then.
+const WAIT_MIN: Duration = Duration::from_secs(1);
 
-/// The messages that are sent all the same: they promise nothing, and are sent once.
-pub(super) const EARLY: Kind = Kind::Release;
+/// The only messages that are sent before the clearance. They promise nothing, and are sent only
+/// once.
+pub(super) const SENT_BEFORE_CLEARANCE: Kind = Kind::Release;
 
-/// What a node names in greetings and answers while it is in service.
+/// The name by which a node reports in greetings and answers that it is in service.
 pub(super) const IN_SERVICE: &str = "in-service";
 
-/// Whether this node may take part; clones stand for the same.
+/// Whether this node may send messages in its groups. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Clearance(Arc<Inner>);
 
 struct Inner {
     is_given: AtomicBool,
-    /// Whether this node must never take part again.
-    is_refused: AtomicBool,
-    /// Until when peers are waited for that have not answered.
+    /// Whether this node is excluded from its cluster for good.
+    is_excluded: AtomicBool,
+    /// When the wait for peers that have not answered ends.
     until: Instant,
     state: Mutex<State>,
-    /// Wakes the links when it is given.
-    news: Notify,
+    /// Notifies the links when the clearance is given.
+    changed: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    /// The peers that have judged this node since it started.
+    /// The peers that have checked this node since it started.
     answered: BTreeSet<NodeId>,
-    /// Those of them that were in service already.
+    /// The peers that were already in service when they answered.
     in_service: BTreeSet<NodeId>,
-    /// Those that hear another process of this node.
-    doubters: BTreeSet<NodeId>,
-    /// Whether all peers were greeted, or waited for.
-    is_over: bool,
+    /// The peers that are in contact with another process of this node.
+    peers_with_other_process: BTreeSet<NodeId>,
+    /// Whether the wait for the peers is over.
+    is_wait_over: bool,
 }
 
 impl Clearance {
-    /// Begins to wait for the peers, for `patience` or a little longer.
-    pub(crate) fn new(patience: Duration) -> Self {
-        let until = Instant::now() + patience.max(PATIENCE_MIN);
-        let (is_given, is_refused) = (AtomicBool::new(false), AtomicBool::new(false));
-        let (state, news) = Default::default();
-        Self(Arc::new(Inner { is_given, is_refused, until, state, news }))
+    /// Starts to wait for the peers: for `wait`, and at least for [`WAIT_MIN`].
+    pub(crate) fn new(wait: Duration) -> Self {
+        let until = Instant::now() + wait.max(WAIT_MIN);
+        let (is_given, is_excluded) = (AtomicBool::new(false), AtomicBool::new(false));
+        let (state, changed) = Default::default();
+        Self(Arc::new(Inner { is_given, is_excluded, until, state, changed }))
     }
 
-    /// Tells whether this node may speak in its groups.
+    /// Tells whether this node may send messages in its groups.
     pub(super) fn is_given(&self) -> bool {
-        self.0.is_given.load(Ordering::Acquire) && !self.is_refused()
+        self.0.is_given.load(Ordering::Acquire) && !self.is_excluded()
     }
 
-    /// Waits until this node may speak in its groups.
+    /// Waits until this node may send messages in its groups.
     pub(super) async fn given(&self) {
         loop {
-            let news = self.0.news.notified();
+            let changed = self.0.changed.notified();
             if self.is_given() {
                 return;
             }
-            news.await;
+            changed.await;
         }
     }
 
-    /// Tells whether this node must never take part again.
-    pub(super) fn is_refused(&self) -> bool {
-        self.0.is_refused.load(Ordering::Acquire)
+    /// Tells whether this node is excluded from its cluster for good.
+    pub(super) fn is_excluded(&self) -> bool {
+        self.0.is_excluded.load(Ordering::Acquire)
     }
 
-    /// Takes the node out for good.
-    pub(crate) fn refuse(&self) {
-        self.0.is_refused.store(true, Ordering::Release);
+    /// Excludes the node from its cluster for good.
+    pub(crate) fn exclude(&self) {
+        self.0.is_excluded.store(true, Ordering::Release);
     }
 
-    /// Notes what a peer names that answers.
-    pub(super) fn note(&self, peer: NodeId, named: &[String]) {
+    /// Records whether a peer is in service, from the features in its answer.
+    pub(super) fn record_features(&self, peer: NodeId, named: &[String]) {
         if named.iter().any(|name| name == IN_SERVICE) {
             lock(&self.0.state).in_service.insert(peer);
         }
     }
 
-    /// Notes that a peer has taken this node in, or why not.
-    pub(super) fn answered(
+    /// Records that a peer has accepted this node, or why it has refused it.
+    pub(super) fn record_answer(
         &self,
         peer: NodeId,
         refusal: Option<&PeerRejection>,
         peer_table: &PeerTable,
     ) {
-        let cause = refusal.filter(|refusal| refusal.is_theirs).map(|refusal| refusal.cause);
+        let cause = refusal.filter(|refusal| refusal.is_by_peer).map(|refusal| refusal.cause);
         if cause == Some(Cause::OldDisk) {
-            return self.refuse();
+            return self.exclude();
         }
         self.change(|state| {
             state.answered.insert(peer);
             if cause == Some(Cause::Copy) {
-                state.doubters.insert(peer);
+                state.peers_with_other_process.insert(peer);
             } else {
-                state.doubters.remove(&peer);
+                state.peers_with_other_process.remove(&peer);
             }
             let peers = peer_table.reachable();
             let in_service = |peer: &&NodeId| state.in_service.contains(peer);
             let is_majority = 2 * peers.keys().filter(in_service).count() + 1 > peers.len();
-            state.is_over |= is_majority || peers.keys().all(|peer| state.answered.contains(peer));
+            let has_each_answered = peers.keys().all(|peer| state.answered.contains(peer));
+            state.is_wait_over |= is_majority || has_each_answered;
         });
     }
 
-    /// Notes that a peer does not answer: what it heard of another process may be over.
-    pub(super) fn missed(&self, peer: NodeId) {
+    /// Records that a peer cannot be reached. If it reported another process of this node, that
+    /// process may have ended.
+    pub(super) fn record_unreachable(&self, peer: NodeId) {
         self.change(|state| {
-            state.doubters.remove(&peer);
+            state.peers_with_other_process.remove(&peer);
         });
     }
 
-    /// Ends the wait for peers in time, or at once if there are none.
+    /// Ends the wait for the peers when its time is over, or at once if there are no peers.
     pub(crate) async fn wait(self, peer_table: PeerTable) {
         if !peer_table.reachable().is_empty() {
             sleep_until(self.0.until).await;
         }
-        self.change(|state| state.is_over = true);
+        self.change(|state| state.is_wait_over = true);
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = lock(&self.0.state);
         change(&mut state);
-        let is_given = state.is_over && state.doubters.is_empty();
+        let is_given = state.is_wait_over && state.peers_with_other_process.is_empty();
         self.0.is_given.store(is_given, Ordering::Release);
         if is_given {
-            self.0.news.notify_waiters();
+            self.0.changed.notify_waiters();
         }
     }
 }

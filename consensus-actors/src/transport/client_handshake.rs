@@ -1,8 +1,8 @@
-//! How a client that is no member greets a node, and whether the node takes it.
+//! The handshake of an external client with a node.
 //!
-//! It comes to the peer port with a greeting of its own, which names the group, and the state
-//! machine that it takes it for. It need not know the cluster's name: it learns it from the first
-//! node and insists on it from then on.
+//! The client connects to the peer port and sends a greeting of its own kind. The greeting names a
+//! group, and the state machine that the client expects in that group. The client need not know the
+//! cluster's name. It learns the name from the first node, and insists on it from then on.
 
 use std::io;
 
@@ -14,18 +14,20 @@ use super::{
     handshake::{self, PROTOCOL_VERSION},
     network::Stream,
 };
-use crate::{error::Code, replicated::Replicated};
+use crate::error::Code;
 
-/// Says that the caller is a client that is no member.
+/// Marks the greeting of an external client.
 pub(super) const MAGIC: &str = "consensus-client";
 
-/// Says that a client reads the answers about idempotency keys that the first release lacks.
+/// The feature of clients that can read the answers about idempotency keys that the first release
+/// lacks.
 const KEY_ANSWERS: &str = "key_answers";
 
-/// The longest answer to a greeting.
+/// The greatest length of an answer to a greeting.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
-/// How many operations are compared; who has more is trusted with the rest.
+/// The greatest number of operations that are compared. Further operations of a client are not
+/// checked.
 const OPERATIONS_MAX: usize = 1_000;
 
 /// A client's first frame.
@@ -33,29 +35,25 @@ const OPERATIONS_MAX: usize = 1_000;
 pub(crate) struct Greeting {
     magic: String,
     version: u32,
-    /// The cluster that it wants, if it knows.
+    /// The cluster that the client wants, if it knows the name.
     cluster: Option<String>,
     pub(crate) group: String,
-    /// The stable name of the state machine that it takes the group for.
+    /// The stable name of the state machine that the client expects.
     pub(crate) machine: String,
-    /// The fingerprints of what it may call, as far as that has no optional arguments.
+    /// The fingerprints of the operations without optional arguments that the client may call.
     pub(crate) operations: Vec<u64>,
-    /// What the client knows beyond this version: [`KEY_ANSWERS`].
+    /// The client's features beyond this version: [`KEY_ANSWERS`].
     features: Vec<String>,
-    /// The fingerprints of what has optional arguments, without those.
+    /// The fingerprints of the operations with optional arguments, computed without these
+    /// arguments.
     ///
-    /// Nodes of the first release do not read them. They compare whole fingerprints, and would
-    /// refuse a client for an argument that it leaves out.
+    /// Nodes of the first release do not read this field. They compare whole fingerprints, and
+    /// would refuse a client for an argument that it leaves out.
     #[serde(default)]
     pub(crate) operations_needed: Vec<u64>,
 }
 
 impl Greeting {
-    /// Makes the greeting of a client for `group`, which it takes for an `S`.
-    pub(crate) fn new<S: Replicated>(group: &str) -> Self {
-        Self::of(group, S::NAME, S::INTERFACE, S::optional_arguments)
-    }
-
     /// Makes the greeting of a client that may call all of `interface`.
     pub(crate) fn of(
         group: &str,
@@ -86,14 +84,14 @@ impl Greeting {
         }
     }
 
-    /// Tells whether the client reads the answers about idempotency keys that the first release
+    /// Tells whether the client can read the answers about idempotency keys that the first release
     /// lacks.
     pub(super) fn knows_key_answers(&self) -> bool {
         self.features.iter().any(|feature| feature == KEY_ANSWERS)
     }
 
-    /// Returns the greeting of a client that insists on this cluster.
-    pub(crate) fn wanting(mut self, cluster: Option<String>) -> Self {
+    /// Returns the same greeting for a client that insists on this cluster.
+    pub(crate) fn for_cluster(mut self, cluster: Option<String>) -> Self {
         self.cluster = cluster;
         self
     }
@@ -106,7 +104,7 @@ enum Answer {
     Refused(Refusal),
 }
 
-/// Why a client is sent away.
+/// Why a client is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Refusal {
     pub(crate) ground: Ground,
@@ -128,14 +126,14 @@ pub(crate) enum Ground {
 
 impl Ground {
     /// Tells whether the same greeting will be refused again.
-    pub(crate) fn is_lasting(self) -> bool {
+    pub(crate) fn is_permanent(self) -> bool {
         match self {
             Self::OtherVersion | Self::OtherCluster | Self::OtherType | Self::UnknownGroup => true,
             Self::Starting | Self::Stopping | Self::TooManyClients => false,
         }
     }
 
-    /// Returns the code that users are told.
+    /// Returns the error code for users.
     pub(crate) fn code(self) -> Code {
         match self {
             Self::OtherVersion => Code::OtherVersion,
@@ -149,17 +147,18 @@ impl Ground {
     }
 }
 
-/// Whom a client has reached.
+/// The node that a client has reached.
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
     pub(crate) cluster: String,
     pub(crate) node: NodeId,
 }
 
-/// Greets a node as a client; the inner error is the node's word.
+/// Greets a node as a client. The inner error is the node's refusal.
 ///
 /// # Errors
-/// Whatever the socket says, and [`io::ErrorKind::InvalidData`] where no node of ours answers.
+/// Any error of the socket, and [`io::ErrorKind::InvalidData`] if the answer is not from a node of
+/// this framework.
 pub(crate) async fn call(
     stream: &mut Stream,
     greeting: &Greeting,
@@ -174,7 +173,7 @@ pub(crate) async fn call(
 
 /// Reads a client's greeting, unless it is of another version.
 pub(super) fn read(body: &Bytes, node: NodeId) -> io::Result<Result<Greeting, Refusal>> {
-    /// What every version of the greeting has.
+    /// The fields that every version of the greeting has.
     #[derive(Deserialize)]
     struct Versioned {
         version: u32,
@@ -184,13 +183,13 @@ pub(super) fn read(body: &Bytes, node: NodeId) -> io::Result<Result<Greeting, Re
         return handshake::parse(body).map(Ok);
     }
     let reason = format!(
-        "{node} speaks version {PROTOCOL_VERSION} of the protocol and the client version \
+        "{node} uses version {PROTOCOL_VERSION} of the protocol, and the client uses version \
          {version}; build both from the same release"
     );
     Ok(Err(Refusal { ground: Ground::OtherVersion, reason }))
 }
 
-/// Looks whether the client wants this cluster.
+/// Checks whether the client wants this cluster.
 pub(super) fn check_cluster(
     greeting: &Greeting,
     cluster: &str,
@@ -199,8 +198,8 @@ pub(super) fn check_cluster(
     match &greeting.cluster {
         Some(wanted) if wanted != cluster => {
             let reason = format!(
-                "{node} belongs to cluster {cluster:?}, and the client wants {wanted:?}; give it \
-                 the addresses of that, or the name of this"
+                "{node} belongs to cluster {cluster:?}, and the client expects {wanted:?}; give \
+                 the client the addresses of {wanted:?}, or the name {cluster:?}"
             );
             Err(Refusal { ground: Ground::OtherCluster, reason })
         }
@@ -208,13 +207,13 @@ pub(super) fn check_cluster(
     }
 }
 
-/// Tells a client that it may go on.
+/// Accepts a client.
 pub(super) async fn admit(stream: &mut Stream, cluster: &str, node: NodeId) -> io::Result<()> {
     let cluster = cluster.to_owned();
     handshake::send(&mut stream.write, &Answer::Admitted { cluster, node }).await
 }
 
-/// Sends a client away.
+/// Refuses a client, and sends it the reason.
 pub(super) async fn refuse(stream: &mut Stream, refusal: Refusal) -> io::Result<()> {
     let Refusal { ground, mut reason } = refusal;
     reason.truncate(reason.floor_char_boundary(ANSWER_BYTES_MAX - 256));

@@ -1,105 +1,113 @@
-//! Getting to know nodes by their addresses alone: of a cluster to join, and of peers that others
-//! know already.
+//! Finds nodes by their addresses alone: nodes of a cluster to join, and peers that other nodes
+//! know.
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use tokio::time::{sleep, timeout};
 
 use super::{
-    handshake::{self, Identity, Shown},
+    handshake::{self, Identity, NodeInfo},
     network::Network,
     peer_rejection::{Cause, PeerRejection},
     peer_table::Standing,
 };
 
-/// How long a node may take to say who it is.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a node may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long after its start a node asks first.
-const START: Duration = Duration::from_millis(200);
+/// How long after its start a node waits before it asks others.
+const START_DELAY: Duration = Duration::from_millis(200);
 
 /// How often a node that waits to be added asks again.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// How often one asks again that was refused for a reason that only an operator can change.
+/// How often a refused node asks again, if only an operator can remove the reason.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long a node that was called by a stranger lets pass before it asks others about strangers
-/// again.
-const WONDER_EVERY: Duration = Duration::from_secs(3);
+/// How long a node waits after the call of an unknown node before it asks others about unknown
+/// nodes again.
+const UNKNOWN_CALLER_PAUSE: Duration = Duration::from_secs(3);
 
-/// How long a member waits for peers that it does not reach before it asks others where they are:
-/// the first time, and at most.
-const MISS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// How long a member waits for peers that it cannot reach before it asks others for their
+/// addresses: the first time, and at most.
+const UNREACHABLE_PAUSE: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_secs(30));
 
-/// Asks who listens on `address`.
+/// Asks which node listens on `address`.
 ///
 /// # Errors
-/// [`PeerRejection`] within the error when that node will not talk, and whatever the socket says.
-pub(crate) async fn look(
+/// [`PeerRejection`] within the error if that node refuses to talk, and any error of the socket.
+pub(crate) async fn query_address(
     network: &Arc<dyn Network>,
     identity: &Identity,
     address: &str,
-) -> io::Result<Shown> {
+) -> io::Result<NodeInfo> {
     let asked = async {
         let mut stream = network.dial(address).await?;
-        handshake::look(&mut stream, identity).await
+        handshake::query_node(&mut stream, identity).await
     };
-    timeout(PATIENCE, asked).await?
+    timeout(ANSWER_TIMEOUT, asked).await?
 }
 
-/// Looks for another process of this node where it listened in a former life, until there is none:
-/// one of both runs on a copy of the data directory.
-pub(crate) async fn look_back(network: Arc<dyn Network>, identity: Identity, former: String) {
+/// Looks for another process of this node at the address where the node listened before it was
+/// restarted, until there is none. If there is one, one of the two processes runs on a copy of the
+/// data directory.
+pub(crate) async fn check_previous_address(
+    network: Arc<dyn Network>,
+    identity: Identity,
+    previous_address: String,
+) {
     let (peer_table, node) = (&identity.peer_table, identity.node);
     loop {
-        let other = match look(&network, &identity, &former).await {
-            Ok(shown) => identity.check_other(&shown).err(),
+        let other = match query_address(&network, &identity, &previous_address).await {
+            Ok(info) => identity.check_not_a_copy(&info).err(),
             Err(error) => PeerRejection::find(&error).filter(|it| it.cause == Cause::Copy).cloned(),
         };
-        identity.clearance.answered(node, other.as_ref(), peer_table);
+        identity.clearance.record_answer(node, other.as_ref(), peer_table);
         let Some(other) = other else {
-            peer_table.connected(node, "");
+            peer_table.record_connected(node, "");
             return;
         };
-        if peer_table.refused(node, &other) {
-            tracing::error!(%node, address = %former, reason = %other, "refused");
+        if peer_table.record_refusal(node, &other) {
+            tracing::error!(%node, address = %previous_address, reason = %other, "refused");
         }
         sleep(ASK_EVERY).await;
     }
 }
 
-/// Waits until peers have been out of reach for `patience`, which grows as long as they are.
-async fn miss(identity: &Identity, patience: &mut Duration) {
+/// Waits until peers have been out of reach for `patience`. `patience` grows for as long as they
+/// are.
+async fn wait_for_unreachable_peers(identity: &Identity, patience: &mut Duration) {
     let mut missed = Duration::ZERO;
     while missed < *patience {
-        sleep(MISS.0).await;
+        sleep(UNREACHABLE_PAUSE.0).await;
         let mut known = identity.peer_table.reachable().into_keys();
-        if known.all(|peer| identity.failure_detector.is_reached(peer)) {
-            (missed, *patience) = (Duration::ZERO, MISS.0);
+        if known.all(|peer| identity.failure_detector.has_link_to(peer)) {
+            (missed, *patience) = (Duration::ZERO, UNREACHABLE_PAUSE.0);
         } else {
-            missed += MISS.0;
+            missed += UNREACHABLE_PAUSE.0;
         }
     }
-    *patience = (*patience * 2).min(MISS.1);
+    *patience = (*patience * 2).min(UNREACHABLE_PAUSE.1);
 }
 
-/// Learns of the nodes of the cluster from those at `addresses`, and from all that are known by
-/// then, until this node is a member; after that, whenever a stranger calls, and while peers are
-/// out of reach: they may have moved.
-pub(crate) async fn acquaint(
+/// Asks nodes which others they know. Until this node is a member, it asks the nodes at `addresses`
+/// and all nodes that it has learnt of. After that, it asks whenever an unknown node calls, and
+/// while peers are out of reach, since they may have moved.
+pub(crate) async fn discover_peers(
     network: Arc<dyn Network>,
     identity: Identity,
     addresses: Vec<String>,
 ) {
     let (peer_table, node) = (&identity.peer_table, identity.node);
-    let mut said = BTreeSet::new();
-    // Groups are hosted in a moment, and what they remember says whether this node is a member.
-    sleep(START).await;
+    let mut logged = BTreeSet::new();
+    // Groups are hosted shortly after the start. Their recovered state shows whether this node is a
+    // member.
+    sleep(START_DELAY).await;
     if !addresses.is_empty() && peer_table.standing() == Standing::Waiting {
-        tracing::warn!(%node, "{}", identity.wanted());
+        tracing::warn!(%node, "{}", identity.waiting_message());
     }
-    let mut patience = MISS.0;
+    let mut patience = UNREACHABLE_PAUSE.0;
     loop {
         let standing = peer_table.standing();
         let waits = standing == Standing::Waiting;
@@ -108,8 +116,8 @@ pub(crate) async fn acquaint(
             Standing::Member => {
                 tokio::select! {
                     biased;
-                    () = peer_table.puzzled() => WONDER_EVERY,
-                    () = miss(&identity, &mut patience) => Duration::ZERO,
+                    () = peer_table.unknown_caller() => UNKNOWN_CALLER_PAUSE,
+                    () = wait_for_unreachable_peers(&identity, &mut patience) => Duration::ZERO,
                 }
             }
             Standing::Removed | Standing::Refused(_) | Standing::Copy(_) => REFUSED_PAUSE,
@@ -118,21 +126,21 @@ pub(crate) async fn acquaint(
         let known = peer_table.reachable().into_values();
         let asked: BTreeSet<String> = addresses.iter().cloned().chain(known).collect();
         for address in &asked {
-            match look(&network, &identity, address).await {
-                Ok(shown) => {
-                    peer_table.looked(None);
-                    peer_table.may_be_at(shown.node, address.clone());
-                    peer_table.introduce(shown.peers);
+            match query_address(&network, &identity, address).await {
+                Ok(info) => {
+                    peer_table.record_join_refusal(None);
+                    peer_table.add_possible_address(info.node, address.clone());
+                    peer_table.add_reported_peers(info.peers);
                 }
                 Err(error) => {
                     let refusal = PeerRejection::find(&error);
-                    refusal.is_some().then(|| peer_table.looked(refusal.cloned()));
-                    if !waits || !said.insert((address.clone(), error.to_string())) {
+                    refusal.is_some().then(|| peer_table.record_join_refusal(refusal.cloned()));
+                    if !waits || !logged.insert((address.clone(), error.to_string())) {
                         continue;
                     }
                     match refusal {
                         Some(reason) => tracing::error!(%node, %address, %reason, "refused"),
-                        None => tracing::warn!(%node, %address, %error, "nobody to join there"),
+                        None => tracing::warn!(%node, %address, %error, "no node to join there"),
                     }
                 }
             }

@@ -1,8 +1,8 @@
-//! What nodes tell each other of their disks and processes, and what this one remembers of its
-//! peers' ([`identity`](consensus_core::identity)).
+//! What nodes report about their disks and processes, and what this node remembers of its peers'
+//! reports ([`identity`](consensus_core::identity)).
 //!
-//! A greeting has both as two more [features](super::features): a node of the first release passes
-//! over them, and says nothing of the kind.
+//! A greeting contains both as two more [features](super::features). A node of the first release
+//! ignores them, and sends none.
 
 use std::{
     collections::BTreeMap,
@@ -18,66 +18,67 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::sync::lock;
 
-/// How the process and the beginning of its journal are written in a greeting.
+/// How a greeting names the process, and how far its journal was when the process began.
 const PROCESS: &str = "process=";
 const JOURNAL: &str = "journal=";
 
-/// The disks of this node and of its peers; clones stand for the same.
+/// The disks of this node and of its peers. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Disks(Arc<Inner>);
 
 struct Inner {
     own: Greeting,
     peers: Mutex<BTreeMap<NodeId, Known>>,
-    /// Something was learned that is worth keeping.
+    /// Notifies that there is something new to be stored.
     changed: Notify,
 }
 
-/// What is known of a peer.
+/// What this node knows about the disk of a peer.
 #[derive(Default)]
 struct Known {
     record: Record,
-    /// When the process that greeted last was heard last.
-    heard: Option<Instant>,
+    /// When the last report came from the process that greeted last.
+    last_report: Option<Instant>,
 }
 
 impl Disks {
-    /// Begins with this node's own greeting, and with what was kept of its peers.
+    /// Starts with this node's own greeting, and with the stored records of its peers.
     pub(crate) fn new(own: Greeting, kept: BTreeMap<NodeId, Record>) -> Self {
-        let known = |(node, record)| (node, Known { record, heard: None });
+        let known = |(node, record)| (node, Known { record, last_report: None });
         let peers = Mutex::new(kept.into_iter().map(known).collect());
         Self(Arc::new(Inner { own, peers, changed: Notify::new() }))
     }
 
-    /// Returns what this node adds to the features that it names.
+    /// Returns the features that describe this node's process and disk.
     pub(super) fn own(&self) -> [String; 2] {
         let Greeting { process, began } = self.0.own;
         [format!("{PROCESS}{:016x}", process.0), format!("{JOURNAL}{began}")]
     }
 
-    /// Tells whether it is this very process that named these features; `None` if they do not say.
+    /// Tells whether these features are from this very process. Returns `None` if they do not name
+    /// a process.
     pub(super) fn is_this(&self, named: &[String]) -> Option<bool> {
         read(named).map(|greeting| greeting.process == self.0.own.process)
     }
 
-    /// Judges what a peer says among its features, if it says anything.
+    /// Checks the process and the disk that a peer names among its features, if it does.
     ///
-    /// `is_connected` tells whether a connection stands with the process that greeted before; one
-    /// that was heard within `patience` is live then.
-    pub(super) fn greet(
+    /// `is_connected` tells whether there is a connection to the process that greeted before. If
+    /// so, and if a report came from that process within `silence_max`, it counts as running.
+    pub(super) fn check_greeting(
         &self,
         peer: NodeId,
         named: &[String],
-        (is_connected, patience): (bool, Duration),
+        (is_connected, silence_max): (bool, Duration),
     ) -> Result<(), Impostor> {
         let Some(greeting) = read(named) else { return Ok(()) };
         let mut peers = lock(&self.0.peers);
         let known = peers.entry(peer).or_default();
-        let is_heard = known.heard.is_some_and(|heard| heard.elapsed() < patience);
+        let is_recent = known.last_report.is_some_and(|last| last.elapsed() < silence_max);
         let before = known.record;
-        known.record.greet(greeting, is_connected && is_heard)?;
+        known.record.greet(greeting, is_connected && is_recent)?;
         if known.record.process() != before.process() {
-            known.heard = None;
+            known.last_report = None;
         }
         if known.record != before {
             self.0.changed.notify_one();
@@ -85,23 +86,23 @@ impl Disks {
         Ok(())
     }
 
-    /// Notes how many batches of a peer's journal are durable, as it says.
-    pub(super) fn hear(&self, peer: NodeId, batches: u64) {
+    /// Records how many batches of a peer's journal are durable, as the peer reports.
+    pub(super) fn record_report(&self, peer: NodeId, batches: u64) {
         let mut peers = lock(&self.0.peers);
         let known = peers.entry(peer).or_default();
-        known.heard = Some(Instant::now());
+        known.last_report = Some(Instant::now());
         if batches > known.record.batches() {
             known.record.hear(batches);
             self.0.changed.notify_one();
         }
     }
 
-    /// Waits until [`Disks::records`] may have changed; for one waiter.
+    /// Waits until [`Disks::records`] may have changed. Only one task may wait.
     pub(crate) async fn changed(&self) {
         self.0.changed.notified().await;
     }
 
-    /// Returns what is remembered of the peers.
+    /// Returns the records of the peers.
     pub(crate) fn records(&self) -> BTreeMap<NodeId, Record> {
         lock(&self.0.peers).iter().map(|(node, known)| (*node, known.record)).collect()
     }
@@ -123,37 +124,38 @@ mod tests {
         Disks::new(Greeting { process: Process(process), began }, BTreeMap::new())
     }
 
-    // Goal: what a node says of itself is what its peer judges; a node of the first release, which
-    // says nothing, is not judged, and nothing is forgotten meanwhile.
+    // Goal: a peer's process and disk are checked by the features that it names. A node of the
+    // first release names none and is not checked, and its record is kept.
     #[test]
-    fn greetings_are_judged_as_they_were_said() {
+    fn disks_are_checked_by_named_features() {
         let (peer, here) = (NodeId::new(2).expect("positive"), disks(1, 0));
-        let greet =
-            |process, began| here.greet(peer, &disks(process, began).own(), (false, PATIENCE));
+        let greet = |process, began| {
+            here.check_greeting(peer, &disks(process, began).own(), (false, PATIENCE))
+        };
         assert_eq!(greet(7, 100), Ok(()));
-        here.hear(peer, 120);
+        here.record_report(peer, 120);
         let named = ["reports".to_owned()];
-        assert_eq!(here.greet(peer, &named, (true, PATIENCE)), Ok(()));
+        assert_eq!(here.check_greeting(peer, &named, (true, PATIENCE)), Ok(()));
         assert_eq!(greet(8, 119), Err(Impostor::OldDisk { had: 120, has: 119 }));
         assert_eq!(greet(8, 130), Ok(()));
         assert_eq!(here.records()[&peer], Record::kept(Some(Process(8)), 130));
     }
 
-    // Goal: a process is live as long as it is connected and was heard lately: one that was killed
-    // is not, and neither is one whose machine lost power, after a while.
+    // Goal: a process counts as running while it is connected and has sent a report lately. So a
+    // killed process does not count, and one whose machine lost power does not after a while.
     #[tokio::test(start_paused = true)]
-    async fn silent_process_is_not_live() {
+    async fn silent_process_counts_as_ended() {
         let (peer, here) = (NodeId::new(2).expect("positive"), disks(1, 0));
         let greet = |process, is_connected| {
-            here.greet(peer, &disks(process, 5).own(), (is_connected, PATIENCE))
+            here.check_greeting(peer, &disks(process, 5).own(), (is_connected, PATIENCE))
         };
         assert_eq!(greet(7, false), Ok(()));
-        here.hear(peer, 5);
+        here.record_report(peer, 5);
         assert_eq!(greet(8, true), Err(Impostor::Copy));
         assert_eq!(greet(7, true), Ok(()));
         tokio::time::advance(PATIENCE).await;
         assert_eq!(greet(8, true), Ok(()));
-        here.hear(peer, 5);
+        here.record_report(peer, 5);
         assert_eq!(greet(9, false), Ok(()));
     }
 }

@@ -1,9 +1,11 @@
-//! Clients that are no members, as a node sees them: admitted to one group each, and bounded.
+//! Connections of external clients. Each client is admitted to one group, and its use of memory is
+//! limited.
 //!
-//! An external client may not have more on its way than [`REQUESTS_WEIGHT_MAX`], nor leave more
-//! unread than a frame of answers: beyond, the node stops to read from it, and TCP stops it.
-//! Whoever does not read in time loses its connection. So an external client costs a node so much
-//! memory at most, and peers, who have places of their own, nothing.
+//! The requests of a client that have no answer yet may not weigh more than
+//! [`REQUESTS_WEIGHT_MAX`], and its unread answers may not exceed one frame. Beyond that, the node
+//! stops reading from the client, and TCP makes the client wait. A client that does not read in
+//! time loses its connection. So an external client uses a limited amount of a node's memory. It
+//! uses none of the connections of peers, which have a limit of their own.
 
 use std::{
     io,
@@ -17,7 +19,7 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     GroupId,
-    client::{Attempted, Response, Whereabouts},
+    client::{Attempted, ClusterInfo, Response},
     codec::Decode,
 };
 use tokio::{
@@ -32,114 +34,119 @@ use tokio::{
 use super::{
     Item, Kind,
     client_handshake::{Greeting, Refusal},
-    framed_connection::{FramedConnection, Turn},
+    framed_connection::{Event, FramedConnection},
     network::Stream,
     put_item,
 };
 
-/// How many clients a node takes.
-pub(crate) const GUESTS_MAX: usize = 256;
+/// The greatest number of external clients of a node.
+pub(crate) const CLIENTS_MAX: usize = 256;
 
-/// The largest body of a frame from a client: the largest request, and room for what goes with it.
+/// The largest body of a frame from a client: the largest request, with room for its other fields.
 pub(crate) const REQUESTS_BYTES_MAX: usize = 2 << 20;
 
-/// How many requests a client may put into a frame.
+/// The greatest number of requests in a frame from a client.
 pub(crate) const REQUESTS_MAX: usize = 4_096;
 
-/// A frame is full, for either end, when it holds this much; what is larger goes alone.
+/// The length at which a frame is full, in both directions. A larger item is sent in a frame of its
+/// own.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
-/// What a request weighs beside its bytes: it has places in tables while it is on its way.
+/// The weight of a request in addition to its bytes. It stands for the request's entries in tables.
 const REQUEST_WEIGHT: usize = 512;
 
-/// What the requests of one client may weigh that have no answer yet: two frames of the largest.
+/// The greatest weight of one client's requests without an answer: two frames of the largest size.
 const REQUESTS_WEIGHT_MAX: usize = 2 * (REQUESTS_BYTES_MAX + REQUESTS_MAX * REQUEST_WEIGHT);
 
-/// What may wait to be written to one client, and to all; beyond, answers are dropped as a network
-/// would, and clients ask again.
+/// How many bytes of answers may wait to be written: to one client, and to all. Further answers are
+/// dropped, as a network would drop them, and clients ask again.
 const ANSWERS_BYTES_MAX: (usize, usize) = (64 << 20, 256 << 20);
 
-/// How long a client may say nothing: one that has nothing to ask asks for whereabouts.
+/// How long a client may send nothing. A client without requests regularly asks where the leader
+/// is.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// How long a client may take to read a frame.
-const WRITE_PATIENCE: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The places of a node's clients; clones are of the same node.
+/// The limit for the number of external clients of a node. Clones share the same limit.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimit(Arc<Semaphore>);
 
 impl Default for ConnectionLimit {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(GUESTS_MAX)))
+        Self(Arc::new(Semaphore::new(CLIENTS_MAX)))
     }
 }
 
 impl ConnectionLimit {
-    /// Takes a place, which is free again when what is returned is dropped; none if all are taken.
+    /// Takes a place for a client, or returns `None` if all are taken. Dropping the permit frees
+    /// the place.
     pub(super) fn take(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.0).try_acquire_owned().ok()
     }
 
-    /// Returns how many are taken.
-    pub(crate) fn taken(&self) -> usize {
-        GUESTS_MAX - self.0.available_permits()
+    /// Returns how many places are taken.
+    pub(crate) fn count(&self) -> usize {
+        CLIENTS_MAX - self.0.available_permits()
     }
 }
 
-/// Where clients that are no members are received.
+/// Admits external clients.
 pub(crate) trait ClientAcceptor: Send + Sync {
-    /// Returns the node's places for clients.
-    fn places(&self) -> &ConnectionLimit;
+    /// Returns the limit for the number of external clients.
+    fn client_limit(&self) -> &ConnectionLimit;
 
-    /// Finds the group that a client wants, and looks whether it is what the client takes it for.
+    /// Finds the group that a client wants, and checks that it has the type that the client
+    /// expects.
     ///
     /// # Errors
-    /// [`Refusal`] with what is wrong.
-    fn receive(&self, greeting: &Greeting) -> Result<Arc<dyn ClientEndpoint>, Refusal>;
+    /// [`Refusal`] with the reason.
+    fn accept(&self, greeting: &Greeting) -> Result<Arc<dyn ClientEndpoint>, Refusal>;
 }
 
 /// Serves the external clients of a group.
 pub(crate) trait ClientEndpoint: Send + Sync {
-    /// Takes what a client sent in one frame, in order.
-    fn ask(&self, guest: Guest, requests: Vec<Attempted>);
+    /// Takes the requests of one frame, in order.
+    fn handle_requests(&self, client: ExternalClient, requests: Vec<Attempted>);
 
-    /// Tells where the leader and the members are.
-    fn whereabouts(&self) -> Whereabouts;
+    /// Returns the leader, and the addresses of the members.
+    fn cluster_info(&self) -> ClusterInfo;
 
-    /// Follows who leads and who the members are: whereabouts are told again when that changes.
+    /// Returns a receiver that is notified when the leader or the members change. The client is
+    /// then informed of them again.
     fn follow(&self) -> broadcast::Receiver<()>;
 }
 
-/// A client that is no member, to whoever answers it.
+/// The external client that a request came from, as the receiver of its answer.
 #[derive(Clone)]
-pub(crate) struct Guest {
-    outlet: Arc<Outlet>,
-    /// Given back when all requests of the frame are answered.
+pub(crate) struct ExternalClient {
+    answer_queue: Arc<AnswerQueue>,
+    /// The weight of the requests of one frame. It is released when all of them are answered.
     _weight: Arc<OwnedSemaphorePermit>,
 }
 
-impl Guest {
+impl ExternalClient {
     /// Sends an answer, which may be lost.
     pub(crate) fn answer(&self, response: Response) {
-        self.outlet.send(response);
+        self.answer_queue.send(response);
     }
 }
 
-/// The way back to a client.
-struct Outlet {
+/// The queue of answers to a client.
+struct AnswerQueue {
     answers: mpsc::UnboundedSender<Response>,
-    /// Bytes that wait to be written to this client, and to all.
+    /// The bytes that wait to be written: to this client, and to all clients.
     waiting: AtomicUsize,
     of_all: Arc<AtomicUsize>,
 }
 
-/// The bytes that an answer takes where it waits.
+/// Returns how many bytes a waiting answer counts for.
 fn weight(response: &Response) -> usize {
     64 + response.result.as_ref().map_or(0, |answered| answered.reply.len())
 }
 
-impl Outlet {
+impl AnswerQueue {
     fn send(&self, response: Response) {
         let weight = weight(&response);
         let all = self.of_all.fetch_add(weight, Ordering::Relaxed) + weight;
@@ -163,24 +170,25 @@ impl Outlet {
 
 /// One client's connection.
 pub(super) struct ClientConnection {
-    conversation: FramedConnection,
-    desk: Arc<dyn ClientEndpoint>,
+    connection: FramedConnection,
+    endpoint: Arc<dyn ClientEndpoint>,
     group: GroupId,
-    /// Whether the client reads answers that the first release lacks.
+    /// Whether the client can read answers that the first release lacks.
     knows_key_answers: bool,
-    followed: broadcast::Receiver<()>,
-    outlet: Arc<Outlet>,
+    membership_changes: broadcast::Receiver<()>,
+    answer_queue: Arc<AnswerQueue>,
     answers: mpsc::UnboundedReceiver<Response>,
-    /// What the client's requests may weigh beside those that are on their way.
-    room: Arc<Semaphore>,
-    /// Requests that wait for room; until there is some nothing more is read.
-    held: Option<(Vec<Attempted>, u32)>,
-    /// When the client was last not listened to.
-    since: Instant,
-    /// An answer that is written next.
+    /// How much weight is left for further requests of the client.
+    free_weight: Arc<Semaphore>,
+    /// Requests that wait until there is enough weight left for them, with their weight. Until
+    /// then, nothing more is read.
+    blocked_requests: Option<(Vec<Attempted>, u32)>,
+    /// When the node last did not read from the client.
+    last_pause: Instant,
+    /// The answer that is written next.
     next: Option<Response>,
-    /// Whereabouts are written next.
-    announces: bool,
+    /// Whether the leader and the members are written next.
+    sends_cluster_info: bool,
 }
 
 impl Drop for ClientConnection {
@@ -188,7 +196,7 @@ impl Drop for ClientConnection {
         self.answers.close();
         let left = std::iter::from_fn(|| self.answers.try_recv().ok());
         self.next.take().into_iter().chain(left).for_each(|response| {
-            self.outlet.release(weight(&response));
+            self.answer_queue.release(weight(&response));
         });
     }
 }
@@ -198,78 +206,80 @@ impl ClientConnection {
     pub(super) fn new(
         stream: Stream,
         (group, knows_key_answers): (GroupId, bool),
-        desk: Arc<dyn ClientEndpoint>,
+        endpoint: Arc<dyn ClientEndpoint>,
         of_all: Arc<AtomicUsize>,
     ) -> Self {
         let (sender, answers) = mpsc::unbounded_channel();
-        let outlet = Outlet { answers: sender, waiting: AtomicUsize::new(0), of_all };
+        let answer_queue = AnswerQueue { answers: sender, waiting: AtomicUsize::new(0), of_all };
         Self {
-            conversation: FramedConnection::new(stream, REQUESTS_BYTES_MAX),
-            followed: desk.follow(),
-            desk,
+            connection: FramedConnection::new(stream, REQUESTS_BYTES_MAX),
+            membership_changes: endpoint.follow(),
+            endpoint,
             group,
             knows_key_answers,
-            outlet: Arc::new(outlet),
+            answer_queue: Arc::new(answer_queue),
             answers,
-            room: Arc::new(Semaphore::new(REQUESTS_WEIGHT_MAX)),
-            held: None,
-            since: Instant::now(),
+            free_weight: Arc::new(Semaphore::new(REQUESTS_WEIGHT_MAX)),
+            blocked_requests: None,
+            last_pause: Instant::now(),
             next: None,
-            announces: true,
+            sends_cluster_info: true,
         }
     }
 
-    /// Serves the client until it goes.
+    /// Serves the client until it closes the connection.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] when it sends what no client would,
-    /// [`io::ErrorKind::TimedOut`] when it is silent or does not read, and whatever the socket
-    /// says.
+    /// [`io::ErrorKind::InvalidData`] if the client sends something invalid,
+    /// [`io::ErrorKind::TimedOut`] if it sends nothing or does not read for too long, and any error
+    /// of the socket.
     pub(super) async fn serve(mut self) -> io::Result<()> {
         loop {
             self.write();
-            let listens = self.held.is_none() && self.outlet.waiting() <= BATCH_BYTES;
-            if !listens {
-                // It is the node that keeps the client waiting.
-                self.since = Instant::now();
+            let is_reading =
+                self.blocked_requests.is_none() && self.answer_queue.waiting() <= BATCH_BYTES;
+            if !is_reading {
+                // The client cannot be blamed for its silence while the node does not read.
+                self.last_pause = Instant::now();
             }
-            let until = self.patience();
-            let Self { conversation, followed, answers, room, held, .. } = &mut self;
-            let (writing, room) = (conversation.is_writing(), Arc::clone(room));
-            let weight = held.as_ref().map(|(_, weight)| *weight);
+            let until = self.idle_until();
+            let is_blocked = self.blocked_requests.is_some();
+            let weight = self.blocked_requests.as_ref().map_or(0, |(_, weight)| *weight);
+            let Self { connection, membership_changes, answers, free_weight, .. } = &mut self;
+            let (writing, free_weight) = (connection.is_writing(), Arc::clone(free_weight));
             tokio::select! {
                 biased;
-                turn = conversation.next(listens) => match turn? {
-                    Turn::Heard(frame) => self.on_frame(&frame)?,
-                    Turn::Said => {}
-                    Turn::Ended => return Ok(()),
+                event = connection.next(is_reading) => match event? {
+                    Event::Received(frame) => self.on_frame(&frame)?,
+                    Event::Written => {}
+                    Event::Ended => return Ok(()),
                 },
                 Some(answer) = answers.recv(), if !writing => self.next = Some(answer),
-                changed = followed.recv() => match changed {
-                    Ok(()) | Err(RecvError::Lagged(_)) => self.announces = true,
-                    // The group is gone, and with it all that was asked.
+                changed = membership_changes.recv() => match changed {
+                    Ok(()) | Err(RecvError::Lagged(_)) => self.sends_cluster_info = true,
+                    // The group has ended, and with it all requests.
                     Err(RecvError::Closed) => return Ok(()),
                 },
-                Ok(room) = room.acquire_many_owned(weight.unwrap_or(0)), if weight.is_some() => {
-                    self.deliver(room);
+                Ok(permit) = free_weight.acquire_many_owned(weight), if is_blocked => {
+                    self.deliver(permit);
                 }
                 () = sleep_until(until) => return Err(io::ErrorKind::TimedOut.into()),
             }
         }
     }
 
-    /// Returns how long the client may go on as it does.
-    fn patience(&self) -> Instant {
-        let spoken = self.conversation.heard().max(self.since) + SILENCE_MAX;
-        match self.conversation.is_writing() {
-            true => spoken.min(self.conversation.said() + WRITE_PATIENCE),
-            false => spoken,
+    /// Returns when the client will have sent nothing, or not read, for too long.
+    fn idle_until(&self) -> Instant {
+        let silent_until = self.connection.last_received().max(self.last_pause) + SILENCE_MAX;
+        match self.connection.is_writing() {
+            true => silent_until.min(self.connection.write_started() + WRITE_TIMEOUT),
+            false => silent_until,
         }
     }
 
     fn on_frame(&mut self, frame: &Bytes) -> io::Result<()> {
         if frame.is_empty() {
-            self.announces = true;
+            self.sends_cluster_info = true;
             return Ok(());
         }
         let invalid = |reason: String| io::Error::new(io::ErrorKind::InvalidData, reason);
@@ -277,51 +287,56 @@ impl ClientConnection {
         while !rest.is_empty() {
             let item = Item::decode(&mut rest).map_err(|error| invalid(error.to_string()))?;
             if item.group != self.group || item.kind != Kind::Request {
-                return Err(invalid("an item that is no request to the client's group".to_owned()));
+                let reason = "an item that is not a request to the client's group";
+                return Err(invalid(reason.to_owned()));
             }
             if requests.len() == REQUESTS_MAX {
                 return Err(invalid(format!("more than {REQUESTS_MAX} requests in a frame")));
             }
-            let attempted = Attempted::decode_all(own(item.bytes, frame));
+            let attempted = Attempted::decode_all(detach(item.bytes, frame));
             requests.push(attempted.map_err(|error| invalid(error.to_string()))?);
         }
         let weight = frame.len() + requests.len() * REQUEST_WEIGHT;
         let weight = u32::try_from(weight).map_err(|error| invalid(error.to_string()))?;
-        self.held = Some((requests, weight));
-        if let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(weight) {
-            self.deliver(room);
+        self.blocked_requests = Some((requests, weight));
+        if let Ok(permit) = Arc::clone(&self.free_weight).try_acquire_many_owned(weight) {
+            self.deliver(permit);
         }
         Ok(())
     }
 
-    fn deliver(&mut self, room: OwnedSemaphorePermit) {
-        if let Some((requests, _)) = self.held.take() {
-            let guest = Guest { outlet: Arc::clone(&self.outlet), _weight: Arc::new(room) };
-            self.desk.ask(guest, requests);
+    fn deliver(&mut self, permit: OwnedSemaphorePermit) {
+        if let Some((requests, _)) = self.blocked_requests.take() {
+            let answer_queue = Arc::clone(&self.answer_queue);
+            let client = ExternalClient { answer_queue, _weight: Arc::new(permit) };
+            self.endpoint.handle_requests(client, requests);
         }
     }
 
-    /// Begins a frame with what waits, unless the last is still being written.
+    /// Starts a frame with the waiting answers, unless the last frame is still being written.
     fn write(&mut self) {
-        if self.conversation.is_writing() {
+        if self.connection.is_writing() {
             return;
         }
-        let Self { conversation, desk, group, outlet, answers, knows_key_answers, .. } = self;
-        let announced = std::mem::take(&mut self.announces).then(|| desk.whereabouts());
+        let Self { connection, endpoint, group, answer_queue, answers, .. } = self;
+        let knows_key_answers = self.knows_key_answers;
+        let sends_cluster_info = std::mem::take(&mut self.sends_cluster_info);
+        let cluster_info = sends_cluster_info.then(|| endpoint.cluster_info());
         let mut next = self.next.take().or_else(|| answers.try_recv().ok());
-        if announced.is_none() && next.is_none() {
+        if cluster_info.is_none() && next.is_none() {
             return;
         }
-        conversation.say(|body| {
+        connection.write_frame(|body| {
             let empty = body.len();
-            if let Some(whereabouts) = announced {
-                put_item(body, *group, Kind::Whereabouts, &whereabouts);
+            if let Some(info) = cluster_info {
+                put_item(body, *group, Kind::ClusterInfo, &info);
             }
             while let Some(response) = next.take_if(|response| {
                 body.len() == empty || body.len() + weight(response) <= BATCH_BYTES
             }) {
-                outlet.release(weight(&response));
-                let response = match *knows_key_answers {
+                answer_queue.release(weight(&response));
+                let response = response.for_external_client();
+                let response = match knows_key_answers {
                     true => response,
                     false => response.for_first_release(),
                 };
@@ -333,9 +348,9 @@ impl ClientConnection {
     }
 }
 
-/// Returns the bytes of an item, in memory of their own unless they are much of their frame: they
-/// may stand in the log for long, and must not keep there what came beside them.
-fn own(bytes: Bytes, frame: &Bytes) -> Bytes {
+/// Returns the bytes of an item. They are copied, unless they are a large part of their frame: they
+/// may stay in the log for long, and must not keep the rest of the frame in memory.
+fn detach(bytes: Bytes, frame: &Bytes) -> Bytes {
     const SHORT: usize = 4 << 10;
     let is_much = frame.len() <= SHORT || bytes.len() >= frame.len() / 4;
     if is_much { bytes } else { Bytes::copy_from_slice(&bytes) }

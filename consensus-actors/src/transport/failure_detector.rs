@@ -1,7 +1,8 @@
-//! Which peers this node is in touch with: it reaches them, and hears of them.
+//! Tracks which peers this node is in contact with: it has a connection to them, and receives
+//! frames from them.
 //!
-//! It is judged once for each pair of nodes, whatever groups they share. A peer that has nothing to
-//! say sends an empty frame now and then.
+//! This is tracked once for each pair of nodes, whatever groups they share. A peer that has nothing
+//! to send sends an empty frame now and then.
 
 use std::{
     collections::BTreeMap,
@@ -13,118 +14,126 @@ use consensus_core::NodeId;
 use tokio::time::Instant;
 
 use super::{Dispatch, GroupReceiver};
-use crate::{clock::Ticked, sync::lock};
+use crate::{clock::TickReceiver, sync::lock};
 
-/// What a node knows of its peers: which are present, shared by its links and its port.
+/// The contact with each peer. The links and the peer port share it.
 #[derive(Clone)]
 pub(crate) struct FailureDetector(Arc<Inner>);
 
 struct Inner {
-    /// How long a peer may be silent and count as present.
-    patience: Duration,
+    /// How long a peer may send nothing and still count as present.
+    silence_max: Duration,
     dispatch: Dispatch,
     contacts: Mutex<BTreeMap<NodeId, Contact>>,
 }
 
-/// A peer.
+/// The contact with a peer.
 struct Contact {
-    /// Whether there is a connection to it.
-    reached: bool,
-    /// When the last frame came, by a connection that still is one.
-    heard: Option<Instant>,
-    /// What the groups were told last.
-    present: bool,
+    /// Whether there is a connection to the peer.
+    has_link: bool,
+    /// When the last frame came from the peer. `None` if the connection that it came by has ended.
+    last_frame: Option<Instant>,
+    /// The presence that was last reported to the groups.
+    is_present: bool,
 }
 
 impl FailureDetector {
-    /// Begins without any contact; a peer of whom nothing is heard for `patience` is silent.
-    pub(crate) fn new(patience: Duration) -> Self {
+    /// Starts without any contact. A peer that sends nothing for `silence_max` counts as silent.
+    pub(crate) fn new(silence_max: Duration) -> Self {
         let (dispatch, contacts) = (Dispatch::default(), Mutex::default());
-        Self(Arc::new(Inner { patience, dispatch, contacts }))
+        Self(Arc::new(Inner { silence_max, dispatch, contacts }))
     }
 
-    /// Returns the groups that are told who is present.
+    /// Returns the groups that are informed which peers are present.
     pub(crate) fn dispatch(&self) -> Dispatch {
         self.0.dispatch.clone()
     }
 
-    /// Returns how often a peer must be given a sign of life.
-    pub(super) fn sign_every(&self) -> Duration {
-        self.0.patience / 5
+    /// Returns how often a peer must be sent a frame, if only an empty one.
+    pub(super) fn keep_alive_interval(&self) -> Duration {
+        self.0.silence_max / 5
     }
 
-    /// Returns for how long a peer may be silent and count as present.
-    pub(super) fn patience(&self) -> Duration {
-        self.0.patience
+    /// Returns how long a peer may send nothing and still count as present.
+    pub(super) fn silence_max(&self) -> Duration {
+        self.0.silence_max
     }
 
     /// Tells whether there is a connection to a peer.
-    pub(super) fn is_reached(&self, peer: NodeId) -> bool {
-        lock(&self.0.contacts).get(&peer).is_some_and(|contact| contact.reached)
+    pub(super) fn has_link_to(&self, peer: NodeId) -> bool {
+        lock(&self.0.contacts).get(&peer).is_some_and(|contact| contact.has_link)
     }
 
-    /// Tells whether there is a connection to a peer, or one of it by which it was heard.
+    /// Tells whether there is a connection to a peer, or a connection from it by which a frame
+    /// came.
     pub(super) fn is_connected(&self, peer: NodeId) -> bool {
         let contacts = lock(&self.0.contacts);
-        contacts.get(&peer).is_some_and(|contact| contact.reached || contact.heard.is_some())
+        contacts.get(&peer).is_some_and(|contact| contact.has_link || contact.last_frame.is_some())
     }
 
-    /// Notes that there is a connection to a peer, or none.
-    pub(super) fn reached(&self, peer: NodeId, reached: bool) {
-        self.update(peer, |contact| contact.reached = reached);
+    /// Records whether there is a connection to a peer.
+    pub(super) fn record_link(&self, peer: NodeId, has_link: bool) {
+        self.update(peer, |contact| contact.has_link = has_link);
     }
 
-    /// Notes that a frame of a peer came.
-    pub(super) fn heard(&self, peer: NodeId) {
-        self.update(peer, |contact| contact.heard = Some(Instant::now()));
+    /// Records that a frame came from a peer.
+    pub(super) fn record_frame(&self, peer: NodeId) {
+        self.update(peer, |contact| contact.last_frame = Some(Instant::now()));
     }
 
-    /// Notes that the connection of a peer ended, or was replaced: its process may have ended.
-    pub(super) fn left(&self, peer: NodeId) {
-        self.update(peer, |contact| contact.heard = None);
+    /// Records that the connection from a peer ended or was replaced. The peer's process may have
+    /// ended.
+    pub(super) fn record_disconnect(&self, peer: NodeId) {
+        self.update(peer, |contact| contact.last_frame = None);
     }
 
-    /// Tells whether this node reaches a peer and has heard of it lately.
+    /// Tells whether there is a connection to a peer, and a frame came from it lately.
     pub(crate) fn is_present(&self, peer: NodeId) -> bool {
-        lock(&self.0.contacts).get(&peer).is_some_and(|contact| contact.present)
+        lock(&self.0.contacts).get(&peer).is_some_and(|contact| contact.is_present)
     }
 
-    /// Returns how long ago a peer was heard last by a connection that still is one.
-    pub(crate) fn heard_ago(&self, peer: NodeId) -> Option<Duration> {
-        Some(lock(&self.0.contacts).get(&peer)?.heard?.elapsed())
+    /// Tells whether this node was in contact with a peer, and is not any more.
+    pub(crate) fn is_silent(&self, peer: NodeId) -> bool {
+        lock(&self.0.contacts).get(&peer).is_some_and(|contact| !contact.is_present)
     }
 
-    /// Tells a group that has just come who is silent.
-    pub(crate) fn introduce(&self, group: &dyn GroupReceiver) {
+    /// Returns how long ago the last frame came from a peer. Returns `None` if that connection has
+    /// ended.
+    pub(crate) fn last_frame_age(&self, peer: NodeId) -> Option<Duration> {
+        Some(lock(&self.0.contacts).get(&peer)?.last_frame?.elapsed())
+    }
+
+    /// Informs a new group which peers are silent.
+    pub(crate) fn report_silent_peers(&self, group: &dyn GroupReceiver) {
         let contacts = lock(&self.0.contacts);
-        let silent = contacts.iter().filter(|(_, contact)| !contact.present);
-        silent.for_each(|(peer, _)| group.reach(*peer, false));
+        let silent = contacts.iter().filter(|(_, contact)| !contact.is_present);
+        silent.for_each(|(peer, _)| group.set_presence(*peer, false));
     }
 
     fn update(&self, peer: NodeId, note: impl FnOnce(&mut Contact)) {
         let mut contacts = lock(&self.0.contacts);
-        // Groups take everybody for present until they hear otherwise.
-        let new = || Contact { reached: false, heard: None, present: true };
+        // Groups assume that a peer is present until they are informed that it is silent.
+        let new = || Contact { has_link: false, last_frame: None, is_present: true };
         let contact = contacts.entry(peer).or_insert_with(new);
         note(contact);
-        self.0.judge(peer, contact);
+        self.0.update_presence(peer, contact);
     }
 }
 
 impl Inner {
-    fn judge(&self, peer: NodeId, contact: &mut Contact) {
-        let heard = contact.heard.is_some_and(|heard| heard.elapsed() < self.patience);
-        let present = contact.reached && heard;
-        if std::mem::replace(&mut contact.present, present) != present {
-            tracing::debug!(%peer, present, "presence");
-            self.dispatch.reach(peer, present);
+    fn update_presence(&self, peer: NodeId, contact: &mut Contact) {
+        let is_heard = contact.last_frame.is_some_and(|last| last.elapsed() < self.silence_max);
+        let is_present = contact.has_link && is_heard;
+        if std::mem::replace(&mut contact.is_present, is_present) != is_present {
+            tracing::debug!(%peer, present = is_present, "presence");
+            self.dispatch.set_presence(peer, is_present);
         }
     }
 }
 
-impl Ticked for FailureDetector {
+impl TickReceiver for FailureDetector {
     fn tick(&self) {
         let mut contacts = lock(&self.0.contacts);
-        contacts.iter_mut().for_each(|(peer, contact)| self.0.judge(*peer, contact));
+        contacts.iter_mut().for_each(|(peer, contact)| self.0.update_presence(*peer, contact));
     }
 }

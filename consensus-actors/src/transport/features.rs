@@ -1,7 +1,7 @@
-//! What two nodes both know beyond version 3 of the protocol.
+//! The features beyond version 3 of the protocol that two nodes both have.
 //!
-//! Each names its features when it greets and when it answers. A node of the first release names
-//! none, and is sent nothing new.
+//! Each node names its features when it greets and when it answers. A node of the first release
+//! names none, and is sent nothing new.
 
 use std::{
     collections::BTreeMap,
@@ -15,52 +15,56 @@ use crate::sync::lock;
 /// A feature, as it is written in a greeting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Feature {
-    /// Takes [`Kind::Report`](super::Kind) items.
+    /// The node accepts [`Kind::Report`](super::Kind) items.
     Reports,
-    /// Takes [`Kind::Release`](super::Kind) items.
+    /// The node accepts [`Kind::Release`](super::Kind) items.
     Releases,
+    /// The node accepts requests to its participants in transactions.
+    Participants,
 }
 
 impl Feature {
-    const ALL: [Self; 2] = [Self::Reports, Self::Releases];
+    const ALL: [Self; 3] = [Self::Reports, Self::Releases, Self::Participants];
 
     fn name(self) -> &'static str {
         match self {
             Self::Reports => "reports",
             Self::Releases => "releases",
+            Self::Participants => "participants",
         }
     }
 
-    /// Returns what this build names.
+    /// Returns the features of this build.
     pub(super) fn own() -> Vec<String> {
         Self::ALL.iter().map(|feature| feature.name().to_owned()).collect()
     }
 }
 
-/// The features that peers named last; clones stand for the same.
+/// The features that each peer named last. Clones share the same state.
 #[derive(Clone, Default)]
 pub(crate) struct Features(Arc<Mutex<BTreeMap<NodeId, Vec<Feature>>>>);
 
 impl Features {
-    /// Makes the features of peers in this process.
+    /// Returns the features of peers that are in this process, and so run this build.
     pub(crate) fn of_this_build(peers: impl Iterator<Item = NodeId>) -> Self {
         Self(Arc::new(Mutex::new(peers.map(|peer| (peer, Feature::ALL.to_vec())).collect())))
     }
 
-    /// Notes the features that a peer names; those that are unknown here are left out.
-    pub(super) fn note(&self, peer: NodeId, named: &[String]) {
+    /// Records the features that a peer names, without those that are unknown here.
+    pub(super) fn record_features(&self, peer: NodeId, named: &[String]) {
         let known =
             Feature::ALL.into_iter().filter(|it| named.iter().any(|name| name == it.name()));
         lock(&self.0).insert(peer, known.collect());
     }
 
-    /// Returns the peers that have been heard of.
+    /// Returns the peers that have completed a handshake.
     pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
         let peers: Vec<NodeId> = lock(&self.0).keys().copied().collect();
         peers.into_iter()
     }
 
-    /// Tells whether a peer has named a feature; `None` if it has not been heard of.
+    /// Tells whether a peer has named a feature. Returns `None` if it has not completed a
+    /// handshake.
     pub(crate) fn has(&self, peer: NodeId, feature: Feature) -> Option<bool> {
         lock(&self.0).get(&peer).map(|named| named.contains(&feature))
     }

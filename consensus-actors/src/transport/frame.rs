@@ -6,23 +6,23 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use twox_hash::XxHash3_64;
 
-/// The largest body of a frame. What is longer closes the connection unread.
+/// The largest body of a frame. If the body is longer, the connection is closed without reading it.
 pub(crate) const FRAME_BYTES_MAX: usize = 4 << 20;
 
-/// What comes before the body: its length and its checksum.
+/// The length of the header, which contains the length and the checksum of the body.
 pub(super) const HEADER_BYTES: usize = 12;
 
-/// What a frame says of its body.
+/// The header of a frame.
 pub(super) struct Header {
     pub(super) length: usize,
     checksum: u64,
 }
 
 impl Header {
-    /// Reads the header of a frame of at most `bytes_max`.
+    /// Reads the header of a frame whose body has at most `bytes_max`.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] with the reason for a longer one.
+    /// [`io::ErrorKind::InvalidData`] with the reason if the body is longer.
     pub(super) fn read(bytes: &[u8], bytes_max: usize) -> io::Result<Self> {
         let (length, checksum) = bytes.split_at_checked(4).unwrap_or_default();
         let length = u32::from_le_bytes(length.try_into().unwrap_or_default()) as usize;
@@ -34,10 +34,10 @@ impl Header {
         Ok(Self { length, checksum })
     }
 
-    /// Checks that `body` is the one that was announced.
+    /// Checks that `body` matches the header.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] with the reason if it is not.
+    /// [`io::ErrorKind::InvalidData`] with the reason if it does not.
     pub(super) fn check(&self, body: &[u8]) -> io::Result<()> {
         if XxHash3_64::oneshot(body) == self.checksum {
             return Ok(());
@@ -70,12 +70,12 @@ pub(super) fn of(body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// Reads one frame of at most `bytes_max`; `None` when the peer closed the connection between
-/// frames.
+/// Reads one frame whose body has at most `bytes_max`. Returns `None` if the peer closed the
+/// connection between frames.
 ///
 /// # Errors
-/// [`io::ErrorKind::InvalidData`] with the reason when the bytes are no frame, and whatever the
-/// socket says.
+/// [`io::ErrorKind::InvalidData`] with the reason if the bytes are not a valid frame, and any error
+/// of the socket.
 pub(super) async fn read(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,

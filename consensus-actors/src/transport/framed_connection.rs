@@ -1,7 +1,8 @@
-//! A connection on which both ends speak, served by one task: a client's with a node.
+//! A connection that one task both reads and writes: that of a client with a node.
 //!
-//! It reads and writes as far as the socket goes, keeps what is half done, and may be left at any
-//! moment to look at something else. What comes is allocated as it comes, not as it is announced.
+//! The task reads and writes as much as the socket allows, and keeps incomplete frames. So it can
+//! be interrupted at any moment to do something else. Memory is allocated as data arrives, and not
+//! for the length that a frame announces.
 
 use std::{
     future::poll_fn,
@@ -21,40 +22,41 @@ use super::{
     network::Stream,
 };
 
-/// How much of a frame is allocated before any of its body is there.
+/// How much of a frame is allocated before any of its body has arrived.
 const CHUNK_BYTES: usize = 16 << 10;
 
-/// How much room for frames a connection keeps that is silent.
+/// How much memory for frames an idle connection keeps.
 const KEPT_BYTES: usize = 64 << 10;
 
 /// Both directions of a connection.
 pub(crate) struct FramedConnection {
     stream: Stream,
-    /// The longest body that is taken.
+    /// The greatest length of a body that is accepted.
     bytes_max: usize,
     header: BytesMut,
-    /// The frame whose body is on its way.
+    /// The frame whose body is being read.
     body: Option<(Header, BytesMut)>,
     outgoing: Vec<u8>,
     written: usize,
-    /// When a frame came last.
-    heard: Instant,
-    /// When the frame that is being written was begun.
-    said: Instant,
+    /// When the last frame came.
+    last_received: Instant,
+    /// When writing the last frame began.
+    write_started: Instant,
 }
 
-/// What happened next.
-pub(crate) enum Turn {
-    /// A frame came; this is its body.
-    Heard(Bytes),
-    /// All that was to be written is.
-    Said,
+/// An event of a connection.
+pub(crate) enum Event {
+    /// A frame with this body came.
+    Received(Bytes),
+    /// The last frame is completely written.
+    Written,
     /// The other end has closed the connection between frames.
     Ended,
 }
 
 impl FramedConnection {
-    /// Takes a connection that has been greeted; frames of more than `bytes_max` end it.
+    /// Takes a connection after its handshake. A frame with more than `bytes_max` ends the
+    /// connection.
     pub(crate) fn new(stream: Stream, bytes_max: usize) -> Self {
         let now = Instant::now();
         Self {
@@ -64,8 +66,8 @@ impl FramedConnection {
             body: None,
             outgoing: Vec::new(),
             written: 0,
-            heard: now,
-            said: now,
+            last_received: now,
+            write_started: now,
         }
     }
 
@@ -74,40 +76,40 @@ impl FramedConnection {
         !self.outgoing.is_empty()
     }
 
-    /// Returns when a frame came last.
-    pub(crate) fn heard(&self) -> Instant {
-        self.heard
+    /// Returns when the last frame came.
+    pub(crate) fn last_received(&self) -> Instant {
+        self.last_received
     }
 
-    /// Returns when the last frame was begun.
-    pub(crate) fn said(&self) -> Instant {
-        self.said
+    /// Returns when writing the last frame began.
+    pub(crate) fn write_started(&self) -> Instant {
+        self.write_started
     }
 
-    /// Begins to write the frame whose body `fill` appends.
-    pub(crate) fn say(&mut self, fill: impl FnOnce(&mut Vec<u8>)) {
+    /// Starts to write a frame, whose body `fill` appends.
+    pub(crate) fn write_frame(&mut self, fill: impl FnOnce(&mut Vec<u8>)) {
         frame::begin(&mut self.outgoing);
         fill(&mut self.outgoing);
         frame::finish(&mut self.outgoing);
-        self.said = Instant::now();
+        self.write_started = Instant::now();
     }
 
-    /// Goes on writing and, if `listening`, reading, until there is something to tell. To drop what
-    /// this returns loses nothing.
+    /// Continues to write and, if `is_reading`, to read, until there is an event. Dropping the
+    /// returned future loses no data.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] with the reason when what came is no frame, and whatever the
-    /// socket says.
-    pub(crate) async fn next(&mut self, listening: bool) -> io::Result<Turn> {
-        poll_fn(|cx| self.poll_next(cx, listening)).await
+    /// [`io::ErrorKind::InvalidData`] with the reason if a received frame is invalid, and any error
+    /// of the socket.
+    pub(crate) async fn next(&mut self, is_reading: bool) -> io::Result<Event> {
+        poll_fn(|cx| self.poll_next(cx, is_reading)).await
     }
 
-    fn poll_next(&mut self, cx: &mut Context<'_>, listening: bool) -> Poll<io::Result<Turn>> {
-        let said = self.is_writing() && self.poll_write(cx)?.is_ready();
-        if listening && let Poll::Ready(read) = self.poll_read(cx) {
-            return Poll::Ready(read.map(|body| body.map_or(Turn::Ended, Turn::Heard)));
+    fn poll_next(&mut self, cx: &mut Context<'_>, is_reading: bool) -> Poll<io::Result<Event>> {
+        let is_written = self.is_writing() && self.poll_write(cx)?.is_ready();
+        if is_reading && let Poll::Ready(read) = self.poll_read(cx) {
+            return Poll::Ready(read.map(|body| body.map_or(Event::Ended, Event::Received)));
         }
-        if said { Poll::Ready(Ok(Turn::Said)) } else { Poll::Pending }
+        if is_written { Poll::Ready(Ok(Event::Written)) } else { Poll::Pending }
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -125,7 +127,7 @@ impl FramedConnection {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads the next frame; `None` where the connection ends.
+    /// Reads the next frame. Returns `None` if the connection has ended.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<Bytes>>> {
         loop {
             let Self { stream, header, body, bytes_max, .. } = self;
@@ -154,7 +156,7 @@ impl FramedConnection {
                 }
                 Some((announced, body)) => {
                     announced.check(&body)?;
-                    self.heard = Instant::now();
+                    self.last_received = Instant::now();
                     return Poll::Ready(Ok(Some(body.freeze())));
                 }
             }

@@ -1,26 +1,33 @@
-//! The handshake: who is calling whom, and whether they may talk.
+//! The handshake, by which two nodes check each other before they exchange messages.
 //!
-//! # Who is who
+//! # Which nodes are accepted
 //!
-//! The *peer table* (`transport/peer_table.rs`) holds the other nodes: where each listens, which
-//! incarnation it is, and whether it was removed. It learns from `--peers`, from the memberships of
-//! hosted groups (a member's `contact` is its address), from peers (whoever calls says where it
-//! listens now; whoever answers says whom else it knows), and keeps all of it in the data
-//! directory. An address that the configuration or a membership repeats is no news: the node may
-//! have moved since. Links follow the peer table, and a name is resolved at each connection
-//! attempt.
+//! The *peer table* (`transport/peer_table.rs`) has the address and the incarnation of every other
+//! node, and whether the node was removed. Its entries come from `--peers`, from the memberships of
+//! hosted groups (a member's `contact` is its address), and from peers: a caller reports its own
+//! address, and a node that answers reports the other nodes that it knows. The table is stored in
+//! the data directory. If the configuration or a membership only repeats an address, it is ignored,
+//! since the node may have moved since. There is a link to each node in the peer table. A host name
+//! is resolved at each connection attempt.
 //!
-//! Only nodes of the peer table are talked to. One that comes as another incarnation is refused:
-//! its promises may be gone. So is one that was removed, since a group that still counts on its old
-//! self would be betrayed by its new one. Both are told what to do, and idle. A node also says
-//! which process it is and how far its journal was when that began (`transport/disks.rs`): one that
-//! began with less than it had acknowledged has an older copy of its disk, and is refused for good;
-//! so is, for as long as the first is heard, a second process on a copy. The rule is `identity` in
-//! the core. A node that starts says nothing in its groups before its peers have judged it
-//! (`transport/clearance.rs`). A stranger is refused, too, but remembered for a while: `members`
-//! shows the nodes that wait to be added; and the peers are asked whether they know it, which is
-//! how a node that missed a change finds the members of today. A node that is to join asks the
-//! addresses of `--join` who there is, without being anybody there.
+//! A node exchanges messages only with nodes of its peer table. It refuses a node that has another
+//! incarnation than before, since the promises of the former incarnation may be lost. It also
+//! refuses a node that was removed: a group may still rely on that node's former promises, and a
+//! new node with the same id would break them. A refused node is sent an error that says what to
+//! do, and remains idle.
+//!
+//! A node also reports which process it is, and how far its journal was when that process began
+//! (`transport/disks.rs`). If the journal then had less than the node had acknowledged, the node
+//! has an older copy of its disk, and is refused for good. A second process on a copy of the disk
+//! is refused for as long as the first one is in contact. `identity` in the core implements this
+//! rule. A node that starts sends nothing in its groups before its peers have checked it
+//! (`transport/clearance.rs`).
+//!
+//! A node that is not in the peer table is refused, too, but remembered for a while, so that
+//! `members` can list the nodes that wait to be added. The refusing node also asks its peers
+//! whether they know the caller. In this way a node that missed a membership change finds the
+//! current members. A node that is to join a cluster asks the addresses of `--join` which nodes
+//! there are. It need not be known there.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,22 +53,23 @@ use super::{
     frame,
     network::Stream,
     peer_rejection::{Cause, PeerRejection},
-    peer_table::{Claim, PeerTable, Standing, Told},
+    peer_table::{Claim, PeerInfo, PeerTable, Standing},
     reports::Reports,
 };
 
-/// The layout of frames, items and messages that this build speaks.
+/// The version of the layout of frames, items and messages in this build.
 pub(super) const PROTOCOL_VERSION: u32 = 3;
 
-/// Says that this port speaks this protocol, to whoever called by mistake.
+/// Marks a greeting of this protocol, so that other callers are recognized.
 const MAGIC: &str = "consensus-peer";
 
-/// A peer's greeting takes less than a kilobyte, its answer some more for each node that it lists,
-/// and a client's greeting some for the names of what it calls; whoever sends more is none of them.
+/// The greatest length of a greeting or an answer. A peer's greeting takes less than a kilobyte.
+/// Its answer takes a little more for each node that it lists, and a client's greeting for each
+/// operation that it names.
 const HELLO_BYTES_MAX: usize = 32 << 10;
 
-/// How long a peer may take to greet.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a peer may take to send its greeting.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The caller's first frame.
 #[derive(Debug, Serialize, Deserialize)]
@@ -71,40 +79,40 @@ struct Hello {
     cluster: String,
     from: NodeId,
     incarnation: u128,
-    /// Whom the caller wants; one that only looks may not know.
+    /// The node that the caller wants. A caller that only looks may not know its id.
     to: Option<NodeId>,
-    /// Where the caller listens, as others reach it.
+    /// The address at which other nodes reach the caller.
     #[serde(default)]
     address: Option<String>,
     #[serde(default)]
     wish: Wish,
-    /// What the caller knows beyond this version.
+    /// The caller's features beyond this version.
     features: Vec<String>,
 }
 
-/// What a caller wants.
+/// The purpose of a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Wish {
     /// To send frames, as a member.
     #[default]
     Link,
-    /// To know who is here, as anybody of the cluster may.
+    /// To find out which node this is. Any node of the cluster may do so.
     Look,
 }
 
-/// The answer.
+/// The answer to a greeting.
 #[derive(Debug, Serialize, Deserialize)]
 enum Welcome {
     Accepted {
         incarnation: u128,
-        /// The peers of the one that answers.
+        /// The peers of the node that answers.
         #[serde(default)]
-        peers: Vec<Told>,
-        /// What the one that answers knows beyond this version.
+        peers: Vec<PeerInfo>,
+        /// The features beyond this version of the node that answers.
         #[serde(default)]
         features: Vec<String>,
     },
-    Shown(Shown),
+    Shown(NodeInfo),
     Refused {
         reason: String,
         #[serde(default)]
@@ -112,38 +120,38 @@ enum Welcome {
     },
 }
 
-/// What a node shows to whoever looks.
+/// What a node reports to a caller that only looks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Shown {
+pub(crate) struct NodeInfo {
     pub(crate) node: NodeId,
-    /// Whether it takes part in a group.
+    /// Whether the node is a member of a group.
     pub(crate) is_member: bool,
     /// The groups that it hosts.
     pub(crate) groups: BTreeSet<GroupId>,
-    /// What replicates them there.
+    /// The protocols that replicate these groups on the node.
     #[serde(default)]
     pub(crate) protocols: BTreeMap<GroupId, String>,
-    /// The nodes that it knows, itself included.
-    pub(crate) peers: Vec<Told>,
-    /// What it knows beyond this version, and what its disk is.
+    /// The nodes that it knows, including itself.
+    pub(crate) peers: Vec<PeerInfo>,
+    /// Its features beyond this version, and the description of its disk.
     #[serde(default)]
     features: Vec<String>,
 }
 
-impl Shown {
-    /// Tells whether it runs the first release, which names no features.
+impl NodeInfo {
+    /// Tells whether the node runs the first release, which names no features.
     pub(crate) fn is_of_first_release(&self) -> bool {
         self.features.is_empty()
     }
 }
 
-/// Who this node is, and what it knows of its peers.
+/// The identity of this node, and what it knows about its peers.
 #[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) cluster: Arc<str>,
     pub(crate) node: NodeId,
     pub(crate) incarnation: u128,
-    /// Where it listens, as others reach it; `None` if it does not.
+    /// The address at which other nodes reach this one. `None` if it does not listen.
     pub(crate) address: Option<Arc<str>>,
     pub(crate) peer_table: PeerTable,
     pub(crate) failure_detector: FailureDetector,
@@ -153,27 +161,30 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Returns what this node names: what it knows, what its disk is, and whether it is in service.
+    /// Returns the features that this node names: those of its build, the description of its disk,
+    /// and whether it is in service.
     fn features(&self) -> Vec<String> {
         let in_service = self.clearance.is_given().then(|| IN_SERVICE.to_owned());
         Feature::own().into_iter().chain(self.reports.disks().own()).chain(in_service).collect()
     }
 
-    /// Checks that a peer is the one process of its node, with all that it ever acknowledged.
+    /// Checks that a peer is the only process of its node, and that its disk still has everything
+    /// that the node ever acknowledged.
     fn check_disk(&self, peer: NodeId, named: &[String]) -> Result<(), PeerRejection> {
         let (failure_detector, id) = (&self.failure_detector, peer.number());
-        let contact = (failure_detector.is_connected(peer), failure_detector.patience());
-        self.reports.disks().greet(peer, named, contact).map_err(|impostor| match impostor {
+        let contact = (failure_detector.is_connected(peer), failure_detector.silence_max());
+        let checked = self.reports.disks().check_greeting(peer, named, contact);
+        checked.map_err(|impostor| match impostor {
             Impostor::OldDisk { .. } => {
                 let reason = format!(
-                    "{peer} comes with an older copy of its disk ({impostor}), without votes and \
-                     entries that it promised to keep; give it back its newest data directory, or \
+                    "{peer} runs on an older copy of its disk ({impostor}), without votes and \
+                     entries that it had acknowledged; restore its newest data directory, or \
                      start a node with an empty one, a new --id and --join, and run `replace {id} \
                      NEW ADDRESS`"
                 );
                 PeerRejection::new(Cause::OldDisk, reason)
             }
-            Impostor::Copy => PeerRejection::new(Cause::Copy, running_already(peer)),
+            Impostor::Copy => PeerRejection::new(Cause::Copy, already_running_message(peer)),
         })
     }
 
@@ -191,8 +202,8 @@ impl Identity {
         }
     }
 
-    /// Says what a node that waits to be added waits for.
-    pub(crate) fn wanted(&self) -> String {
+    /// Returns the message that this node waits to be added to its cluster.
+    pub(crate) fn waiting_message(&self) -> String {
         let (cluster, id) = (&self.cluster, self.node.number());
         let address = self.address.as_deref().unwrap_or("ADDRESS");
         format!(
@@ -201,7 +212,7 @@ impl Identity {
         )
     }
 
-    /// Returns where nodes listen, this one and all that were not removed.
+    /// Returns the addresses of this node and of all others that were not removed.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let mut addresses = self.peer_table.reachable();
         if let Some(address) = self.address.as_deref() {
@@ -210,20 +221,20 @@ impl Identity {
         addresses
     }
 
-    /// Shows what everybody may know.
-    fn show(&self) -> Shown {
-        let told = |(node, address)| Told { node, address, incarnation: None };
-        let peers = self.addresses().into_iter().map(told).collect();
+    /// Returns what any caller may know.
+    fn node_info(&self) -> NodeInfo {
+        let peer_info = |(node, address)| PeerInfo { node, address, incarnation: None };
+        let peers = self.addresses().into_iter().map(peer_info).collect();
         let is_member = self.peer_table.standing() == Standing::Member;
         let (groups, protocols) = (self.peer_table.groups(), self.peer_table.protocols());
-        Shown { node: self.node, is_member, groups, protocols, peers, features: self.features() }
+        NodeInfo { node: self.node, is_member, groups, protocols, peers, features: self.features() }
     }
 
-    /// Checks that a node that was found elsewhere is no other process of this one.
-    pub(super) fn check_other(&self, shown: &Shown) -> Result<(), PeerRejection> {
-        let is_this = self.reports.disks().is_this(&shown.features);
-        if shown.node == self.node && is_this != Some(true) {
-            return Err(PeerRejection::of_this(Cause::Copy, running_already(self.node)));
+    /// Checks that the node that was found at an address is not another process of this node.
+    pub(super) fn check_not_a_copy(&self, info: &NodeInfo) -> Result<(), PeerRejection> {
+        let is_this = self.reports.disks().is_this(&info.features);
+        if info.node == self.node && is_this != Some(true) {
+            return Err(PeerRejection::by_peer(Cause::Copy, already_running_message(self.node)));
         }
         Ok(())
     }
@@ -244,69 +255,70 @@ pub(super) async fn receive<R>(stream: &mut R, bytes_max: usize) -> io::Result<B
 where
     R: AsyncRead + Unpin,
 {
-    let body = timeout(PATIENCE, frame::read(stream, bytes_max)).await??;
+    let body = timeout(GREETING_TIMEOUT, frame::read(stream, bytes_max)).await??;
     body.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
 pub(super) fn parse<M: for<'de> Deserialize<'de>>(body: &[u8]) -> io::Result<M> {
-    rmp_serde::from_slice(body)
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the first frame is no greeting"))
+    let reason = "the first frame is not a greeting";
+    rmp_serde::from_slice(body).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, reason))
 }
 
 /// Greets `peer` as the caller.
 ///
 /// # Errors
-/// [`PeerRejection`] within the error when either side will not talk, and whatever the socket says.
+/// [`PeerRejection`] within the error if one of the nodes refuses the other, and any error of the
+/// socket.
 pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId) -> io::Result<()> {
     send(&mut stream.write, &identity.greeting(Some(peer), Wish::Link)).await?;
     match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
         Welcome::Accepted { incarnation, peers, features } => {
             let answering = Claim { node: peer, incarnation, address: None };
-            identity.peer_table.identify(&answering).map_err(PeerRejection::into_io)?;
+            identity.peer_table.check_member(&answering).map_err(PeerRejection::into_io)?;
             identity.check_disk(peer, &features).map_err(PeerRejection::into_io)?;
-            identity.peer_table.introduce(peers);
-            identity.features.note(peer, &features);
-            identity.clearance.note(peer, &features);
+            identity.peer_table.add_reported_peers(peers);
+            identity.features.record_features(peer, &features);
+            identity.clearance.record_features(peer, &features);
             Ok(())
         }
-        Welcome::Refused { reason, cause } => Err(PeerRejection::of_this(cause, reason).into_io()),
-        Welcome::Shown(_) => Err(unasked()),
+        Welcome::Refused { reason, cause } => Err(PeerRejection::by_peer(cause, reason).into_io()),
+        Welcome::Shown(_) => Err(unexpected_answer()),
     }
 }
 
-/// Asks who is there and whom it knows.
+/// Asks a node for its id and for the nodes that it knows.
 ///
 /// # Errors
 /// As [`call`].
-pub(super) async fn look(stream: &mut Stream, identity: &Identity) -> io::Result<Shown> {
+pub(super) async fn query_node(stream: &mut Stream, identity: &Identity) -> io::Result<NodeInfo> {
     send(&mut stream.write, &identity.greeting(None, Wish::Look)).await?;
     match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
-        Welcome::Shown(shown) => Ok(shown),
-        Welcome::Refused { reason, cause } => Err(PeerRejection::of_this(cause, reason).into_io()),
-        Welcome::Accepted { .. } => Err(unasked()),
+        Welcome::Shown(info) => Ok(info),
+        Welcome::Refused { reason, cause } => Err(PeerRejection::by_peer(cause, reason).into_io()),
+        Welcome::Accepted { .. } => Err(unexpected_answer()),
     }
 }
 
-fn unasked() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the answer is to another greeting")
+fn unexpected_answer() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the answer does not match the greeting")
 }
 
-/// Who calls.
+/// The kinds of callers.
 pub(super) enum Caller {
-    /// A peer, which has been welcomed.
+    /// A peer, which has been accepted.
     Peer(NodeId),
-    /// A node that wanted to know who is here, and was told.
-    Looker,
+    /// A node that only wanted to look, and has been answered.
+    Query,
     /// A client with this greeting, which has not been answered.
     Client(Bytes),
 }
 
-/// Answers a caller if it is a node; returns who it is.
+/// Answers a caller if it is a node. Returns which kind of caller it is.
 ///
 /// # Errors
 /// As [`call`].
 pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Result<Caller> {
-    /// What every greeting has.
+    /// The field that every greeting has.
     #[derive(Deserialize)]
     struct Opening {
         magic: String,
@@ -317,73 +329,76 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
     }
     let hello: Hello = parse(&body)?;
     let (peer, wish, named) = (hello.from, hello.wish, hello.features.clone());
-    if let Err(exclusion) = judge(hello, identity) {
-        let PeerRejection { cause, reason, .. } = exclusion.clone();
+    if let Err(rejection) = check_hello(hello, identity) {
+        let PeerRejection { cause, reason, .. } = rejection.clone();
         send(&mut stream.write, &Welcome::Refused { reason, cause }).await?;
-        return Err(exclusion.into_io());
+        return Err(rejection.into_io());
     }
     match wish {
         Wish::Link => {
-            identity.features.note(peer, &named);
-            let (incarnation, peers) = (identity.incarnation, identity.peer_table.tell());
-            let accepted = Welcome::Accepted { incarnation, peers, features: identity.features() };
+            identity.features.record_features(peer, &named);
+            let accepted = Welcome::Accepted {
+                incarnation: identity.incarnation,
+                peers: identity.peer_table.peers_to_report(),
+                features: identity.features(),
+            };
             send(&mut stream.write, &accepted).await?;
             Ok(Caller::Peer(peer))
         }
         Wish::Look => {
-            send(&mut stream.write, &Welcome::Shown(identity.show())).await?;
-            Ok(Caller::Looker)
+            send(&mut stream.write, &Welcome::Shown(identity.node_info())).await?;
+            Ok(Caller::Query)
         }
     }
 }
 
-/// Says that two processes are one node.
-fn running_already(node: NodeId) -> String {
+/// Returns the message that two processes run as the same node.
+fn already_running_message(node: NodeId) -> String {
     format!(
-        "{node} is running already: two processes with copies of one data directory would both vote; \
-         stop one of them"
+        "{node} is running already: two processes with copies of one data directory would both \
+         vote; stop one of them"
     )
 }
 
-fn judge(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
+fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
     let node = identity.node;
-    let mistaken = |reason: String| Err(PeerRejection::new(Cause::Mistaken, reason));
+    let reject = |reason: String| Err(PeerRejection::new(Cause::Mistaken, reason));
     if hello.magic != MAGIC {
-        return mistaken("the caller speaks another protocol".to_owned());
+        return reject("the caller speaks another protocol".to_owned());
     }
     if hello.version != PROTOCOL_VERSION {
-        return mistaken(format!(
+        return reject(format!(
             "{} speaks version {} of the protocol and {node} speaks {PROTOCOL_VERSION}; run the \
              same release on both",
             hello.from, hello.version
         ));
     }
     if *hello.cluster != *identity.cluster {
-        return mistaken(format!(
+        return reject(format!(
             "{} belongs to cluster {:?} and {node} to {:?}; check --cluster and --peers",
             hello.from, hello.cluster, identity.cluster
         ));
     }
     if let Some(wanted) = hello.to.filter(|wanted| *wanted != node) {
-        return mistaken(format!(
-            "{} wanted {wanted}, but this is {node}; check --peers",
+        return reject(format!(
+            "{} called {wanted}, but this is {node}; check --peers",
             hello.from
         ));
     }
     if hello.from == node && identity.reports.disks().is_this(&hello.features) == Some(false) {
-        return Err(PeerRejection::new(Cause::Copy, running_already(node)));
+        return Err(PeerRejection::new(Cause::Copy, already_running_message(node)));
     }
     let claim = Claim { node: hello.from, incarnation: hello.incarnation, address: hello.address };
     match hello.wish {
         Wish::Link => {
             if let Standing::OldDisk(reason) = identity.peer_table.standing() {
-                return mistaken(reason);
+                return reject(reason);
             }
-            identity.peer_table.identify(&claim)?;
+            identity.peer_table.check_member(&claim)?;
             identity.check_disk(claim.node, &hello.features)?;
-            identity.peer_table.locate(&claim);
+            identity.peer_table.update_address(&claim);
             Ok(())
         }
-        Wish::Look => identity.peer_table.consider(&claim),
+        Wish::Look => identity.peer_table.check_applicant(&claim),
     }
 }

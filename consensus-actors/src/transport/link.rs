@@ -1,4 +1,4 @@
-//! The link to one peer: connects, reconnects, and writes one frame for all that waits.
+//! The link to one peer: connects, reconnects, and writes all waiting items as one frame.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::{
-    clearance::EARLY,
+    clearance::SENT_BEFORE_CLEARANCE,
     features::Feature,
     frame,
     handshake::{self, Identity},
@@ -22,48 +22,48 @@ use super::{
     peer_table::Standing,
     queue::Queue,
 };
-use crate::abort::AbortOnPanic;
+use crate::{abort::AbortOnPanic, runtime};
 
-/// Something waits for the peer.
-pub(crate) struct Look;
+/// Items wait for the peer.
+pub(crate) struct ItemsWaiting;
 
-impl Message for Look {
+impl Message for ItemsWaiting {
     type Result = ();
 }
 
-/// The peer listens elsewhere from now on.
-pub(super) struct Move(pub(super) String);
+/// The peer has a new address.
+pub(super) struct ChangeAddress(pub(super) String);
 
-impl Message for Move {
+impl Message for ChangeAddress {
     type Result = ();
 }
 
-/// The peer is nobody's concern any more.
+/// The link is no longer needed.
 pub(super) struct Close;
 
 impl Message for Close {
     type Result = ();
 }
 
-/// An occasion to say that this node is here.
-struct Sign;
+/// Time to send an empty frame, if nothing else was sent.
+struct KeepAlive;
 
-impl Message for Sign {
+impl Message for KeepAlive {
     type Result = ();
 }
 
-/// The pause before the first attempt to reconnect, and the longest.
+/// The pause before an attempt to reconnect: the first, and the longest.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
 /// The pause after a refusal that only an operator can change.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
-/// How long a frame may take to be written. A peer that reads nothing for so long is not there, and
-/// its connection is closed: what waits for it is better lost than kept.
-const WRITE_PATIENCE: Duration = Duration::from_secs(10);
+/// How long writing a frame may take. If a peer reads nothing for so long, its connection is
+/// closed, and the waiting items are dropped.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a connection attempt may take.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The actor of the connection to one peer.
 pub(crate) struct Link {
@@ -76,22 +76,22 @@ pub(crate) struct Link {
     outage: Outage,
     queue: Arc<Queue>,
     connection: Connection,
-    /// Whether anything was written since the last occasion to give a sign of life.
-    has_spoken: bool,
+    /// Whether anything was written since the last [`KeepAlive`].
+    has_written: bool,
     backoff: Duration,
-    /// Counts connections: what a former one reports does not concern the present one.
+    /// The number of the current connection. Events of a former connection are ignored.
     generation: u64,
 }
 
 enum Connection {
     Down,
-    /// Nothing is being written; here is the stream and the buffer of the last frame.
+    /// Nothing is being written. Has the stream, and the buffer of the last frame.
     Idle(Box<dyn AsyncWrite + Send + Unpin>, Vec<u8>),
     Writing,
 }
 
 impl Link {
-    /// Starts the link to `peer`, which listens on `address`; what is for it waits in `queue`.
+    /// Starts the link to `peer`, which listens on `address`. Items for the peer wait in `queue`.
     pub(crate) fn launch(
         network: Arc<dyn Network>,
         identity: Identity,
@@ -107,7 +107,7 @@ impl Link {
             outage: Outage::begin(),
             queue,
             connection: Connection::Down,
-            has_spoken: false,
+            has_written: false,
             backoff: BACKOFF.0,
             generation: 0,
         }
@@ -117,13 +117,14 @@ impl Link {
     fn connect(&mut self, ctx: &mut Context<Self>) {
         self.generation += 1;
         let (identity, peer) = (self.identity.clone(), self.peer);
-        // One that does not answer where it did may listen elsewhere.
+        // If the peer does not answer at its last address, its other possible addresses are tried
+        // in turn.
         let mut addresses = identity.peer_table.addresses(peer);
         let address = match addresses.len() {
             0 => self.address.clone(),
             known => addresses.swap_remove(self.attempts % known),
         };
-        let dialing = timeout(CONNECT_PATIENCE, self.network.dial(&address));
+        let dialing = timeout(CONNECT_TIMEOUT, self.network.dial(&address));
         let connect = async move {
             let mut stream = dialing.await??;
             handshake::call(&mut stream, &identity, peer).await?;
@@ -138,25 +139,25 @@ impl Link {
                 Ok(stream) => link.on_connected(stream, &address, ctx),
                 Err(error) => {
                     link.attempts += 1;
-                    link.on_missed(&address, &error);
+                    link.on_unreachable(&address, &error);
                     link.on_lost(&error, ctx);
                 }
             }
         }));
     }
 
-    /// Notes that the peer cannot be reached, if that is why there is no connection, and says so
-    /// once.
-    fn on_missed(&mut self, address: &str, error: &io::Error) {
+    /// Records that the peer cannot be reached, and logs each reason once. Does nothing if the peer
+    /// was reached and one of the nodes refused the other.
+    fn on_unreachable(&mut self, address: &str, error: &io::Error) {
         if PeerRejection::find(error).is_some() {
             return;
         }
-        self.identity.clearance.missed(self.peer);
-        self.identity.peer_table.missed(self.peer);
-        if self.outage.is_news(format!("{address}: {error}")) {
+        self.identity.clearance.record_unreachable(self.peer);
+        self.identity.peer_table.record_unreachable(self.peer);
+        if self.outage.should_log(format!("{address}: {error}")) {
             tracing::warn!(
                 node = %self.identity.node, peer = %self.peer, %address, %error,
-                "the peer cannot be reached; it is called again until it answers"
+                "the peer cannot be reached; this node tries again until it answers"
             );
         }
     }
@@ -164,25 +165,25 @@ impl Link {
     fn on_connected(&mut self, stream: Stream, address: &str, ctx: &mut Context<Self>) {
         let _guard = AbortOnPanic("link");
         let Identity { node, peer_table, .. } = &self.identity;
-        if self.outage.was_told() {
-            tracing::info!(%node, peer = %self.peer, %address, "the peer is reached again");
+        if self.outage.has_logged() {
+            tracing::info!(%node, peer = %self.peer, %address, "the peer can be reached again");
         } else {
             tracing::debug!(%node, peer = %self.peer, "connected");
         }
         (self.backoff, self.attempts) = (BACKOFF.0, 0);
-        peer_table.connected(self.peer, address);
-        self.identity.clearance.answered(self.peer, None, peer_table);
-        self.identity.failure_detector.reached(self.peer, true);
+        peer_table.record_connected(self.peer, address);
+        self.identity.clearance.record_answer(self.peer, None, peer_table);
+        self.identity.failure_detector.record_link(self.peer, true);
         self.queue.open();
         let Stream { read, write } = stream;
         self.connection = Connection::Idle(write, Vec::new());
-        self.watch(read, ctx);
-        // The peer hears at once that this node is here.
+        self.watch_for_end(read, ctx);
+        // This first frame shows the peer that the node is running.
         self.write(ctx);
     }
 
-    /// The peer sends nothing here: what can be read is the end of the connection.
-    fn watch(&self, mut read: impl AsyncRead + Unpin + 'static, ctx: &mut Context<Self>) {
+    /// Waits for the end of the connection. The peer sends nothing on it.
+    fn watch_for_end(&self, mut read: impl AsyncRead + Unpin + 'static, ctx: &mut Context<Self>) {
         let generation = self.generation;
         let end = async move {
             match read.read(&mut [0]).await {
@@ -201,18 +202,19 @@ impl Link {
         let _guard = AbortOnPanic("link");
         let (node, peer) = (self.identity.node, self.peer);
         let refusal = PeerRejection::find(error);
-        // What is repeated at every attempt is said once; and who waits to be added knows why.
+        // A refusal that repeats at every attempt is logged once. A node that waits to be added
+        // does not log it, since it has already logged what it waits for.
         let peer_table = &self.identity.peer_table;
         let waits = refusal.is_some_and(|refusal| refusal.cause == Cause::Unknown)
             && peer_table.standing() == Standing::Waiting;
-        if refusal.is_some_and(|refusal| peer_table.refused(peer, refusal)) && !waits {
+        if refusal.is_some_and(|refusal| peer_table.record_refusal(peer, refusal)) && !waits {
             tracing::error!(%node, %peer, reason = %error, "refused");
         } else {
             tracing::debug!(%node, %peer, %error, "not connected");
         }
         if let Some(refusal) = refusal {
-            self.identity.clearance.answered(peer, Some(refusal), peer_table);
-            if refusal.is_theirs && refusal.cause == Cause::OldDisk {
+            self.identity.clearance.record_answer(peer, Some(refusal), peer_table);
+            if refusal.is_by_peer && refusal.cause == Cause::OldDisk {
                 peer_table.retire(&refusal.reason);
             }
         }
@@ -222,7 +224,7 @@ impl Link {
         self.connection = Connection::Down;
         self.generation += 1;
         self.queue.close();
-        self.identity.failure_detector.reached(peer, false);
+        self.identity.failure_detector.record_link(peer, false);
         let is_final = refusal.is_some_and(|refusal| match refusal.cause {
             Cause::Wiped | Cause::Removed | Cause::OldDisk => true,
             Cause::Mistaken | Cause::Unknown | Cause::Copy => false,
@@ -231,23 +233,25 @@ impl Link {
         self.backoff = (self.backoff * 2).min(BACKOFF.1);
         let generation = self.generation;
         ctx.spawn(sleep(pause).into_actor(self).map(move |(), link, ctx| {
-            // A peer that has moved is called without waiting.
+            // If the peer has moved, a newer attempt was made without this pause.
             if link.generation == generation {
                 link.connect(ctx);
             }
         }));
     }
 
-    /// Writes what waits, unless something is being written; what waits then goes next.
+    /// Writes the waiting items, unless a frame is being written. In that case they go into the
+    /// next frame.
     fn write_waiting(&mut self, ctx: &mut Context<Self>) {
-        // Until the peers have judged this node's disk, all else waits.
-        let kind = (!self.identity.clearance.is_given()).then_some(EARLY);
+        // Until the peers have checked this node's disk, only items of this kind are sent.
+        let kind = (!self.identity.clearance.is_given()).then_some(SENT_BEFORE_CLEARANCE);
         if matches!(self.connection, Connection::Idle(..)) && self.queue.has_waiting(kind) {
             self.write(ctx);
         }
     }
 
-    /// Writes one frame with what waits, as much as fits; an empty one is a sign of life.
+    /// Writes one frame with as many waiting items as fit. An empty frame shows that this node is
+    /// running.
     fn write(&mut self, ctx: &mut Context<Self>) {
         let _guard = AbortOnPanic("link");
         let Connection::Idle(mut stream, mut frame) =
@@ -255,22 +259,23 @@ impl Link {
         else {
             unreachable!("only an idle connection is written to");
         };
-        self.has_spoken = true;
+        self.has_written = true;
         frame.clear();
         frame::begin(&mut frame);
         match self.identity.clearance.is_given() {
             true => self.queue.fill(&mut frame),
-            false => self.queue.fill_with(EARLY, &mut frame),
+            false => self.queue.fill_with(SENT_BEFORE_CLEARANCE, &mut frame),
         }
-        // Last: it tells of records that what stands before it rests on.
+        // The report comes last, so that its count of durable batches includes all that the items
+        // before it depend on.
         if self.identity.features.has(self.peer, Feature::Reports) == Some(true) {
-            self.identity.reports.put(&mut frame);
+            self.identity.reports.append_to(&mut frame);
         }
         frame::finish(&mut frame);
 
         let generation = self.generation;
         let write = async move {
-            timeout(WRITE_PATIENCE, stream.write_all(&frame)).await??;
+            timeout(WRITE_TIMEOUT, stream.write_all(&frame)).await??;
             io::Result::Ok((stream, frame))
         };
         ctx.spawn(write.into_actor(self).map(move |written, link, ctx| {
@@ -292,56 +297,59 @@ impl Actor for Link {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        if !runtime::is_running() {
+            return;
+        }
         self.connect(ctx);
         let (link, clearance) = (ctx.address().downgrade(), self.identity.clearance.clone());
         actix_rt::spawn(async move {
             clearance.given().await;
             if let Some(link) = link.upgrade() {
-                link.do_send(Look);
+                link.do_send(ItemsWaiting);
             }
         });
-        // A task of its own: an actor's own timers wait until its mailbox is empty.
+        // This is a task of its own, since an actor's timers wait until its mailbox is empty.
         let (link, pause) =
-            (ctx.address().downgrade(), self.identity.failure_detector.sign_every());
+            (ctx.address().downgrade(), self.identity.failure_detector.keep_alive_interval());
         actix_rt::spawn(async move {
             loop {
                 sleep(pause).await;
                 let Some(link) = link.upgrade() else { return };
-                link.do_send(Sign);
+                link.do_send(KeepAlive);
             }
         });
     }
 }
 
-impl Handler<Look> for Link {
+impl Handler<ItemsWaiting> for Link {
     type Result = ();
 
-    fn handle(&mut self, _: Look, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: ItemsWaiting, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("link");
         self.write_waiting(ctx);
     }
 }
 
-impl Handler<Sign> for Link {
+impl Handler<KeepAlive> for Link {
     type Result = ();
 
-    fn handle(&mut self, _: Sign, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: KeepAlive, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("link");
-        if !std::mem::take(&mut self.has_spoken) && matches!(self.connection, Connection::Idle(..))
+        if !std::mem::take(&mut self.has_written) && matches!(self.connection, Connection::Idle(..))
         {
             self.write(ctx);
-            self.has_spoken = false;
+            self.has_written = false;
         }
     }
 }
 
-impl Handler<Move> for Link {
+impl Handler<ChangeAddress> for Link {
     type Result = ();
 
-    fn handle(&mut self, Move(address): Move, ctx: &mut Self::Context) {
+    fn handle(&mut self, ChangeAddress(address): ChangeAddress, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("link");
         (self.address, self.backoff, self.attempts) = (address, BACKOFF.0, 0);
-        // A connection that stands is one to the node itself, wherever that listens now.
+        // An existing connection remains valid: it leads to the peer, whatever its address is now.
         if matches!(self.connection, Connection::Down) {
             self.connect(ctx);
         }
@@ -354,7 +362,7 @@ impl Handler<Close> for Link {
     fn handle(&mut self, _: Close, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("link");
         self.queue.close();
-        self.identity.failure_detector.reached(self.peer, false);
+        self.identity.failure_detector.record_link(self.peer, false);
         ctx.stop();
     }
 }

@@ -1,4 +1,4 @@
-//! The links to all peers: they come and go as the peer table does.
+//! The links to all peers. They are created and closed as the peer table changes.
 
 use std::{
     collections::BTreeMap,
@@ -13,62 +13,62 @@ use tokio::time::{Instant, sleep_until};
 use super::{
     Dispatch, FailureDetector, Item,
     handshake::Identity,
-    link::{Close, Link, Look, Move},
+    link::{ChangeAddress, Close, ItemsWaiting, Link},
     network::Network,
     queue::Queue,
 };
 use crate::sync::lock;
 
-/// How long a link outlives its peer's place in The peer table: the leader has to tell a member
-/// that it was removed.
+/// How long a link stays open after its peer was removed from the peer table. The leader still has
+/// to inform the peer of its removal.
 const LINGER: Duration = Duration::from_secs(10);
 
 /// The links to all peers.
 #[derive(Clone, Default)]
-pub(crate) struct Links(Arc<Mutex<BTreeMap<NodeId, Way>>>);
+pub(crate) struct Links(Arc<Mutex<BTreeMap<NodeId, Route>>>);
 
-/// How items get to a peer.
-enum Way {
-    /// By a connection.
-    Line(Line),
-    /// At once: the peer is in this process.
-    Within { from: NodeId, dispatch: Dispatch },
+/// How items are sent to a peer.
+enum Route {
+    /// Over a connection.
+    Link(LinkEntry),
+    /// Directly, since the peer is in this process.
+    InProcess { from: NodeId, dispatch: Dispatch },
 }
 
-/// A link, and until when it lasts.
-struct Line {
+/// A link, and when it is to be closed.
+struct LinkEntry {
     link: Addr<Link>,
     queue: Arc<Queue>,
     address: String,
-    until: Option<Instant>,
+    close_at: Option<Instant>,
 }
 
 impl Links {
-    /// Makes the links of `from` to nodes of the same process, by what each knows of its peers.
-    pub(crate) fn within(from: NodeId, nodes: &BTreeMap<NodeId, FailureDetector>) -> Self {
+    /// Creates the links of `from` to the other nodes of the same process.
+    pub(crate) fn in_process(from: NodeId, nodes: &BTreeMap<NodeId, FailureDetector>) -> Self {
         let others = nodes.iter().filter(|(peer, _)| **peer != from);
-        let ways = others.map(|(peer, failure_detector)| {
-            (*peer, Way::Within { from, dispatch: failure_detector.dispatch() })
+        let routes = others.map(|(peer, failure_detector)| {
+            (*peer, Route::InProcess { from, dispatch: failure_detector.dispatch() })
         });
-        Self(Arc::new(Mutex::new(ways.collect())))
+        Self(Arc::new(Mutex::new(routes.collect())))
     }
 
     /// Sends items to a peer; they may be lost.
     pub(crate) fn send(&self, to: NodeId, items: Vec<Item>) {
         match lock(&self.0).get(&to) {
-            Some(Way::Line(line)) => {
-                if line.queue.push(items) {
-                    line.link.do_send(Look);
+            Some(Route::Link(entry)) => {
+                if entry.queue.push(items) {
+                    entry.link.do_send(ItemsWaiting);
                 }
             }
-            Some(Way::Within { from, dispatch }) => {
-                dispatch.hand_out(*from, items).expect("what was encoded here decodes here");
+            Some(Route::InProcess { from, dispatch }) => {
+                dispatch.deliver_items(*from, items).expect("what was encoded here decodes here");
             }
             None => tracing::debug!(%to, "no link to this node"),
         }
     }
 
-    /// Starts and ends links as the peer table asks, until the task is dropped.
+    /// Creates and closes links as the peer table changes, until the task is dropped.
     pub(crate) async fn follow(self, network: Arc<dyn Network>, identity: Identity) {
         loop {
             let next = self.sync(&network, &identity);
@@ -86,18 +86,18 @@ impl Links {
         }
     }
 
-    /// Brings the links in line with the peer table; returns when the next one is to end.
+    /// Updates the links from the peer table. Returns when the next link is to be closed.
     pub(crate) fn sync(&self, network: &Arc<dyn Network>, identity: &Identity) -> Option<Instant> {
         let (wanted, now) = (identity.peer_table.reachable(), Instant::now());
-        let mut lines = lock(&self.0);
+        let mut routes = lock(&self.0);
         for (peer, address) in &wanted {
-            match lines.get_mut(peer) {
-                Some(Way::Within { .. }) => {}
-                Some(Way::Line(line)) => {
-                    line.until = None;
-                    if line.address != *address {
-                        line.address.clone_from(address);
-                        line.link.do_send(Move(address.clone()));
+            match routes.get_mut(peer) {
+                Some(Route::InProcess { .. }) => {}
+                Some(Route::Link(entry)) => {
+                    entry.close_at = None;
+                    if entry.address != *address {
+                        entry.address.clone_from(address);
+                        entry.link.do_send(ChangeAddress(address.clone()));
                     }
                 }
                 None => {
@@ -106,26 +106,26 @@ impl Links {
                     let waiting = Arc::clone(&queue);
                     let link = Link::launch(network, identity, (*peer, address.clone()), waiting);
                     let address = address.clone();
-                    let line = Line { link, queue, address, until: None };
-                    lines.insert(*peer, Way::Line(line));
+                    let entry = LinkEntry { link, queue, address, close_at: None };
+                    routes.insert(*peer, Route::Link(entry));
                 }
             }
         }
-        lines.retain(|peer, way| {
-            let Way::Line(line) = way else { return true };
+        routes.retain(|peer, route| {
+            let Route::Link(entry) = route else { return true };
             if wanted.contains_key(peer) {
                 return true;
             }
-            let until = *line.until.get_or_insert(now + LINGER);
-            if until <= now {
-                line.link.do_send(Close);
+            let close_at = *entry.close_at.get_or_insert(now + LINGER);
+            if close_at <= now {
+                entry.link.do_send(Close);
             }
-            until > now
+            close_at > now
         });
-        let until = |way: &Way| match way {
-            Way::Line(line) => line.until,
-            Way::Within { .. } => None,
+        let close_at = |route: &Route| match route {
+            Route::Link(entry) => entry.close_at,
+            Route::InProcess { .. } => None,
         };
-        lines.values().filter_map(until).min()
+        routes.values().filter_map(close_at).min()
     }
 }

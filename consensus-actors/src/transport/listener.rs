@@ -1,4 +1,5 @@
-//! The peer port: accepts, greets, reads frames, and hands their items to the groups.
+//! The peer port: accepts connections, answers greetings, reads frames, and passes their items to
+//! the groups.
 
 use std::{
     collections::BTreeMap,
@@ -21,7 +22,7 @@ use tokio::{
 use super::{
     Dispatch, FRAME_BYTES_MAX,
     client_handshake::{self, Ground, Refusal},
-    external_client::{ClientAcceptor, ClientConnection, GUESTS_MAX},
+    external_client::{CLIENTS_MAX, ClientAcceptor, ClientConnection},
     frame,
     handshake::{self, Caller, Identity},
     network::{Incoming, Stream},
@@ -29,19 +30,22 @@ use super::{
 };
 use crate::sync::lock;
 
-/// Connections at a time of peers and of who has not greeted yet; a cluster has one a peer, and a
-/// stranger must not take all of the memory. Clients leave their place to others once greeted.
+/// The greatest number of connections from peers and from callers that have not greeted yet. A
+/// cluster needs one for each peer, and unknown callers must not use up the memory. A client gives
+/// its place back after its greeting.
 const CONNECTIONS_MAX: usize = 64;
 
-/// The connection by which each peer came last.
+/// The latest connection from each peer.
 ///
-/// An older one ends when its sender is dropped: a peer has one link to this node, so whoever calls
-/// again has lost it. A machine that lost power cannot say so, and nobody else would ever tell.
+/// An older connection is closed when its sender is dropped. A peer has only one link to this node,
+/// so a peer that connects again has lost its former connection. If the peer's machine lost power,
+/// nothing else would show this.
 #[derive(Clone, Default)]
-struct Latest(Arc<Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>>);
+struct LatestConnections(Arc<Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>>);
 
-impl Latest {
-    /// Ends the peer's former connection; what is returned resolves when the next one comes.
+impl LatestConnections {
+    /// Closes the peer's former connection. The returned receiver is ready when the peer connects
+    /// again.
     fn replace(&self, peer: NodeId) -> oneshot::Receiver<Infallible> {
         let (latest, replaced) = oneshot::channel();
         lock(&self.0).insert(peer, latest);
@@ -49,24 +53,24 @@ impl Latest {
     }
 }
 
-/// What callers were refused for lately.
+/// The reasons for which callers were refused lately, each with the time when it was logged.
 #[derive(Clone, Default)]
-struct Exclusions(Arc<Mutex<BTreeMap<String, Instant>>>);
+struct LoggedRefusals(Arc<Mutex<BTreeMap<String, Instant>>>);
 
-/// How long an exclusion is not said again, and how many are remembered.
-const REPEATED_AFTER: Duration = Duration::from_secs(60);
-const EXCLUSIONS_MAX: usize = 64;
+/// How long a refusal is not logged again, and how many refusals are remembered.
+const LOG_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const LOGGED_REFUSALS_MAX: usize = 64;
 
-impl Exclusions {
-    /// Tells whether an exclusion was not said lately, and notes that it is.
-    fn is_news(&self, exclusion: &PeerRejection) -> bool {
-        let mut said = lock(&self.0);
-        said.retain(|_, at| at.elapsed() < REPEATED_AFTER);
-        let is_news = !said.contains_key(&exclusion.reason);
-        if is_news && said.len() < EXCLUSIONS_MAX {
-            said.insert(exclusion.reason.clone(), Instant::now());
+impl LoggedRefusals {
+    /// Tells whether a refusal was not logged lately, and records that it is logged.
+    fn should_log(&self, rejection: &PeerRejection) -> bool {
+        let mut logged = lock(&self.0);
+        logged.retain(|_, at| at.elapsed() < LOG_AGAIN_AFTER);
+        let should_log = !logged.contains_key(&rejection.reason);
+        if should_log && logged.len() < LOGGED_REFUSALS_MAX {
+            logged.insert(rejection.reason.clone(), Instant::now());
         }
-        is_news
+        should_log
     }
 }
 
@@ -75,60 +79,61 @@ pub(crate) async fn listen(
     mut incoming: impl Incoming,
     identity: Identity,
     dispatch: Dispatch,
-    reception: Arc<dyn ClientAcceptor>,
+    acceptor: Arc<dyn ClientAcceptor>,
 ) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let port = Port {
         identity,
         dispatch,
-        latest: Latest::default(),
-        exclusions: Exclusions::default(),
-        reception,
+        latest: LatestConnections::default(),
+        logged_refusals: LoggedRefusals::default(),
+        acceptor,
         answers: Arc::default(),
     };
     loop {
         let (stream, address) = match poll_fn(|cx| incoming.poll_accept(cx)).await {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of file descriptors, say: accepting at once again would only spin.
+                // The process may be out of file descriptors. Accepting again at once would loop
+                // without a pause.
                 tracing::warn!(%error, "cannot accept a connection on the peer port");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            tracing::warn!(%address, "connection closed: {CONNECTIONS_MAX} are open already");
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
+            tracing::warn!(%address, "connection closed: {CONNECTIONS_MAX} are already open");
             continue;
         };
         let port = port.clone();
         actix_rt::spawn(async move {
-            port.serve(stream, address, place).await;
+            port.serve(stream, address, permit).await;
         });
     }
 }
 
-/// What all connections share.
+/// The data that all connections share.
 #[derive(Clone)]
 struct Port {
     identity: Identity,
     dispatch: Dispatch,
-    latest: Latest,
-    exclusions: Exclusions,
-    reception: Arc<dyn ClientAcceptor>,
-    /// Bytes that wait to be written to all clients.
+    latest: LatestConnections,
+    logged_refusals: LoggedRefusals,
+    acceptor: Arc<dyn ClientAcceptor>,
+    /// The bytes that wait to be written to all clients.
     answers: Arc<AtomicUsize>,
 }
 
 impl Port {
-    /// Serves one connection to its end, and says why it ended if that was not the peer's wish.
-    async fn serve(&self, mut stream: Stream, address: SocketAddr, place: OwnedSemaphorePermit) {
+    /// Serves one connection to its end. Logs why it ended, unless the peer closed it.
+    async fn serve(&self, mut stream: Stream, address: SocketAddr, permit: OwnedSemaphorePermit) {
         let node = self.identity.node;
         let caller = match handshake::answer(&mut stream, &self.identity).await {
             Ok(caller) => caller,
             Err(reason) => {
-                // One that is refused calls again and again.
+                // A refused caller tries again and again, so the refusal is not logged each time.
                 if PeerRejection::find(&reason)
-                    .is_none_or(|exclusion| self.exclusions.is_news(exclusion))
+                    .is_none_or(|rejection| self.logged_refusals.should_log(rejection))
                 {
                     tracing::warn!(%node, %address, %reason, "connection closed before the handshake");
                 }
@@ -137,24 +142,24 @@ impl Port {
         };
         let peer = match caller {
             Caller::Peer(peer) => peer,
-            Caller::Looker => return,
+            Caller::Query => return,
             Caller::Client(greeting) => {
-                drop(place);
-                return self.receive(stream, address, &greeting).await;
+                drop(permit);
+                return self.serve_client(stream, address, &greeting).await;
             }
         };
         let replaced = self.latest.replace(peer);
-        // Another process may have taken the place of the one that was heard.
-        self.identity.failure_detector.left(peer);
+        // The connection may be from a new process of the peer.
+        self.identity.failure_detector.record_disconnect(peer);
         let ended = tokio::select! {
             biased;
             _ = replaced => {
-                tracing::debug!(%node, %peer, "the peer came by another connection");
+                tracing::debug!(%node, %peer, "the peer opened another connection");
                 return;
             }
             ended = self.read_frames(&mut stream.read, peer) => ended,
         };
-        self.identity.failure_detector.left(peer);
+        self.identity.failure_detector.record_disconnect(peer);
         match ended {
             Ok(()) => tracing::debug!(%node, %peer, "the peer closed the connection"),
             Err(reason) if reason.kind() == io::ErrorKind::InvalidData => {
@@ -164,12 +169,12 @@ impl Port {
         }
     }
 
-    /// Serves a client that is no member to its end.
-    async fn receive(&self, mut stream: Stream, address: SocketAddr, greeting: &Bytes) {
+    /// Serves an external client to its end.
+    async fn serve_client(&self, mut stream: Stream, address: SocketAddr, greeting: &Bytes) {
         let node = self.identity.node;
-        let Some(_place) = self.reception.places().take() else {
-            let reason = format!("{node} has {GUESTS_MAX} clients, the most it takes; try later");
-            tracing::warn!(%node, %address, %reason, "a client is sent away");
+        let Some(_permit) = self.acceptor.client_limit().take() else {
+            let reason = format!("{node} has {CLIENTS_MAX} clients, its maximum; try again later");
+            tracing::warn!(%node, %address, %reason, "a client was refused");
             client_handshake::refuse(
                 &mut stream,
                 Refusal { ground: Ground::TooManyClients, reason },
@@ -183,7 +188,9 @@ impl Port {
             Err(reason) if reason.kind() == io::ErrorKind::InvalidData => {
                 tracing::warn!(%node, client = %address, %reason, "connection closed");
             }
-            Err(reason) => tracing::debug!(%node, client = %address, %reason, "a client is gone"),
+            Err(reason) => {
+                tracing::debug!(%node, client = %address, %reason, "the connection broke");
+            }
         }
     }
 
@@ -191,17 +198,18 @@ impl Port {
         let Identity { cluster, node, .. } = &self.identity;
         let received = client_handshake::read(greeting, *node)?.and_then(|greeting| {
             client_handshake::check_cluster(&greeting, cluster, *node)?;
-            let desk = self.reception.receive(&greeting)?;
-            Ok((GroupId::named(&greeting.group), greeting.knows_key_answers(), desk))
+            let endpoint = self.acceptor.accept(&greeting)?;
+            Ok((GroupId::named(&greeting.group), greeting.knows_key_answers(), endpoint))
         });
         match received {
-            Ok((group, knows_key_answers, desk)) => {
+            Ok((group, knows_key_answers, endpoint)) => {
                 client_handshake::admit(&mut stream, cluster, *node).await?;
                 let client = (group, knows_key_answers);
-                ClientConnection::new(stream, client, desk, Arc::clone(&self.answers)).serve().await
+                let answers = Arc::clone(&self.answers);
+                ClientConnection::new(stream, client, endpoint, answers).serve().await
             }
             Err(refusal) => {
-                tracing::debug!(%node, reason = %refusal.reason, "a client is sent away");
+                tracing::debug!(%node, reason = %refusal.reason, "a client was refused");
                 client_handshake::refuse(&mut stream, refusal).await
             }
         }
@@ -213,10 +221,10 @@ impl Port {
         peer: NodeId,
     ) -> io::Result<()> {
         while let Some(body) = frame::read(stream, FRAME_BYTES_MAX).await? {
-            if self.identity.clearance.is_refused() {
-                return Err(io::Error::other("this node takes part no more"));
+            if self.identity.clearance.is_excluded() {
+                return Err(io::Error::other("this node is excluded from its cluster"));
             }
-            self.identity.failure_detector.heard(peer);
+            self.identity.failure_detector.record_frame(peer);
             let delivered = self.dispatch.deliver(peer, body, &self.identity.reports);
             delivered.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }

@@ -1,5 +1,5 @@
-//! How nodes talk: one TCP connection a pair and direction, framed, bounded, greeted by a
-//! handshake.
+//! The transport between nodes: one TCP connection for each pair and direction, with limited
+//! frames, and a handshake at its start.
 //!
 //! ```text
 //! frame   length u32 | checksum u64 of the body | body
@@ -8,18 +8,18 @@
 //! ```
 //!
 //! The handshake binds a connection to a protocol version, a cluster, a node and its incarnation,
-//! so that frames need not repeat them. Whatever does not decode closes its connection with a
-//! logged reason, and nothing else happens.
+//! so that frames need not repeat them. If something cannot be decoded, the connection is closed
+//! and the reason is logged. This has no other effect.
 //!
-//! Clients that are no members come to the same port with a greeting of their own
-//! ([`client_handshake`]). Their requests and the answers travel over their one connection
-//! ([`external_client`]); an empty frame asks where the leader is, and so whether the node lives.
+//! External clients connect to the same port with a greeting of their own ([`client_handshake`]).
+//! Their requests and the answers use this one connection ([`external_client`]). With an empty
+//! frame, a client asks where the leader is, and so whether the node is running.
 //!
-//! There is no TLS yet: a node refuses to listen beyond loopback. It will wrap the stream in
+//! There is no TLS yet, so a node refuses to listen beyond loopback. TLS will wrap the stream in
 //! [`network`], before the handshake.
 //!
-//! A peer that comes by another connection has lost the former one, which is closed: a machine that
-//! lost power could not say so, and would leave it open for good.
+//! If a peer connects again, it has lost its former connection, and the node closes that one. A
+//! machine that lost power could not close it, and it would stay open for good.
 
 mod arena;
 mod clearance;
@@ -58,37 +58,37 @@ use crate::sync::lock;
 
 pub(crate) use arena::Arena;
 pub(crate) use clearance::Clearance;
-pub(crate) use discovery::{acquaint, look, look_back};
+pub(crate) use discovery::{check_previous_address, discover_peers, query_address};
 pub(crate) use disks::Disks;
 pub(crate) use failure_detector::FailureDetector;
 pub(crate) use features::{Feature, Features};
 pub(crate) use frame::FRAME_BYTES_MAX;
-pub(crate) use handshake::{Identity, Shown};
+pub(crate) use handshake::{Identity, NodeInfo};
 #[cfg(test)]
-pub(crate) use link::{Link, Look};
+pub(crate) use link::{ItemsWaiting, Link};
 pub(crate) use links::Links;
 pub(crate) use listener::listen;
-pub(crate) use network::{Incoming, Network, Nowhere, Tcp};
+pub(crate) use network::{Incoming, Network, NoNetwork, Tcp};
 pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store};
 pub(crate) use probe::known_commands;
 #[cfg(test)]
 pub(crate) use queue::Queue;
 pub(crate) use reports::Reports;
 
-/// What an item is.
+/// The kind of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A message between the seats of a group.
+    /// A message between the roles of a group.
     Message,
     /// A client's request to the leader's replica.
     Request,
-    /// The answer to it.
+    /// The answer to a request.
     Response,
-    /// Where the leader and the members are, to a client that is no member.
-    Whereabouts,
-    /// What a node's program knows of a group; for peers with [`Feature::Releases`].
+    /// The leader and the addresses of the members, for an external client.
+    ClusterInfo,
+    /// The versions of a group that a node's program knows, for peers with [`Feature::Releases`].
     Release,
-    /// What a node says of itself; for peers with [`Feature::Reports`].
+    /// A node's report about itself, for peers with [`Feature::Reports`].
     Report,
 }
 
@@ -98,14 +98,14 @@ impl Kind {
             Self::Message => 0,
             Self::Request => 1,
             Self::Response => 2,
-            Self::Whereabouts => 3,
+            Self::ClusterInfo => 3,
             Self::Release => 4,
             Self::Report => 5,
         }
     }
 }
 
-/// What travels between the members of a group.
+/// A part of a frame: a message that belongs to a group.
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
     pub(crate) group: GroupId,
@@ -114,7 +114,7 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    /// Bytes that an item takes in a frame.
+    /// Returns how many bytes the item takes in a frame.
     fn size(&self) -> usize {
         8 + 1 + 4 + self.bytes.len()
     }
@@ -128,14 +128,14 @@ impl Item {
     /// Reads one item from the front of `input`.
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are no item.
+    /// [`DecodeError`] if the bytes are not a valid item.
     pub(crate) fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         let group = GroupId(take_u64(input)?);
         let kind = match take_u8(input)? {
             0 => Kind::Message,
             1 => Kind::Request,
             2 => Kind::Response,
-            3 => Kind::Whereabouts,
+            3 => Kind::ClusterInfo,
             4 => Kind::Release,
             5 => Kind::Report,
             tag => return Err(DecodeError::UnknownTag { what: "item", tag }),
@@ -144,7 +144,7 @@ impl Item {
     }
 }
 
-/// Appends an item that is encoded where it goes.
+/// Appends an item, and encodes its message in place.
 pub(crate) fn put_item(out: &mut Vec<u8>, group: GroupId, kind: Kind, message: &impl Encode) {
     put_u64(out, group.0);
     out.push(kind.tag());
@@ -156,7 +156,7 @@ pub(crate) fn put_item(out: &mut Vec<u8>, group: GroupId, kind: Kind, message: &
     out[length..start].copy_from_slice(&bytes.to_le_bytes());
 }
 
-/// Sends messages of a group to peers, in order: one batch for each.
+/// Sends messages of a group to peers, in order. Each peer gets one batch.
 pub(crate) fn send_all(
     links: &Links,
     arena: &mut Arena,
@@ -171,58 +171,58 @@ pub(crate) fn send_all(
     by_peer.into_iter().for_each(|(peer, items)| links.send(peer, items));
 }
 
-/// Where the items of a group go.
+/// Receives the items of a group.
 pub(crate) trait GroupReceiver: Send + Sync {
-    /// Takes what a peer sent in one frame, in order.
+    /// Takes the items that a peer sent in one frame, in order.
     ///
     /// # Errors
-    /// [`DecodeError`] when an item is not what its kind says.
+    /// [`DecodeError`] if an item is not of the kind that it claims.
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError>;
 
-    /// Takes note that a peer is present, or silent.
-    fn reach(&self, peer: NodeId, present: bool);
+    /// Records whether a peer is present or silent.
+    fn set_presence(&self, peer: NodeId, present: bool);
 }
 
-/// The groups of a node by what frames call them.
+/// The groups of a node, by their ids in frames.
 #[derive(Clone, Default)]
 pub(crate) struct Dispatch(Arc<Mutex<BTreeMap<GroupId, Arc<dyn GroupReceiver>>>>);
 
 impl Dispatch {
-    /// Lets frames reach a group.
-    pub(crate) fn add(&self, group: GroupId, inlet: Arc<dyn GroupReceiver>) {
-        lock(&self.0).insert(group, inlet);
+    /// Adds a group, which receives its items from then on.
+    pub(crate) fn add(&self, group: GroupId, receiver: Arc<dyn GroupReceiver>) {
+        lock(&self.0).insert(group, receiver);
     }
 
-    /// Tells all groups whether a peer is present.
-    fn reach(&self, peer: NodeId, present: bool) {
-        lock(&self.0).values().for_each(|inlet| inlet.reach(peer, present));
+    /// Informs all groups whether a peer is present.
+    fn set_presence(&self, peer: NodeId, present: bool) {
+        lock(&self.0).values().for_each(|receiver| receiver.set_presence(peer, present));
     }
 
-    /// Delivers the items of a frame; those of a group that is not hosted here are dropped, as a
-    /// network may.
+    /// Delivers the items of a frame. Items of a group that is not hosted here are dropped, as a
+    /// network may drop them.
     fn deliver(&self, from: NodeId, mut body: Bytes, reports: &Reports) -> Result<(), DecodeError> {
         let mut items = Vec::new();
         while !body.is_empty() {
             let item = Item::decode(&mut body)?;
             match item.kind {
-                Kind::Report => reports.hear(from, item.bytes)?,
+                Kind::Report => reports.record(from, item.bytes)?,
                 _ => items.push(item),
             }
         }
-        self.hand_out(from, items)
+        self.deliver_items(from, items)
     }
 
-    /// Delivers items, each group's in their order.
-    fn hand_out(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
+    /// Delivers items to their groups. The items of each group stay in order.
+    fn deliver_items(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         let mut by_group: BTreeMap<GroupId, Vec<Item>> = BTreeMap::new();
         for item in items {
             by_group.entry(item.group).or_default().push(item);
         }
         for (group, items) in by_group {
-            let inlet = lock(&self.0).get(&group).cloned();
-            match inlet {
-                Some(inlet) => inlet.deliver(from, items)?,
-                None => tracing::debug!(%from, ?group, "a peer speaks of a group not hosted here"),
+            let receiver = lock(&self.0).get(&group).cloned();
+            match receiver {
+                Some(receiver) => receiver.deliver(from, items)?,
+                None => tracing::debug!(%from, ?group, "a peer sent items of an unhosted group"),
             }
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Where streams come from: TCP, unless a test puts a network of its own in its place.
+//! The source of connections: TCP, or a network in memory in tests.
 
 use std::{
     io,
@@ -12,7 +12,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// A connection, in halves that are used apart.
+/// A connection. Its two halves are used separately.
 pub(crate) struct Stream {
     pub(crate) read: Box<dyn AsyncRead + Send + Unpin>,
     pub(crate) write: Box<dyn AsyncWrite + Send + Unpin>,
@@ -23,23 +23,23 @@ pub(crate) type Dialing = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send
 
 /// Connects to peers.
 pub(crate) trait Network: Send + Sync {
-    /// Connects to the peer that listens on `address`, as HOST:PORT. A name is resolved anew at
-    /// each attempt: it may have come to stand for another machine.
+    /// Connects to the peer that listens on `address`, as HOST:PORT. A host name is resolved at
+    /// each attempt, since it may have come to mean another machine.
     fn dial(&self, address: &str) -> Dialing;
 }
 
-/// The connections of peers.
+/// The incoming connections of peers.
 pub(crate) trait Incoming: Send {
-    /// Takes the next one, with the address that it comes from.
+    /// Accepts the next connection. Returns it with the address that it comes from.
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>>;
 }
 
-/// No network: nobody can be called.
-pub(crate) struct Nowhere;
+/// No network: every connection attempt fails.
+pub(crate) struct NoNetwork;
 
-impl Network for Nowhere {
+impl Network for NoNetwork {
     fn dial(&self, address: &str) -> Dialing {
-        let reason = format!("{address} is out of reach: this cluster is one process");
+        let reason = format!("{address} cannot be reached: this cluster runs in one process");
         Box::pin(std::future::ready(Err(io::Error::new(io::ErrorKind::Unsupported, reason))))
     }
 }
@@ -68,7 +68,8 @@ impl Incoming for TcpListener {
     }
 }
 
-/// How much is read at once: many frames are short, and a head is no reason to ask the system.
+/// The size of the read buffer. Many frames are short, and reading a header should not need a
+/// system call.
 const READ_BYTES: usize = 32 << 10;
 
 fn split(stream: TcpStream) -> Stream {

@@ -1,35 +1,39 @@
-//! What is said of a peer that cannot be reached: each reason once, and when it is reached again.
+//! Decides what is logged about a peer that cannot be reached: each reason once, and the end of the
+//! outage.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::Instant;
 
-/// How long a peer may be out of reach before anything is said: one that restarts is back by then.
+/// How long a peer may be out of reach before anything is logged. A peer that restarts is back by
+/// then.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// How many reasons are remembered.
+/// The greatest number of reasons that are logged.
 const REASONS_MAX: usize = 16;
 
 /// A time without a connection to a peer.
 pub(super) struct Outage {
     since: Instant,
-    told: BTreeSet<String>,
+    logged: BTreeSet<String>,
 }
 
 impl Outage {
-    /// Begins now.
+    /// Starts an outage now.
     pub(super) fn begin() -> Self {
-        Self { since: Instant::now(), told: BTreeSet::new() }
+        Self { since: Instant::now(), logged: BTreeSet::new() }
     }
 
-    /// Tells whether a reason is to be said.
-    pub(super) fn is_news(&mut self, reason: String) -> bool {
-        self.since.elapsed() >= GRACE && self.told.len() < REASONS_MAX && self.told.insert(reason)
+    /// Tells whether a reason is to be logged.
+    pub(super) fn should_log(&mut self, reason: String) -> bool {
+        self.since.elapsed() >= GRACE
+            && self.logged.len() < REASONS_MAX
+            && self.logged.insert(reason)
     }
 
-    /// Tells whether anything was said.
-    pub(super) fn was_told(&self) -> bool {
-        !self.told.is_empty()
+    /// Tells whether anything was logged.
+    pub(super) fn has_logged(&self) -> bool {
+        !self.logged.is_empty()
     }
 }
 
@@ -37,16 +41,17 @@ impl Outage {
 mod tests {
     use super::*;
 
-    // Goal: a peer that restarts is no news; one that stays away is, once for each reason.
+    // Goal: nothing is logged about a peer that restarts. If a peer stays away, each reason is
+    // logged once.
     #[tokio::test(start_paused = true)]
-    async fn each_reason_is_said_once() {
+    async fn each_reason_is_logged_once() {
         let mut outage = Outage::begin();
-        assert!(!outage.is_news("refused".to_owned()));
-        assert!(!outage.was_told());
+        assert!(!outage.should_log("refused".to_owned()));
+        assert!(!outage.has_logged());
         tokio::time::advance(GRACE).await;
-        assert!(outage.is_news("refused".to_owned()));
-        assert!(!outage.is_news("refused".to_owned()));
-        assert!(outage.is_news("no such name".to_owned()));
-        assert!(outage.was_told());
+        assert!(outage.should_log("refused".to_owned()));
+        assert!(!outage.should_log("refused".to_owned()));
+        assert!(outage.should_log("no such name".to_owned()));
+        assert!(outage.has_logged());
     }
 }

@@ -1,13 +1,13 @@
-//! Why a node is not talked to.
+//! Why one node refuses to exchange messages with another.
 
 use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 
-/// Why a node is not talked to.
+/// Why a node is refused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Cause {
-    /// It speaks another protocol, is of another cluster, or wanted somebody else.
+    /// It speaks another protocol, is of another cluster, or wanted another node.
     #[default]
     Mistaken,
     /// Its id is not known.
@@ -16,38 +16,38 @@ pub(crate) enum Cause {
     Wiped,
     /// Its id was removed.
     Removed,
-    /// Its disk is an older copy. Like the next, only told to who says what its disk is: the first
-    /// release reads neither.
+    /// Its disk is an older copy. This cause and the next are only sent to nodes that describe
+    /// their disk, since the first release cannot read them.
     OldDisk,
-    /// Another process of it is running.
+    /// Another process of the same node is running.
     Copy,
 }
 
-/// A refusal to talk, with what to do about it.
+/// A refusal, with what to do about it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PeerRejection {
     pub(crate) cause: Cause,
     pub(crate) reason: String,
-    /// Whether the other node excludes this one, and not this one the other.
-    pub(super) is_theirs: bool,
+    /// Whether the other node refuses this one. Otherwise this node refuses the other.
+    pub(super) is_by_peer: bool,
 }
 
 impl PeerRejection {
     pub(super) fn new(cause: Cause, reason: impl Into<String>) -> Self {
-        Self { cause, reason: reason.into(), is_theirs: false }
+        Self { cause, reason: reason.into(), is_by_peer: false }
     }
 
-    /// Makes an exclusion that another node has told this one of.
-    pub(super) fn of_this(cause: Cause, reason: String) -> Self {
-        Self { is_theirs: true, ..Self::new(cause, reason) }
+    /// Creates the refusal that another node has sent to this one.
+    pub(super) fn by_peer(cause: Cause, reason: String) -> Self {
+        Self { is_by_peer: true, ..Self::new(cause, reason) }
     }
 
-    /// Wraps the refusal for those who expect what a socket says.
+    /// Wraps the refusal in the error type of sockets.
     pub(super) fn into_io(self) -> io::Error {
         io::Error::new(io::ErrorKind::ConnectionRefused, self)
     }
 
-    /// Finds the refusal in what a socket is said to have said.
+    /// Returns the refusal within an error, if there is one.
     pub(crate) fn find(error: &io::Error) -> Option<&Self> {
         error.get_ref().and_then(|inner| inner.downcast_ref())
     }

@@ -1,12 +1,11 @@
-//! The peer table: which nodes there are besides this one, where each listens, and which
-//! incarnation each is.
+//! The peer table: the other nodes, each with its address and its incarnation.
 //!
-//! It is learned from the configuration, from the memberships of hosted groups, and from what peers
-//! say when they greet, and it is durable: a node finds its peers after a restart, wherever they
-//! have gone meanwhile. A node that is not in it is not talked to.
+//! Its entries come from the configuration, from the memberships of hosted groups, and from the
+//! greetings of peers. The table is durable, so that a node finds its peers after a restart, even
+//! if they have moved. A node that is not in the table is refused.
 
+mod addresses;
 mod standing;
-mod whereabouts;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,46 +22,46 @@ use super::peer_rejection::{Cause, PeerRejection};
 use crate::sync::lock;
 pub(crate) use standing::Standing;
 
-/// How many nodes a peer table holds; a peer that lists more is not believed.
+/// The greatest number of nodes in a peer table. Further nodes that a peer lists are ignored.
 const PEERS_MAX: usize = 256;
 
-/// How many nodes that wait to be added are remembered.
+/// The greatest number of remembered nodes that wait to be added.
 const WAITING_MAX: usize = 16;
 
 /// How long after its last call a node that waits to be added is remembered.
 const WAITING_FOR: Duration = Duration::from_secs(10);
 
-/// Another node, as this one knows it.
+/// Another node, as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Peer {
-    /// Where it listens, as HOST:PORT; empty as long as nobody has said.
+    /// The address at which it listens, as HOST:PORT. Empty as long as it is unknown.
     pub(crate) address: String,
-    /// What the configuration called its address last. Only a new name there is news: the node may
-    /// have said something later itself.
+    /// The address that the configuration had last. Only a new address there counts, since the node
+    /// may have reported another one later.
     pub(crate) configured: String,
-    /// What a membership called its address last.
+    /// The address that a membership had last.
     pub(crate) contact: String,
-    /// The incarnation that it was first seen under.
+    /// The incarnation that the node had at the first contact.
     pub(crate) incarnation: Option<u128>,
-    /// Whether it was removed from every group: its id stays used.
+    /// Whether it was removed from every group. Its id is never used again.
     pub(crate) removed: bool,
 }
 
-/// Keeps the peer table across restarts.
+/// Stores the peer table, so that it survives restarts.
 pub(crate) trait Store: Send {
-    /// Makes durable what is known of all peers.
+    /// Makes the table of all peers durable.
     fn store(&mut self, peers: &BTreeMap<NodeId, Peer>) -> io::Result<()>;
 
-    /// Makes durable why the node never takes part again with what it is kept in.
+    /// Makes durable that this node must never take part again with this data directory, and why.
     fn retire(&mut self, reason: &str) -> io::Result<()>;
 
-    /// Makes durable that the first release must not go on with what it is kept in.
-    fn outgrow_first_release(&mut self) -> io::Result<()> {
+    /// Makes durable that the first release must not use this data directory any more.
+    fn require_newer_release(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// What a node that has ended keeps its peer table in.
+/// The store of a node that has ended.
 struct Closed;
 
 impl Store for Closed {
@@ -75,74 +74,76 @@ impl Store for Closed {
     }
 }
 
-/// What one node tells another of a third.
+/// What one node reports about another to a third.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Told {
+pub(crate) struct PeerInfo {
     pub(crate) node: NodeId,
     pub(crate) address: String,
-    /// Told to members only: who knows it could claim to be that node.
+    /// Only sent to members, since a node that knows an incarnation could claim to be that node.
     #[serde(default)]
     pub(crate) incarnation: Option<u128>,
 }
 
-/// Who calls, as it says.
+/// The identity that a caller claims to have.
 #[derive(Clone, Debug)]
 pub(crate) struct Claim {
     pub(crate) node: NodeId,
     pub(crate) incarnation: u128,
-    /// Where it listens, if it does.
+    /// The address at which it listens, if it does.
     pub(crate) address: Option<String>,
 }
 
-/// A node that calls and is no member.
+/// A caller that is not a member.
 #[derive(Clone, Debug)]
 struct Applicant {
     address: String,
     at: Instant,
 }
 
-/// The peer table of a node; clones stand for the same.
+/// The peer table of a node. Clones share the same table.
 #[derive(Clone)]
 pub(crate) struct PeerTable(Arc<Shared>);
 
 struct Shared {
     node: NodeId,
     inner: Mutex<Inner>,
-    /// Somebody was added, removed, or has another address.
+    /// Notifies that a node was added or removed, or has another address.
     changed: Notify,
-    /// A stranger called: others may know it.
-    puzzled: Notify,
+    /// Notifies that an unknown node called. Other nodes may know it.
+    unknown_caller: Notify,
 }
 
 struct Inner {
     peers: BTreeMap<NodeId, Peer>,
     store: Box<dyn Store>,
     memberships: BTreeMap<GroupId, Membership>,
-    /// What replicates the hosted groups.
+    /// The protocols that replicate the hosted groups.
     protocols: BTreeMap<GroupId, String>,
-    /// Whether the node has been a member since before its groups could say so.
-    founder: bool,
-    /// Why there is no connection to a peer, where one of both would not have it.
+    /// Whether the node counts as a member as long as its groups have no membership yet.
+    is_founder: bool,
+    /// The reasons for which there is no connection to a peer, because one of the nodes refuses the
+    /// other.
     refusals: BTreeMap<NodeId, PeerRejection>,
-    /// Why a node at an address to join does not talk to this one.
-    refusal: Option<PeerRejection>,
-    /// Why this node never takes part again.
+    /// Why a node at an address to join refuses this one.
+    join_refusal: Option<PeerRejection>,
+    /// Why this node must never take part again.
     retired: Option<String>,
-    /// Where else a peer may listen, as others say.
-    elsewhere: BTreeMap<NodeId, BTreeSet<String>>,
+    /// Other possible addresses of peers, as other nodes report them.
+    other_addresses: BTreeMap<NodeId, BTreeSet<String>>,
     waiting: BTreeMap<NodeId, Applicant>,
 }
 
 impl PeerTable {
-    /// Lets go of the store: the node has ended, and its data directory is free for another.
+    /// Releases the store. The node has ended, and another one may use its data directory.
     pub(crate) fn close(&self) {
         lock(&self.0.inner).store = Box::new(Closed);
     }
 
-    /// Makes the peer table of `node`, which is a `founder` unless it was told to join a cluster.
+    /// Creates the peer table of `node`. `is_founder` is false if the node was
+    /// started to join a cluster.
     pub(crate) fn new(
         node: NodeId,
-        founder: bool,
+        is_founder: bool,
         peers: BTreeMap<NodeId, Peer>,
         store: Box<dyn Store>,
     ) -> Self {
@@ -151,45 +152,45 @@ impl PeerTable {
             store,
             memberships: BTreeMap::new(),
             protocols: BTreeMap::new(),
-            founder,
+            is_founder,
             refusals: BTreeMap::new(),
-            refusal: None,
+            join_refusal: None,
             retired: None,
-            elsewhere: BTreeMap::new(),
+            other_addresses: BTreeMap::new(),
             waiting: BTreeMap::new(),
         };
-        let (changed, puzzled) = (Notify::new(), Notify::new());
-        // Whoever follows the peer table begins with what it holds.
+        let (changed, unknown_caller) = (Notify::new(), Notify::new());
+        // The first notification makes the waiting task read the initial content.
         changed.notify_one();
-        Self(Arc::new(Shared { node, inner: Mutex::new(inner), changed, puzzled }))
+        Self(Arc::new(Shared { node, inner: Mutex::new(inner), changed, unknown_caller }))
     }
 
-    /// Returns all peers, those that were removed too.
+    /// Returns all peers, including those that were removed.
     pub(crate) fn peers(&self) -> BTreeMap<NodeId, Peer> {
         lock(&self.0.inner).peers.clone()
     }
 
-    /// Waits until [`PeerTable::reachable`] may have changed; for one waiter.
+    /// Waits until [`PeerTable::reachable`] may have changed. Only one task may wait.
     pub(super) async fn changed(&self) {
         self.0.changed.notified().await;
     }
 
-    /// Waits until a stranger has called; for one waiter.
-    pub(super) async fn puzzled(&self) {
-        self.0.puzzled.notified().await;
+    /// Waits until an unknown node has called. Only one task may wait.
+    pub(super) async fn unknown_caller(&self) {
+        self.0.unknown_caller.notified().await;
     }
 
-    /// Tells whether this node takes part.
+    /// Returns this node's standing in its cluster.
     pub(crate) fn standing(&self) -> Standing {
         lock(&self.0.inner).standing(self.0.node)
     }
 
-    /// Returns why peers do not talk to this node, or this node not to them.
+    /// Returns the reasons for which peers refuse this node, or this node refuses them.
     pub(crate) fn refusals(&self) -> BTreeMap<NodeId, PeerRejection> {
         lock(&self.0.inner).refusals.clone()
     }
 
-    /// Returns who waits to be added, with where it listens.
+    /// Returns the nodes that wait to be added, with their addresses.
     pub(crate) fn waiting(&self) -> BTreeMap<NodeId, String> {
         let mut inner = lock(&self.0.inner);
         inner.waiting.retain(|_, applicant| applicant.at.elapsed() < WAITING_FOR);
@@ -197,18 +198,19 @@ impl PeerTable {
         waiting.map(|(node, applicant)| (*node, applicant.address.clone())).collect()
     }
 
-    /// Checks whether a caller may come in as a member.
-    pub(super) fn identify(&self, caller: &Claim) -> Result<(), PeerRejection> {
+    /// Checks whether a caller is accepted as a member.
+    pub(super) fn check_member(&self, caller: &Claim) -> Result<(), PeerRejection> {
         let mut inner = lock(&self.0.inner);
-        let recognized = inner.recognize(self.0.node, caller.node, caller.incarnation);
-        if recognized.as_ref().is_err_and(|refusal| refusal.cause == Cause::Unknown) {
-            inner.await_addition(self.0.node, caller);
-            self.0.puzzled.notify_one();
+        let checked = inner.check_incarnation(self.0.node, caller.node, caller.incarnation);
+        if checked.as_ref().is_err_and(|refusal| refusal.cause == Cause::Unknown) {
+            inner.remember_applicant(self.0.node, caller);
+            self.0.unknown_caller.notify_one();
         }
-        recognized
+        checked
     }
 
-    /// Takes this node out of its cluster for good, by what a peer says of its disk.
+    /// Excludes this node from its cluster for good, because a peer reports that the node's disk
+    /// has lost something.
     pub(super) fn retire(&self, reason: &str) {
         let mut inner = lock(&self.0.inner);
         if inner.retired.is_some() {
@@ -221,42 +223,42 @@ impl PeerTable {
         if let Err(error) = stored {
             tracing::error!(
                 node = %self.0.node, %error,
-                "this cannot be written down: do not start the node with this data directory again"
+                "this cannot be stored: do not start a node with this data directory again"
             );
         }
     }
 
-    /// Notes that a group of this node goes by rules that the first release does not know.
-    pub(crate) fn outgrow_first_release(&self) {
-        if let Err(error) = lock(&self.0.inner).store.outgrow_first_release() {
-            tracing::error!(node = %self.0.node, %error, "it cannot be noted which release is needed");
+    /// Records that a group of this node uses rules that the first release does not know.
+    pub(crate) fn require_newer_release(&self) {
+        if let Err(error) = lock(&self.0.inner).store.require_newer_release() {
+            tracing::error!(node = %self.0.node, %error, "cannot store which release is required");
         }
     }
 
-    /// Remembers that this node was taken out of its cluster in an earlier life.
-    pub(crate) fn stay_retired(&self, reason: String) {
+    /// Records that this node was excluded from its cluster before it was restarted.
+    pub(crate) fn restore_retired(&self, reason: String) {
         tracing::error!(node = %self.0.node, %reason, "{RETIRED}");
         lock(&self.0.inner).retired = Some(reason);
     }
 
-    /// Notes a caller that is no member; an error if it must not become one.
-    pub(super) fn consider(&self, caller: &Claim) -> Result<(), PeerRejection> {
+    /// Records a caller that is not a member. Returns an error if it must not become one.
+    pub(super) fn check_applicant(&self, caller: &Claim) -> Result<(), PeerRejection> {
         let mut inner = lock(&self.0.inner);
-        match inner.recognize(self.0.node, caller.node, caller.incarnation) {
+        match inner.check_incarnation(self.0.node, caller.node, caller.incarnation) {
             Err(refusal) if refusal.cause == Cause::Unknown => {}
-            recognized => return recognized,
+            checked => return checked,
         }
-        inner.await_addition(self.0.node, caller);
+        inner.remember_applicant(self.0.node, caller);
         Ok(())
     }
 
-    /// Learns of nodes that another one knows. What is known already is not overwritten: who says
-    /// so first is believed.
-    pub(super) fn introduce(&self, told: Vec<Told>) {
+    /// Adds the nodes that another node reports. Existing information is not overwritten: the first
+    /// report is kept.
+    pub(super) fn add_reported_peers(&self, reported: Vec<PeerInfo>) {
         let mut inner = lock(&self.0.inner);
         let before = inner.peers.clone();
-        let mut elsewhere = Vec::new();
-        for Told { node, address, incarnation } in told {
+        let mut other_addresses = Vec::new();
+        for PeerInfo { node, address, incarnation } in reported {
             let is_known = inner.peers.contains_key(&node);
             if node == self.0.node || !is_known && inner.peers.len() >= PEERS_MAX {
                 continue;
@@ -265,45 +267,47 @@ impl PeerTable {
             if peer.address.is_empty() {
                 peer.address = address;
             } else if peer.address != address {
-                elsewhere.push((node, address));
+                other_addresses.push((node, address));
             }
             if peer.incarnation.is_some()
                 && incarnation.is_some_and(|it| peer.incarnation != Some(it))
             {
                 tracing::error!(
                     node = %self.0.node, peer = %node,
-                    "others know the peer under another incarnation than this node"
+                    "other nodes have recorded another incarnation of this peer"
                 );
             }
             peer.incarnation = peer.incarnation.or(incarnation);
         }
         if inner.peers != before {
-            inner.keep(self.0.node);
+            inner.store_peers(self.0.node);
             self.0.changed.notify_one();
         }
         drop(inner);
-        elsewhere.into_iter().for_each(|(node, address)| self.may_be_at(node, address));
+        for (node, address) in other_addresses {
+            self.add_possible_address(node, address);
+        }
     }
 
-    /// Returns what this node tells a member of the others.
-    pub(super) fn tell(&self) -> Vec<Told> {
+    /// Returns what this node reports to a member about the other nodes.
+    pub(super) fn peers_to_report(&self) -> Vec<PeerInfo> {
         let inner = lock(&self.0.inner);
         let known = inner.peers.iter().filter(|(_, peer)| !peer.removed);
-        let told = known.map(|(node, peer)| Told {
+        let reported = known.map(|(node, peer)| PeerInfo {
             node: *node,
             address: peer.address.clone(),
             incarnation: peer.incarnation,
         });
-        told.collect()
+        reported.collect()
     }
 
-    /// Learns what replicates a group that is hosted from now on.
-    pub(crate) fn host(&self, group: GroupId, protocol: &str) {
+    /// Records the protocol of a group that is hosted from now on.
+    pub(crate) fn record_protocol(&self, group: GroupId, protocol: &str) {
         lock(&self.0.inner).protocols.insert(group, protocol.to_owned());
     }
 
-    /// Learns the membership of a hosted group.
-    pub(crate) fn publish(&self, group: GroupId, membership: &Membership) {
+    /// Records the membership of a hosted group.
+    pub(crate) fn update_membership(&self, group: GroupId, membership: &Membership) {
         let mut inner = lock(&self.0.inner);
         let standing = inner.standing(self.0.node);
         inner.memberships.insert(group, membership.clone());
@@ -316,10 +320,10 @@ impl PeerTable {
                 (peer.contact, peer.address) = (contact.to_owned(), contact.to_owned());
             }
         }
-        inner.judge_removals();
+        inner.update_removed();
         let now = inner.standing(self.0.node);
         if inner.peers != before {
-            inner.keep(self.0.node);
+            inner.store_peers(self.0.node);
         }
         if inner.peers != before || now != standing {
             self.0.changed.notify_one();
@@ -337,12 +341,12 @@ impl PeerTable {
         }
     }
 
-    /// Notes whether a node that was asked by its address alone refuses to talk.
-    pub(super) fn looked(&self, refusal: Option<PeerRejection>) {
-        lock(&self.0.inner).refusal = refusal;
+    /// Records whether a node that was called by its address alone refuses this one.
+    pub(super) fn record_join_refusal(&self, refusal: Option<PeerRejection>) {
+        lock(&self.0.inner).join_refusal = refusal;
     }
 
-    /// Returns what replicates the groups that this node hosts.
+    /// Returns the protocols that replicate the groups of this node.
     pub(crate) fn protocols(&self) -> BTreeMap<GroupId, String> {
         lock(&self.0.inner).protocols.clone()
     }
@@ -352,25 +356,26 @@ impl PeerTable {
         lock(&self.0.inner).memberships.keys().copied().collect()
     }
 
-    /// Notes that a peer, or this node, would not have a connection; returns whether that is news.
-    pub(super) fn refused(&self, peer: NodeId, refusal: &PeerRejection) -> bool {
+    /// Records that a peer refuses this node, or this node the peer. Returns whether the refusal is
+    /// new.
+    pub(super) fn record_refusal(&self, peer: NodeId, refusal: &PeerRejection) -> bool {
         let former = lock(&self.0.inner).refusals.insert(peer, refusal.clone());
         former.as_ref() != Some(refusal)
     }
 }
 
-/// What a node says of itself once it is no member any more.
+/// The log message of a node that is no longer a member.
 pub(crate) const REMOVED: &str = concat!(
     "this node was removed from its cluster, and its id is never used again; stop it, or start it ",
     "with an empty data directory, a new --id and --join, and add that id"
 );
 
-/// What a node says once a peer knows better than its disk.
+/// The log message of a node whose disk has lost something, as a peer reports.
 const RETIRED: &str =
-    "this node takes part no more: what it had acknowledged is gone from its disk";
+    "this node is excluded from its cluster: its disk has lost data that it had acknowledged";
 
 impl Inner {
-    fn recognize(
+    fn check_incarnation(
         &mut self,
         here: NodeId,
         node: NodeId,
@@ -394,16 +399,15 @@ impl Inner {
         match peer.incarnation {
             Some(seen) if seen == incarnation => Ok(()),
             Some(seen) => {
-                // Not for the caller's eyes: who is told an incarnation could claim to be it.
+                // The incarnation is logged and not sent to the caller, which could otherwise claim
+                // to be that node.
                 tracing::error!(
-                    "{node} comes as incarnation {incarnation:032x}, but {here} knows it as \
-                     {seen:032x}"
+                    "{node} has incarnation {incarnation:032x}, but {here} has recorded {seen:032x}"
                 );
                 let reason = format!(
-                    "{node} comes as another incarnation than {here} knows: its data directory is \
-                     not the one it had, and the votes and entries that it promised to keep may be \
-                     gone; give it back its data directory, or start it under a new --id with \
-                     --join and run `replace {} NEW ADDRESS`",
+                    "{node} has another data directory than before, and may have lost votes and \
+                     entries that it had acknowledged; restore its previous data directory, or \
+                     start it with a new --id and --join, and run `replace {} NEW ADDRESS`",
                     node.number()
                 );
                 Err(PeerRejection::new(Cause::Wiped, reason))
@@ -413,7 +417,7 @@ impl Inner {
                 peers.entry(node).or_default().incarnation = Some(incarnation);
                 let stored = self.store.store(&peers);
                 stored.map_err(|error| {
-                    let reason = format!("cannot remember incarnations: {error}");
+                    let reason = format!("cannot store the incarnation of {node}: {error}");
                     PeerRejection::new(Cause::Mistaken, reason)
                 })?;
                 self.peers = peers;
@@ -422,8 +426,8 @@ impl Inner {
         }
     }
 
-    /// Remembers for a while that a stranger waits to be added.
-    fn await_addition(&mut self, here: NodeId, caller: &Claim) {
+    /// Remembers for a while that an unknown node waits to be added.
+    fn remember_applicant(&mut self, here: NodeId, caller: &Claim) {
         let has_room = self.waiting.contains_key(&caller.node) || self.waiting.len() < WAITING_MAX;
         if let Some(address) = &caller.address
             && has_room
@@ -435,8 +439,8 @@ impl Inner {
         }
     }
 
-    /// Removed is who was removed from some group and takes part in none.
-    fn judge_removals(&mut self) {
+    /// Marks the peers that were removed from some group and are members of none.
+    fn update_removed(&mut self) {
         let groups = || self.memberships.values();
         let members: BTreeSet<NodeId> = groups().flat_map(Membership::members).collect();
         let retired: BTreeSet<NodeId> = groups().flat_map(Membership::retired).collect();
@@ -444,7 +448,8 @@ impl Inner {
             self.peers.entry(*node).or_default();
         }
         for (node, peer) in &mut self.peers {
-            // What a group of an earlier life said stands until another one says otherwise.
+            // A removal that was recorded before a restart stays valid until some group has the
+            // node as a member.
             peer.removed = !members.contains(node) && (peer.removed || retired.contains(node));
         }
     }
@@ -456,9 +461,10 @@ impl Inner {
         let takes_part = self.memberships.values().any(|group| group.is_member(here));
         let retired = self.memberships.values().any(|group| group.is_retired(here));
         let refusals = || {
-            // Whom this node excludes has nothing to say about it.
-            let refusals = self.refusals.values().chain(&self.refusal);
-            refusals.filter(|refusal| refusal.is_theirs)
+            // Only refusals by other nodes count. Refusals by this node do not change its own
+            // standing.
+            let refusals = self.refusals.values().chain(&self.join_refusal);
+            refusals.filter(|refusal| refusal.is_by_peer)
         };
         let removed = refusals().any(|refusal| refusal.cause == Cause::Removed);
         if retired && !takes_part || removed {
@@ -470,14 +476,15 @@ impl Inner {
         if let Some(refusal) = refusals().find(|refusal| refusal.cause == Cause::Wiped) {
             return Standing::Refused(refusal.reason.clone());
         }
-        let unheard = self.memberships.is_empty() && self.founder;
-        if takes_part || unheard { Standing::Member } else { Standing::Waiting }
+        let is_new_founder = self.memberships.is_empty() && self.is_founder;
+        if takes_part || is_new_founder { Standing::Member } else { Standing::Waiting }
     }
 
-    /// Makes what is known durable. A failure costs no promise: what was learned is learned again.
-    fn keep(&mut self, here: NodeId) {
+    /// Makes the table durable. A failure breaks no promise, since what is lost will be learnt
+    /// again.
+    fn store_peers(&mut self, here: NodeId) {
         if let Err(error) = self.store.store(&self.peers) {
-            tracing::warn!(node = %here, %error, "cannot write down what is known of the peers");
+            tracing::warn!(node = %here, %error, "cannot store the peer table");
         }
     }
 }

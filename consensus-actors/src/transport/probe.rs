@@ -1,7 +1,7 @@
-//! Asking a node of the first release which commands its program knows.
+//! Asks a node of the first release which commands its program knows.
 //!
-//! Such a node says nothing of its program to its peers. But it compares what a client greets it
-//! with, and refuses one that knows an operation which it does not know.
+//! Such a node does not report its program to its peers. But it checks the greeting of a client,
+//! and refuses a client that names an operation which the node does not know.
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
@@ -14,19 +14,19 @@ use super::{
 };
 
 /// How long a node may take to answer.
-const PATIENCE: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How many forms of a command the node is asked for.
+/// The greatest number of forms of a command that are tried.
 const FORMS_MAX: usize = 16;
 
 /// The commands that a node knows, each with the optional arguments that it does not know.
 pub(crate) type Known = BTreeMap<&'static str, Vec<&'static str>>;
 
-/// Returns which of the `commands` the node at `address` knows, as the group `name` of state
-/// machines called `machine`.
+/// Returns which of the `commands` the node at `address` knows. `name` is the group, and `machine`
+/// the name of its state machine.
 ///
 /// # Errors
-/// Whatever the socket says, and [`io::ErrorKind::WouldBlock`] while the node cannot tell.
+/// Any error of the socket, and [`io::ErrorKind::WouldBlock`] as long as the node cannot answer.
 pub(crate) async fn known_commands(
     network: &Arc<dyn Network>,
     address: &str,
@@ -44,11 +44,11 @@ pub(crate) async fn known_commands(
     };
     let whole = commands.iter().filter_map(|(_, forms)| forms.first());
     let whole = whole.map(|form| form.fingerprint).collect();
-    let knows_all = timeout(PATIENCE, knows(whole)).await??;
+    let knows_all = timeout(ANSWER_TIMEOUT, knows(whole)).await??;
     let mut known = Known::new();
     for (command, forms) in commands {
         for Form { fingerprint, lacks } in forms.into_iter().take(FORMS_MAX) {
-            if knows_all || timeout(PATIENCE, knows(vec![fingerprint])).await?? {
+            if knows_all || timeout(ANSWER_TIMEOUT, knows(vec![fingerprint])).await?? {
                 known.insert(command, lacks);
                 break;
             }

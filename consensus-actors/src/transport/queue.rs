@@ -1,23 +1,27 @@
-//! What waits for one peer, of all groups: it goes into one frame, and its link is told once.
+//! The queue of all items for one peer, from all groups. They go into one frame, and the link is
+//! notified once.
 //!
-//! Groups share their node's journal (one write and one fdatasync for all that waits), its links
-//! and its clock. What they have for a peer gathers in one queue (`transport/queue.rs`): the first
-//! item tells the link, and all that has gathered until it looks goes into one frame, so the
-//! heartbeats of a tick are one frame a peer. Whether a node is in touch with another is judged
-//! once for both (`transport/failure_detector.rs`): a peer is present while there is a connection
-//! to it and frames come from it, empty ones at the least. When that changes, each group is told: a
-//! leader probes who is silent, and asks who is back at once.
+//! The groups of a node share its journal (one write and one fdatasync for all waiting records),
+//! its links and its clock. Their items for a peer are collected in one queue
+//! (`transport/queue.rs`). The first item notifies the link. All items that are in the queue when
+//! the link handles this go into one frame. So the heartbeats of one tick take one frame for each
+//! peer.
+//!
+//! The contact between two nodes is also tracked once for all groups
+//! (`transport/failure_detector.rs`). A peer is present while there is a connection to it and
+//! frames come from it, at least empty ones. When this changes, each group is informed: a leader
+//! probes a peer that is silent, and contacts a peer that is back at once.
 
 use std::{collections::VecDeque, sync::Mutex};
 
 use super::{FRAME_BYTES_MAX, Item, Kind};
 use crate::sync::lock;
 
-/// What may wait for a peer; beyond, new items are dropped as a network would, and protocols send
-/// again.
+/// How many bytes may wait for a peer. Further items are dropped, as a network would drop them, and
+/// the protocols send them again.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The bytes of items in a frame, which has room for the node's own report besides.
+/// The greatest number of bytes of items in a frame. The rest is room for the node's own report.
 const ITEMS_BYTES_MAX: usize = FRAME_BYTES_MAX - 64;
 
 /// The items for a peer, in order.
@@ -28,14 +32,14 @@ pub(crate) struct Queue(Mutex<Waiting>);
 struct Waiting {
     items: VecDeque<Item>,
     bytes: usize,
-    /// Whether there is a connection; without one nothing is kept.
+    /// Whether there is a connection. Without one, items are dropped.
     is_open: bool,
-    /// Whether the link was told, and has not looked since.
-    is_told: bool,
+    /// Whether the link was notified and has not handled that yet.
+    is_link_notified: bool,
 }
 
 impl Queue {
-    /// Adds items as far as there is room; true if the link is to be told.
+    /// Adds as many items as there is room for. Returns true if the link must be notified.
     pub(crate) fn push(&self, items: Vec<Item>) -> bool {
         let mut waiting = lock(&self.0);
         if !waiting.is_open {
@@ -50,13 +54,13 @@ impl Queue {
             waiting.bytes += size;
             waiting.items.push_back(item);
         }
-        !std::mem::replace(&mut waiting.is_told, true)
+        !std::mem::replace(&mut waiting.is_link_notified, true)
     }
 
-    /// Moves what waits to `frame`, as much as fits.
+    /// Moves as many waiting items to `frame` as fit.
     pub(super) fn fill(&self, frame: &mut Vec<u8>) {
         let mut waiting = lock(&self.0);
-        waiting.is_told = false;
+        waiting.is_link_notified = false;
         let mut room = ITEMS_BYTES_MAX;
         while let Some(item) = waiting.items.front()
             && item.size() <= room
@@ -69,10 +73,10 @@ impl Queue {
         }
     }
 
-    /// Moves the items of one kind to `frame`, as many as fit; the others go on waiting.
+    /// Moves as many items of one kind to `frame` as fit. The others stay in the queue.
     pub(super) fn fill_with(&self, kind: Kind, frame: &mut Vec<u8>) {
         let mut waiting = lock(&self.0);
-        waiting.is_told = false;
+        waiting.is_link_notified = false;
         let mut room = ITEMS_BYTES_MAX;
         for item in std::mem::take(&mut waiting.items) {
             let size = item.size();
@@ -86,25 +90,26 @@ impl Queue {
         }
     }
 
-    /// Tells whether something waits, of one kind if that is given; the link has looked then.
+    /// Tells whether items wait, of one kind if `kind` is given. The next item notifies the link
+    /// again.
     pub(super) fn has_waiting(&self, kind: Option<Kind>) -> bool {
         let mut waiting = lock(&self.0);
-        waiting.is_told = false;
+        waiting.is_link_notified = false;
         waiting.items.iter().any(|item| kind.is_none_or(|kind| item.kind == kind))
     }
 
-    /// Tells whether nothing waits.
+    /// Tells whether the queue is empty.
     #[cfg(test)]
     fn is_empty(&self) -> bool {
         lock(&self.0).items.is_empty()
     }
 
-    /// Takes items from now on: there is a connection.
+    /// Accepts items from now on, since there is a connection.
     pub(super) fn open(&self) {
         lock(&self.0).is_open = true;
     }
 
-    /// Drops what waits, which may be stale by the time that the peer is back, and takes no more.
+    /// Drops all items, which may be outdated when the peer is back, and accepts no more.
     pub(super) fn close(&self) {
         *lock(&self.0) = Waiting::default();
     }
@@ -121,13 +126,14 @@ mod tests {
         Item { group: GroupId(group), kind: Kind::Message, bytes: Bytes::from(vec![7; length]) }
     }
 
-    // Goal: whatever a thousand groups have for a peer is one frame, and the link is told once.
+    // Goal: the items of a thousand groups for one peer go into one frame, and the link is notified
+    // once.
     #[test]
     fn groups_share_a_frame() {
         let queue = Queue::default();
         queue.open();
-        let told = (0..1_000).filter(|group| queue.push(vec![item(*group, 25)])).count();
-        assert_eq!(told, 1);
+        let notifications = (0..1_000).filter(|group| queue.push(vec![item(*group, 25)])).count();
+        assert_eq!(notifications, 1);
         let mut frame = Vec::new();
         queue.fill(&mut frame);
         assert!(queue.is_empty());
@@ -135,7 +141,7 @@ mod tests {
         assert!(queue.push(vec![item(1, 25)]), "it has looked, and is told of what comes now");
     }
 
-    // Goal: while only one kind of items may be sent the others wait, and are sent in order
+    // Goal: while only one kind of items may be sent, the others wait. They are sent in order
     // afterwards.
     #[test]
     fn other_kinds_wait() {
@@ -154,8 +160,8 @@ mod tests {
         assert_eq!((frame.len(), queue.is_empty()), (3 * (13 + 25), true));
     }
 
-    // Goal: what waits for a peer is bounded, what does not fit is lost, and without a connection
-    // nothing waits at all.
+    // Goal: the queue of a peer is limited, and items that do not fit are dropped. Without a
+    // connection, no items are kept.
     #[test]
     fn waiting_bytes_are_bounded() {
         let queue = Queue::default();

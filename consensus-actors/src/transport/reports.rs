@@ -1,7 +1,7 @@
-//! What nodes tell each other of themselves, whatever groups they share: their clocks, and how far
-//! their journals are.
+//! What nodes report about themselves, whatever groups they share: their clocks, and how far their
+//! journals are.
 //!
-//! Each frame begins with it, for peers that know it.
+//! Each frame to a peer that knows reports has one.
 
 use std::{
     collections::BTreeMap,
@@ -21,10 +21,10 @@ use consensus_core::{
 use super::{Disks, Kind, put_item};
 use crate::{clock::NodeClock, sync::lock};
 
-/// What a node says of itself.
+/// A node's report about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Report {
-    /// Its clocks.
+    /// The readings of its clocks.
     pub(crate) clocks: ClockReading,
     /// How many batches of its journal are durable.
     pub(crate) journal: u64,
@@ -39,14 +39,14 @@ impl Encode for Report {
 }
 
 impl Decode for Report {
-    /// Reads a report; what a later build adds behind it is left unread.
+    /// Reads a report. Fields that a later build adds at the end are ignored.
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         let (wall, steady) = (WallTime(take_u64(input)?), WallTime(take_u64(input)?));
         Ok(Self { clocks: ClockReading { wall, steady }, journal: take_u64(input)? })
     }
 }
 
-/// The reports of this node and of its peers; clones stand for the same.
+/// The reports of this node and of its peers. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Reports(Arc<Inner>);
 
@@ -58,8 +58,8 @@ struct Inner {
 }
 
 impl Reports {
-    /// Begins with this node's clocks, the count of its journal's durable batches, and what is
-    /// remembered of its peers' journals.
+    /// Starts with this node's clocks, the count of its journal's durable batches, and the stored
+    /// records of its peers' journals.
     pub(crate) fn new(clock: NodeClock, journal: Arc<AtomicU64>, disks: Disks) -> Self {
         Self(Arc::new(Inner { clock, journal, disks, peers: Mutex::default() }))
     }
@@ -69,34 +69,34 @@ impl Reports {
         &self.0.disks
     }
 
-    /// Returns what this node says of itself now.
+    /// Returns the current report of this node.
     pub(crate) fn own(&self) -> Report {
-        // Whatever is said behind it rests on batches that are durable by now.
+        // Items that are already in a frame depend only on batches that are durable by now.
         let journal = self.0.journal.load(Ordering::Acquire);
         Report { clocks: self.0.clock.reading(self.0.clock.now()), journal }
     }
 
     /// Appends this node's report to a frame.
-    pub(super) fn put(&self, frame: &mut Vec<u8>) {
+    pub(super) fn append_to(&self, frame: &mut Vec<u8>) {
         put_item(frame, NO_GROUP, Kind::Report, &self.own());
     }
 
-    /// Notes what a peer says of itself.
+    /// Records the report of a peer.
     ///
     /// # Errors
-    /// [`DecodeError`] when it is no report.
-    pub(super) fn hear(&self, peer: NodeId, mut report: Bytes) -> Result<(), DecodeError> {
+    /// [`DecodeError`] if the bytes are not a valid report.
+    pub(super) fn record(&self, peer: NodeId, mut report: Bytes) -> Result<(), DecodeError> {
         let report = Report::decode(&mut report)?;
-        self.0.disks.hear(peer, report.journal);
+        self.0.disks.record_report(peer, report.journal);
         lock(&self.0.peers).insert(peer, (report, self.0.clock.now()));
         Ok(())
     }
 
-    /// Returns what each peer said last, and when that came.
+    /// Returns the last report of each peer, and when it came.
     pub(crate) fn peers(&self) -> BTreeMap<NodeId, (Report, Time)> {
         lock(&self.0.peers).clone()
     }
 }
 
-/// Stands where an item names its group.
+/// The group id in the item of a report, which belongs to no group.
 const NO_GROUP: GroupId = GroupId(0);

@@ -1,4 +1,4 @@
-//! What a command knows besides the state.
+//! The context of a command.
 
 use consensus_actors::prelude::*;
 use serde_json::json;
@@ -27,9 +27,10 @@ impl Lottery {
     }
 }
 
-// `cx` is passed as the last parameter and is no argument: the same entry gives the same reply.
+// `cx` is passed as the last parameter but is not an argument of the command. The same entry gives
+// the same reply.
 #[test]
-fn context_gives_every_replica_the_same() {
+fn context_is_the_same_on_every_replica() {
     let (mut one, mut two) = (Lottery::default(), Lottery::default());
     let draw = || json!({"draw": {"below": 1_000_000}});
     assert_eq!(apply_at(9, &mut one, draw()), apply_at(9, &mut two, draw()));

@@ -1,4 +1,4 @@
-//! The first program of the guide, looked at closely.
+//! Details of the first program of the guide.
 
 use consensus_actors::{Answer, Apply, Command, Commands, Query, Replicated as _, prelude::*};
 use serde_json::{Value, json};
@@ -46,7 +46,7 @@ fn methods_stay_callable() {
     assert_eq!(counter.get(), 0);
 }
 
-// The name tags the command, in JSON over HTTP and in the journal's encoding alike.
+// The name is the tag of the command, both in JSON over HTTP and in the encoding of the journal.
 #[test]
 fn commands_are_tagged_by_name() {
     let command = <Counter as StateMachine>::Command::from(counter::Add { by: 1 });
@@ -56,9 +56,10 @@ fn commands_are_tagged_by_name() {
     assert_eq!(serde_json::to_value(&decoded).unwrap(), json!({"add": {"by": 1}}));
 }
 
-// Replies are not tagged: the caller knows what it asked. A unit reply is the unit.
+// Replies have no tag, because the caller knows which command it sent. A unit reply is encoded as
+// unit.
 #[test]
-fn replies_are_bare() {
+fn replies_have_no_tag() {
     let mut counter = Counter::default();
     assert_eq!(apply(&mut counter, json!({"add": {"by": 5}})), json!(5));
     assert_eq!(answer(&counter, json!({"get": {}})), json!(5));
@@ -77,18 +78,19 @@ fn unknown_arguments_are_refused() {
     }
 }
 
-// The table for people has names, types as written, and the doc comment without its markers.
+// The interface contains the names, the types as written, and the doc comments without their
+// markers.
 #[test]
-fn interface_tells_names_types_and_docs() {
+fn interface_has_names_types_and_docs() {
     let interface = Counter::INTERFACE;
     assert_eq!(names(interface), (vec!["add", "reset"], vec!["get"]));
     let add = interface.commands[0];
     assert_eq!(add.doc, "Adds `by` and returns the new total.\n\nIt may be negative.");
     assert_eq!((add.arguments[0].name, add.arguments[0].kind), ("by", "i64"));
-    assert_eq!(Counter::NAME, "counter");
+    assert_eq!((Counter::NAME, Counter::IS_KEYED), ("counter", false));
 }
 
-// Each message knows its state, reply and name, and there is a typed client with a method for each.
+// Each message has its state, reply and name. The typed client has a method for each message.
 #[test]
 fn messages_implement_their_traits() {
     fn reply_of<C: Command<State = Counter, Reply = i64> + Clone>() -> &'static str {

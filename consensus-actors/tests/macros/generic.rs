@@ -55,7 +55,8 @@ where
     }
 }
 
-// Generics go through to messages, enums and client; so do constants, and `Self` as an argument.
+// The messages, enums and client have the same generic parameters as the state. Constants and
+// `Self` as an argument work too.
 #[test]
 fn generic_states_work() {
     type Small = Kv<String, u64, 2>;

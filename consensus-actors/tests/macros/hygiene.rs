@@ -1,4 +1,4 @@
-//! Names that the user takes.
+//! States of users whose names conflict with names in the generated code.
 
 use consensus_actors::prelude::*;
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use crate::{answer, apply};
 
 #[allow(dead_code, non_camel_case_types)]
 mod hostile {
-    //! A module in which every name means something else.
+    //! A module in which common names have other meanings.
 
     use consensus_actors::{Deterministic, Replicated, replicated, saga};
 
@@ -59,6 +59,7 @@ mod hostile {
         Replicated,
         Deterministic,
     )]
+    #[replica(keyed = ::std::string::String)]
     pub(super) struct Odd {
         value: ::core::option::Option<i64>,
     }
@@ -68,6 +69,16 @@ mod hostile {
         #[command]
         fn apply(&mut self, message: i64) -> ::core::option::Option<i64> {
             self.value.replace(message)
+        }
+
+        #[command(tx)]
+        fn refuses(&mut self, reply: i64) -> i64 {
+            reply
+        }
+
+        #[command(tx)]
+        fn command(&mut self, reply: i64) -> ::core::result::Result<i64, i64> {
+            ::core::result::Result::Err(reply)
         }
 
         #[query]
@@ -82,7 +93,7 @@ mod hostile {
     }
 }
 
-// Nothing of the generated code is found by a name that the user can take.
+// The generated code does not depend on any name that a user can redefine.
 #[test]
 fn generated_code_is_hygienic() {
     let mut odd = hostile::Odd::default();
@@ -110,8 +121,8 @@ macro_rules! gauge {
 
 gauge!(Pressure, i64, set);
 
-// The macros work on what a macro of the user generates.
+// The macros work on code that a macro of the user generates.
 #[test]
-fn macros_nest() {
+fn macros_work_in_macros() {
     assert_eq!(apply(&mut Pressure::default(), json!({"set": {"value": 4}})), json!(5));
 }

@@ -1,4 +1,4 @@
-//! States whose commands and fields are compared with a file.
+//! States whose commands and fields are compared with a lock file.
 
 use std::{env, fs, panic::catch_unwind};
 
@@ -33,7 +33,7 @@ impl Shelf {
     }
 }
 
-/// The shelf of a release with unsafe changes.
+/// A later release of `Shelf` with unsafe changes.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(name = "shelf", version = 2)]
 struct Careless {
@@ -49,10 +49,10 @@ impl Careless {
     }
 }
 
-// Goal: the test that the attribute writes fails when the source and the file part.
-// Method: another state of the same name is compared with a copy of the first one's file.
+// Goal: the test that the attribute generates fails if the source does not match the file.
+// Method: another state with the same name is compared with a copy of the file of the first one.
 #[test]
-fn changes_are_told() {
+fn unsafe_changes_are_reported() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let file = &folder.path().join("state.lock");
     let kept = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/macros/state.lock");
@@ -60,7 +60,7 @@ fn changes_are_told() {
     fs::write(file, &before).expect("it is copied");
     let told = catch_unwind(|| Careless::check_lock(file));
     if env::var_os("UPDATE_STATE_LOCK").is_some() {
-        // Where all files are updated, the copy is written too.
+        // This variable updates all lock files, so the copy is written too.
         return told.expect("it is written");
     }
     let told = told.expect_err("it has changed");

@@ -1,4 +1,4 @@
-//! What the macros generate, from outside: messages, encodings, the interface, visibility.
+//! The public result of the macros: messages, encodings, the interface and visibility.
 #![deny(
     deprecated,
     missing_docs,
@@ -17,8 +17,10 @@ mod context;
 mod counter;
 mod generic;
 mod hygiene;
+mod keyed;
 mod lock;
 mod names;
+mod transactions;
 mod types;
 mod versions;
 mod visibility;
@@ -27,7 +29,7 @@ pub(crate) fn cx(index: u64) -> Cx {
     Cx::new(GroupId(7), Index(index), WallTime(1_000 + index))
 }
 
-/// Applies a command given in JSON and returns its reply in JSON, as the journal and HTTP do.
+/// Applies a command in JSON and returns the reply in JSON, like the journal and HTTP.
 pub(crate) fn apply<S: StateMachine>(state: &mut S, command: Value) -> Value {
     apply_at(1, state, command)
 }

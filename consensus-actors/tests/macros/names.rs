@@ -37,7 +37,7 @@ impl HTTPLog {
     }
 }
 
-// Names on the wire are the author's, without `r#`; an argument with a default may be missing.
+// Encoded names are those in the source, without `r#`. An argument with a default may be missing.
 #[test]
 fn names_and_defaults_are_chosen() {
     let mut log = HTTPLog::default();
@@ -84,7 +84,8 @@ impl Light {
     }
 }
 
-// An enum is a state too, and a method that is configured away takes along what is made of it.
+// An enum can be a state too. If a method is removed by `cfg`, the code that is generated for it is
+// removed too.
 #[test]
 fn enums_and_conditional_methods_work() {
     let mut light = Light::default();

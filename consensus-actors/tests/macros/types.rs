@@ -1,4 +1,4 @@
-//! Types that are deterministic by derive or on trust.
+//! Types that are deterministic by derive, or that the user has marked as trusted.
 
 use consensus_actors::prelude::*;
 
@@ -27,7 +27,8 @@ impl Forest {
     }
 }
 
-// A type of one's own is deterministic by derive, recursive or not; what is not is vouched for.
+// The user's own types are deterministic by derive, also recursive ones. Other types have to be
+// marked as trusted.
 #[test]
 fn determinism_is_derived_and_trusted() {
     fn deterministic<T: Deterministic>() {}
@@ -38,7 +39,7 @@ fn determinism_is_derived_and_trusted() {
     assert!(trees.is_empty() && height.is_empty() && index.is_empty());
 }
 
-/// A field that has a value which cannot be stored, as its author has seen.
+/// A state with a field that can have a value which cannot be stored. The author has accepted that.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[allow(deprecated)]
 struct Seen {
@@ -54,9 +55,9 @@ impl Seen {
     }
 }
 
-// The warning of such types can be switched off, as this crate denies it.
+// The warning about such types can be turned off. This crate denies warnings.
 #[test]
-fn seen_types_are_not_warned_of() {
+fn warning_about_unstorable_values_can_be_allowed() {
     let mut seen = Seen::default();
     seen.set(Some(()));
     assert_eq!(seen.flag, Some(()));

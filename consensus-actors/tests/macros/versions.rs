@@ -1,4 +1,4 @@
-//! States and commands of several releases: versions, former states, new fields.
+//! States and commands of several releases: versions, earlier states and new fields.
 
 use consensus_actors::{
     __private::core::{
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::apply;
 
-/// The state of a first release.
+/// The state of the first release.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(name = "kv")]
 struct KvV1 {
@@ -32,7 +32,7 @@ impl KvV1 {
     }
 }
 
-/// The state of a second release, which has the parts of the sum.
+/// The state of the second release. It keeps the single parts instead of their sum.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Replicated)]
 #[replica(name = "kv", version = 2, upcast = KvV2::of_v1)]
 struct KvV2 {
@@ -61,7 +61,7 @@ impl KvV2 {
     }
 }
 
-/// The state of a fifth release, which has counted parts since the fourth.
+/// The state of the fifth release. Since the fourth release, parts have a count.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Replicated)]
 #[replica(name = "kv", version = 5, upcast(2 = KvV2::of_v1, 4 = <Self as From<KvV2>>::from))]
 struct KvV5 {
@@ -86,9 +86,10 @@ fn encoded(value: Value) -> Vec<u8> {
     rmp_serde::to_vec_named(&value).expect("JSON is encoded")
 }
 
-// Goal: a state of any former release is read as what it was, and none of the present as a former
-// one.
-// Method: each form that the fifth release can meet; a version that changed no form has none.
+// Goal: a state of each earlier release is converted correctly, and no present state is read as an
+// earlier one.
+// Method: restore each form that the fifth release can find. A version that changed nothing has no
+// form of its own.
 #[test]
 fn former_states_are_read() {
     assert_eq!((KvV1::VERSION, KvV1::FORM), (1, 1));
@@ -110,7 +111,7 @@ fn former_states_are_read() {
     );
 }
 
-/// Applies what follows in the log.
+/// Applies a command as the next entry of the log.
 fn apply_next<S: StateMachine>(replica: &mut Replica<S>, command: Vec<u8>) {
     let index = replica.applied().next();
     let (key, digest) = (index.0.to_string().into_bytes().into(), index.0.into());
@@ -131,9 +132,10 @@ fn raise(program: u32, fields: &[&str]) -> Vec<u8> {
     command
 }
 
-// Goal: what was made of a former state is never taken for new, and so stays as it is.
-// Method: a second release restores a replica of the first, and applies commands before the group
-// is raised to its version, and after.
+// Goal: fields that were converted from an earlier state are not treated as new, and keep their
+// values.
+// Method: the second release restores a replica of the first one. It applies commands before and
+// after the group is raised to its version.
 #[test]
 fn converted_data_is_kept() {
     let group = GroupId(3);
@@ -161,7 +163,7 @@ struct Inner {
     flat: u32,
 }
 
-/// All fields are new but `old`, and some of them may carry data of a former release.
+/// All fields except `old` are new. Some of them may contain data of an earlier release.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Replicated)]
 #[serde(rename_all = "camelCase")]
 #[replica(version = 2)]
@@ -211,11 +213,12 @@ impl Grown {
     }
 }
 
-// Goal: until a group is raised, a new field keeps its default, and a field that may carry what a
-// former release kept under another name is left alone.
-// Method: a field of each kind, while the group knows one of them, and while it knows them all.
+// Goal: until the group is raised, a new field keeps its default. A field that may contain data
+// which an earlier release stored under another name is not changed.
+// Method: a state with a field of each kind, first while the group knows only one of them, and then
+// while it knows all.
 #[test]
-fn only_new_fields_are_withheld() {
+fn only_new_fields_are_reset() {
     let names = [
         "old",
         "newOne",
@@ -310,9 +313,9 @@ impl From<Converted> for Inner {
     }
 }
 
-// Goal: where the names in the encoding are not those of the fields, no field passes for new.
+// Goal: if the encoded names differ from the names of the fields, no field is treated as new.
 #[test]
-fn unknown_names_withhold_nothing() {
+fn fields_with_unknown_names_are_not_reset() {
     fn kept<S: StateMachine + PartialEq + std::fmt::Debug>(state: S) {
         let mut after = state.clone();
         after.withhold(&["old".to_owned()]);
@@ -324,7 +327,7 @@ fn unknown_names_withhold_nothing() {
     kept(Converted { new: 3 });
 }
 
-/// Writes itself by hand, under other names than its fields have.
+/// A state with a `Serialize` by hand, which uses other names than the fields have.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Replicated)]
 #[replica(version = 2)]
 struct ByHand {
@@ -346,9 +349,9 @@ impl ByHand {
     }
 }
 
-// The same goal, where the attributes of serde do not tell.
+// The same goal, but the attributes of serde do not show the difference.
 #[test]
-fn names_by_hand_withhold_nothing() {
+fn fields_with_a_manual_serialize_are_not_reset() {
     let mut state = ByHand { limit: 3 };
     state.withhold(&["flat".to_owned()]);
     assert_eq!(state, ByHand { limit: 3 });
@@ -357,7 +360,7 @@ fn names_by_hand_withhold_nothing() {
 trait Parameter: Serialize + DeserializeOwned + Deterministic + Clone + Send + 'static {}
 impl<T: Serialize + DeserializeOwned + Deterministic + Clone + Send + 'static> Parameter for T {}
 
-/// The default of a field depends on a parameter, that of another on the whole state.
+/// The default of one field depends on a parameter, and the default of another on the whole state.
 #[derive(Clone, Serialize, Deserialize, Replicated)]
 #[serde(bound = "", default)]
 #[replica(version = 3)]
@@ -383,7 +386,7 @@ impl<T: Parameter + Default> Generic<T> {
     }
 }
 
-// Generic states have versions and new fields like others.
+// Generic states have versions and new fields, like other states.
 #[test]
 fn generic_states_have_versions() {
     let mut state = Generic::<u64>::default();
@@ -395,7 +398,7 @@ fn generic_states_have_versions() {
     assert_eq!(Generic::<u64>::NAME, "generic");
 }
 
-/// An argument without `PartialEq`.
+/// An argument type without `PartialEq`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Note {
     text: String,
@@ -422,7 +425,7 @@ impl Noted {
     }
 }
 
-// Goal: an argument that may be missing is left out while it has its default, and only then.
+// Goal: an optional argument is left out of the encoding exactly when it has its default value.
 #[test]
 fn defaults_are_left_out() {
     let add = |text: &str, twice| {
@@ -442,9 +445,9 @@ fn defaults_are_left_out() {
     assert_eq!((Noted::optional_arguments("get"), Noted::since("add")), (&["plus"][..], 1));
 }
 
-// Goal: of a node that does not know an optional argument, only those commands are refused that
-// have it.
-// Method: what a node of a former release says by itself, and what is found out about one.
+// Goal: if a node does not know an optional argument, only commands with this argument are refused.
+// Method: check commands against the release of a node that lacks one argument, and list the forms
+// of a command by which nodes detect missing arguments.
 #[test]
 fn unknown_arguments_are_refused_where_they_are_given() {
     let peer = NodeId::try_from(2).expect("a node");

@@ -1,4 +1,4 @@
-//! Who may name what.
+//! The visibility of types and messages.
 
 use consensus_actors::{Apply, prelude::*};
 use serde_json::json;
@@ -6,7 +6,7 @@ use serde_json::json;
 use crate::{answer, apply, cx};
 
 mod bank {
-    //! A module with private types, and messages that others may name.
+    //! A module with private types, and with messages that are visible outside.
 
     use super::*;
 
@@ -44,7 +44,7 @@ mod bank {
             Ok(self.cents)
         }
 
-        /// The message is called like the type of its argument, and like one of the prelude.
+        /// The message has the same name as the type of its argument and as a type of the prelude.
         #[command]
         #[allow(clippy::use_self)]
         fn account(&mut self, account: Account, string: Option<String>) -> Option<Account> {
@@ -63,7 +63,8 @@ mod bank {
     }
 }
 
-// Private types may stand in signatures; messages are as visible as asked; paths keep meaning.
+// Private types may be used in signatures. Messages have the requested visibility. Paths keep their
+// meaning.
 #[test]
 fn visibility_and_paths_are_kept() {
     let mut account = bank::Account::default();

@@ -1,4 +1,4 @@
-//! Handlers that break off, and services that are gone in the middle of a request.
+//! Handlers that fail, and services that stop in the middle of a request.
 
 use std::{sync::Arc, thread, time::Duration};
 
@@ -6,20 +6,20 @@ use actix_web::{http::StatusCode, rt::System};
 use consensus_actors::saga::{Op, http::Once};
 use tokio::time::{Instant, timeout};
 
-use crate::hotel::{Hotel, REFUSED, hosted, open, request, room};
+use crate::hotel::{Hotel, REFUSED, request, room, start_node, start_service};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-// Goal: what a handler answers that is no answer for good is not kept: it runs once more; so it
-// does after a panic.
+// Goal: an answer that is not final is not stored, and the handler runs again. It also runs again
+// after a panic.
 #[actix_web::test]
-async fn what_is_no_answer_is_not_kept() {
+async fn answer_that_is_not_final_is_not_stored() {
     for how in ["broken", "panics"] {
-        let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-        let app = open(once, &hotel).await;
+        let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+        let app = start_service(once, &hotel).await;
         let (status, _) = app.book(how, request(Op::Action)).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
-        // What panicked is given up in the background.
+        // After a panic, the request is released in the background.
         let asked = async {
             loop {
                 let told = app.book(how, request(Op::Action)).await;
@@ -34,12 +34,12 @@ async fn what_is_no_answer_is_not_kept() {
     }
 }
 
-// Goal: a step that broke off may have been carried out, so it is undone, though nobody knows what
-// it brought.
+// Goal: a failed step may have been carried out, so its compensation runs, although the output is
+// unknown.
 #[actix_web::test]
-async fn what_broke_off_is_undone() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once, &hotel).await;
+async fn failed_step_is_undone() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once, &hotel).await;
     let (status, _) = app.book("broken", request(Op::Action)).await;
     assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(app.cancel().await.0, StatusCode::OK);
@@ -47,12 +47,12 @@ async fn what_broke_off_is_undone() {
     assert_eq!(app.book("any", request(Op::Action)).await.0, REFUSED);
 }
 
-// Goal: of an answer that is too large nothing is kept but that there was one: the handler runs
-// once, and is told so each time, and the step can be undone.
+// Goal: if an answer is too large, only the fact that there was one is stored. The handler runs
+// once, each request gets the same error, and the step can be undone.
 #[actix_web::test]
-async fn an_answer_that_is_too_large_is_said_to_be() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once, &hotel).await;
+async fn too_large_answer_is_reported() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once, &hotel).await;
     for _ in 0..2 {
         let (status, text) = app.book("large", request(Op::Action)).await;
         assert_eq!(status, StatusCode::INTERNAL_SERVER_ERROR);
@@ -63,42 +63,43 @@ async fn an_answer_that_is_too_large_is_said_to_be() {
     assert_eq!(hotel.cancelled(), [None]);
 }
 
-// Goal: a handler that takes longer than it may is dropped, and runs again when it is asked for.
+// Goal: a handler that exceeds its time limit is dropped, and runs again when it is requested
+// again.
 #[actix_web::test]
 async fn a_handler_that_takes_too_long_is_dropped() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once.limit(Duration::from_millis(200)), &hotel).await;
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once.limit(Duration::from_millis(200)), &hotel).await;
     let (status, _) = app.book("slow", request(Op::Action)).await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(app.book("any", request(Op::Action)).await, room(2));
 }
 
-/// Has a service take a request and be gone in the middle of it.
-async fn die_in_the_middle(once: &Once, hotel: &Arc<Hotel>) {
+/// Simulates a service that stops in the middle of a request.
+async fn stop_during_a_request(once: &Once, hotel: &Arc<Hotel>) {
     let (once, elsewhere) = (once.clone(), Arc::clone(hotel));
     let process = thread::spawn(move || {
         System::new().block_on(async {
-            let app = open(once, &elsewhere).await;
+            let app = start_service(once, &elsewhere).await;
             tokio::select! {
                 told = app.book("slow", request(Op::Action)) => panic!("{told:?}"),
                 reached = elsewhere.reached.acquire() => reached.unwrap().forget(),
             }
         });
     });
-    // The node needs this thread meanwhile.
+    // The node needs this thread while the other one runs.
     actix_web::rt::task::spawn_blocking(|| process.join().unwrap()).await.unwrap();
 }
 
-// Goal: what a service was about that is gone is taken over when it must have ended, and not
-// before; whether the step is asked for again, or its undoing.
+// Goal: the request of a service that has stopped is taken over after the time limit, and not
+// before. This applies to a repeated step and to its compensation.
 #[actix_web::test]
-async fn what_a_service_was_about_that_is_gone_is_taken_over() {
+async fn request_of_a_stopped_service_is_taken_over() {
     const LIMIT: Duration = Duration::from_millis(500);
     for undone in [false, true] {
-        let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
+        let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
         let once = once.limit(LIMIT);
-        die_in_the_middle(&once, &hotel).await;
-        let app = open(once, &hotel).await;
+        stop_during_a_request(&once, &hotel).await;
+        let app = start_service(once, &hotel).await;
         let (begun, mut refused) = (Instant::now(), 0);
         let asked = async {
             loop {
@@ -125,13 +126,13 @@ async fn what_a_service_was_about_that_is_gone_is_taken_over() {
     }
 }
 
-// Goal: a caller that waits no longer does not break its request off: the answer is kept.
-// Method: the call is dropped while the handler runs, as a server drops one whose connection is
+// Goal: a caller that stops waiting does not abort its request, and the answer is stored.
+// Method: the call is dropped while the handler runs, as a server does when the connection is
 // closed.
 #[actix_web::test]
-async fn a_caller_that_is_gone_breaks_nothing_off() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once, &hotel).await;
+async fn handler_continues_when_its_caller_stops_waiting() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once, &hotel).await;
     tokio::select! {
         told = app.book("slow", request(Op::Action)) => panic!("{told:?}"),
         reached = hotel.reached.acquire() => reached.unwrap().forget(),

@@ -1,4 +1,4 @@
-//! The service under test: a hotel, whose rooms are counted outside of any transaction.
+//! The service under test: a hotel that counts its rooms without a transaction.
 
 use std::{
     future::Future,
@@ -28,15 +28,15 @@ use consensus_actors::{
 };
 use tokio::sync::Semaphore;
 
-/// What the hotel has done.
+/// The calls that the hotel has received.
 pub(crate) struct Hotel {
-    /// How often the handler of a booking began.
+    /// How often the handler of a booking was started.
     pub(crate) begun: AtomicU32,
-    /// What was cancelled, as far as that was known.
+    /// The cancelled rooms, where they were known.
     pub(crate) cancelled: Mutex<Vec<Option<String>>>,
-    /// Has a permit for each handler that has come to where it waits.
+    /// Gets a permit for each slow handler that has started to wait.
     pub(crate) reached: Semaphore,
-    /// Where slow handlers wait for a permit.
+    /// Slow handlers wait here for a permit.
     pub(crate) gate: Semaphore,
 }
 
@@ -94,22 +94,22 @@ pub(crate) fn routes(config: &mut web::ServiceConfig) {
     config.route("/book/{how}", web::post().to(book)).route("/cancel", web::post().to(cancel));
 }
 
-/// A service, which is asked by its path and headers.
-pub(crate) struct Door(Box<dyn Fn(TestRequest) -> Answering>);
+/// A service that takes requests by path and headers.
+pub(crate) struct TestService(Box<dyn Fn(TestRequest) -> Answering>);
 
 type Answering = Pin<Box<dyn Future<Output = (StatusCode, String)>>>;
 
-/// Opens the hotel behind `once`.
-pub(crate) async fn open(once: Once, hotel: &Arc<Hotel>) -> Door {
-    open_if(true, once, hotel).await
+/// Starts the hotel behind `once`.
+pub(crate) async fn start_service(once: Once, hotel: &Arc<Hotel>) -> TestService {
+    start_service_if(true, once, hotel).await
 }
 
-/// Opens the hotel, behind `once` or not.
-pub(crate) async fn open_if(guarded: bool, once: Once, hotel: &Arc<Hotel>) -> Door {
+/// Starts the hotel, with or without `once`.
+pub(crate) async fn start_service_if(guarded: bool, once: Once, hotel: &Arc<Hotel>) -> TestService {
     let data = web::Data::from(Arc::clone(hotel));
     let scope = web::scope("").wrap(Condition::new(guarded, once)).configure(routes);
     let app = Rc::new(test::init_service(App::new().app_data(data).service(scope)).await);
-    Door(Box::new(move |request| {
+    TestService(Box::new(move |request| {
         let app = Rc::clone(&app);
         Box::pin(async move {
             match test::try_call_service(&*app, request.to_request()).await {
@@ -118,27 +118,27 @@ pub(crate) async fn open_if(guarded: bool, once: Once, hotel: &Arc<Hotel>) -> Do
                     let body = test::read_body(response).await;
                     (status, String::from_utf8_lossy(&body).into_owned())
                 }
-                // What a server makes of it.
+                // A server converts the error into this response.
                 Err(error) => (error.error_response().status(), error.to_string()),
             }
         })
     }))
 }
 
-/// Starts a node alone, which remembers requests.
-pub(crate) async fn hosted() -> (MemoryCluster, Once) {
+/// Starts a single node with a group for requests.
+pub(crate) async fn start_node() -> (MemoryCluster, Once) {
     let cluster = MemoryCluster::configured(1, |node| {
         node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
     });
     let cluster = cluster.unwrap();
     let node: &Node = &cluster.nodes()[0];
     let once = Once::host(node, "requests").await.unwrap().limit(Duration::from_secs(60));
-    // Until the group has a leader.
+    // This waits until the group has a leader.
     once.len().await.unwrap();
     (cluster, once)
 }
 
-/// Returns a request for the first step of a saga, by the first executor.
+/// Returns a request for the first step of a saga, from the first executor.
 pub(crate) fn request(op: Op) -> Request {
     let key = EffectKey { saga: SagaId(7), step: StepId(0), op, round: 0 };
     let age = Age { place: Place(7), oldest: Place(7) };
@@ -156,8 +156,8 @@ pub(crate) fn headers(of: Request) -> [(&'static str, String); 5] {
     ]
 }
 
-impl Door {
-    /// Asks, and returns the status and the body of the answer.
+impl TestService {
+    /// Sends a request, and returns the status and the body of the response.
     pub(crate) async fn ask(
         &self,
         path: &str,
@@ -170,12 +170,12 @@ impl Door {
         (self.0)(request).await
     }
 
-    /// Asks for the step that books a room.
+    /// Requests the step that books a room.
     pub(crate) async fn book(&self, how: &str, of: Request) -> (StatusCode, String) {
         self.ask(&format!("/book/{how}"), &headers(of)).await
     }
 
-    /// Asks for the compensation of the first step.
+    /// Requests the compensation of the first step.
     pub(crate) async fn cancel(&self) -> (StatusCode, String) {
         self.ask("/cancel", &headers(request(Op::Undo))).await
     }
@@ -185,5 +185,6 @@ pub(crate) fn room(number: u32) -> (StatusCode, String) {
     (StatusCode::CREATED, format!("\"room {number}\""))
 }
 
-/// What is refused for the time being, or for good: the saga takes it for unknown.
+/// The status of a refused request, whether it is refused for now or for good. The saga treats the
+/// outcome as unknown.
 pub(crate) const REFUSED: StatusCode = StatusCode::PRECONDITION_FAILED;

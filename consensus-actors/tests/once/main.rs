@@ -1,4 +1,5 @@
-//! A service that holds its state elsewhere takes part in sagas over HTTP, behind `Once`.
+//! Sagas that call a service over HTTP. The service keeps its state elsewhere and runs behind
+//! `Once`.
 
 mod breaking;
 mod hotel;

@@ -1,18 +1,20 @@
-//! Requests that come more than once, at once, or in another order.
+//! Requests that arrive more than once, concurrently or in another order.
 
 use std::sync::Arc;
 
 use actix_web::http::StatusCode;
 use consensus_actors::saga::{Age, EffectKey, Epoch, Op, Place, Request, SagaId};
 
-use crate::hotel::{Hotel, REFUSED, headers, hosted, open, open_if, request, room};
+use crate::hotel::{
+    Hotel, REFUSED, headers, request, room, start_node, start_service, start_service_if,
+};
 
-// Goal: what is repeated is answered as it was first, status and body, and the handler runs once;
-// the handler of its undoing runs once, too, and gets what the step brought.
+// Goal: a repeated request gets the status and body of the first answer, and the handler runs once.
+// The handler of the compensation also runs once, and gets the output of the step.
 #[actix_web::test]
-async fn a_repeated_request_is_answered_as_it_was_first() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once.clone(), &hotel).await;
+async fn repeated_request_gets_the_first_answer() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once.clone(), &hotel).await;
     for _ in 0..3 {
         assert_eq!(app.book("any", request(Op::Action)).await, room(1));
     }
@@ -30,21 +32,22 @@ async fn a_repeated_request_is_answered_as_it_was_first() {
     assert_eq!(app.book("any", request(Op::Action)).await.0, REFUSED, "it is forgotten");
 }
 
-// Goal: the tests above can fail: without the middleware the handler runs as often as it is asked.
+// Goal: show that the tests above can fail. Without the middleware, the handler runs for each
+// request.
 #[actix_web::test]
-async fn without_it_a_handler_runs_twice() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open_if(false, once, &hotel).await;
+async fn without_once_a_handler_runs_twice() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service_if(false, once, &hotel).await;
     assert_eq!(app.book("any", request(Op::Action)).await, room(1));
     assert_eq!(app.book("any", request(Op::Action)).await, room(2));
 }
 
-// Goal: while a handler runs, others for the same are refused, and so is its undoing; then they are
-// answered as it was.
+// Goal: while a handler runs, other requests for the same step and for its compensation are
+// refused. Afterwards they get the same answer.
 #[actix_web::test]
-async fn of_many_at_once_one_is_carried_out() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once, &hotel).await;
+async fn concurrent_requests_are_carried_out_once() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once, &hotel).await;
     let others = async {
         hotel.reached.acquire().await.unwrap().forget();
         for _ in 0..3 {
@@ -60,11 +63,12 @@ async fn of_many_at_once_one_is_carried_out() {
     assert_eq!((hotel.begun(), hotel.cancelled().len()), (1, 1));
 }
 
-// Goal: a compensation that comes first runs no handler, and keeps the step away for good.
+// Goal: a compensation that arrives before its step runs no handler, and the step is refused from
+// then on.
 #[actix_web::test]
-async fn an_undoing_that_comes_first_undoes_nothing() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once, &hotel).await;
+async fn compensation_before_its_step_does_nothing() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once, &hotel).await;
     for _ in 0..2 {
         assert_eq!(app.cancel().await, (StatusCode::OK, "null".to_owned()));
         assert_eq!(app.book("any", request(Op::Action)).await.0, REFUSED);
@@ -72,12 +76,12 @@ async fn an_undoing_that_comes_first_undoes_nothing() {
     assert_eq!((hotel.begun(), hotel.cancelled().len()), (0, 0));
 }
 
-// Goal: a refusal for good is kept, and there is nothing to undo; a 409 that does not say so is
-// none.
+// Goal: a final refusal is stored, and there is nothing to undo. A 409 without the agreed body is
+// not a refusal.
 #[actix_web::test]
 async fn a_refusal_is_kept() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once, &hotel).await;
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once, &hotel).await;
     for how in ["rejected", "any"] {
         let told = app.book(how, request(Op::Action)).await;
         assert_eq!(told, (StatusCode::CONFLICT, "{\"rejected\":\"no room\"}".to_owned()));
@@ -91,11 +95,11 @@ async fn a_refusal_is_kept() {
     assert_eq!(app.book("any", other).await, room(3));
 }
 
-// Goal: an executor that was replaced has no say once the next was heard of.
+// Goal: requests of a replaced executor are refused after a request of the next one has arrived.
 #[actix_web::test]
-async fn an_executor_that_was_replaced_is_refused() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once, &hotel).await;
+async fn replaced_executor_is_refused() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once, &hotel).await;
     let next = Request { epoch: Epoch(4), ..request(Op::Action) };
     assert_eq!(app.book("any", next).await, room(1));
     let mut former = request(Op::Action);
@@ -107,19 +111,19 @@ async fn an_executor_that_was_replaced_is_refused() {
     assert_eq!((hotel.begun(), hotel.cancelled().len()), (1, 0));
 }
 
-// Goal: requests that come from no saga are left alone, or refused where that was asked for; those
-// that come from one and say so badly are refused and told why.
+// Goal: requests that do not come from a saga are passed on, or refused if that is configured.
+// Requests of a saga with invalid headers are refused with the reason.
 #[actix_web::test]
-async fn requests_of_others_are_left_alone() {
-    let ((_cluster, once), hotel) = (hosted().await, Arc::new(Hotel::default()));
-    let app = open(once.clone(), &hotel).await;
+async fn requests_of_other_clients_pass() {
+    let ((_cluster, once), hotel) = (start_node().await, Arc::new(Hotel::default()));
+    let app = start_service(once.clone(), &hotel).await;
     let others = [("idempotency-key", "order-17".to_owned())];
     for n in 1..3 {
         assert_eq!(app.ask("/book/any", &others).await, room(n));
     }
     let mut odd = headers(request(Op::Action));
     odd[2].1 = "soon".to_owned();
-    let strict = open(once.only_sagas(), &hotel).await;
+    let strict = start_service(once.only_sagas(), &hotel).await;
     for (status, text) in [app.ask("/book/any", &odd).await, strict.ask("/book/any", &[]).await] {
         assert_eq!(status, StatusCode::BAD_REQUEST);
         assert!(text.contains("header"), "{text}");

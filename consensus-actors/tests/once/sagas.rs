@@ -11,14 +11,14 @@ use consensus_actors::{
 
 use crate::hotel::{Hotel, routes};
 
-/// Where the hotel is.
+/// The address of the hotel.
 struct Hotels(SocketAddr);
 
-/// A room, as the hotel calls it.
+/// The name of a room.
 #[derive(Clone, Serialize, Deserialize)]
 struct Room(String);
 
-/// A journey: a room is booked, and then the journey is confirmed, or not.
+/// A journey: it books a room, and is then confirmed or not.
 #[derive(Clone, Serialize, Deserialize)]
 struct Travel {
     room: String,
@@ -52,7 +52,7 @@ impl Travel {
     }
 }
 
-/// Asks the hotel for what a step is about.
+/// Calls the hotel for a step.
 async fn called(cx: &SagaCx, path: String) -> (u16, Vec<u8>) {
     let (address, headers) = (cx.get::<Hotels>().0, cx.headers());
     let call = move || {
@@ -68,11 +68,11 @@ async fn called(cx: &SagaCx, path: String) -> (u16, Vec<u8>) {
     tokio::task::spawn_blocking(call).await.expect("a call")
 }
 
-// Goal: sagas of which every first reply is lost are carried out, undone, or refused, as if it were
-// not: each handler runs once.
-// Method: a real server, whose middleware rests on a group of the same nodes.
+// Goal: sagas whose first replies are all lost are carried out, undone or refused like any others,
+// and each handler runs once.
+// Method: a real server, whose middleware uses a group on the same nodes.
 #[actix_web::test]
-async fn sagas_end_whole_at_a_service() {
+async fn sagas_are_atomic_at_an_http_service() {
     let cluster = MemoryCluster::configured(3, |node| {
         node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
     });

@@ -1,4 +1,4 @@
-//! Requests that come more than once, at once, or in another order.
+//! Requests that arrive more than once, concurrently or in another order.
 
 use std::time::Duration;
 
@@ -9,184 +9,191 @@ use consensus_actors::saga::{
 use tokio::sync::oneshot;
 use tokio_postgres::Transaction;
 
-use crate::place::{Place, done, of_saga, request, traced};
+use crate::database::{TestDatabase, done, insert_trace, of_saga, request};
 
-/// A saga that deletes the rows of those that have ended: one of 64 does.
+/// A saga that deletes the rows of ended sagas. One saga in 64 does that.
 const DELETES: u128 = 64 * 80;
 
-// Goal: what is repeated is answered as it was first, and nothing comes about twice.
+// Goal: a repeated request gets the first answer again, and nothing happens twice.
 #[tokio::test]
 async fn a_repeated_step_is_carried_out_once() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     for _ in 0..3 {
-        assert_eq!(place.act(&mut client, request(Op::Action)).await.unwrap(), done());
+        assert_eq!(database.act(&mut client, request(Op::Action)).await.unwrap(), done());
     }
     for _ in 0..3 {
-        let undone = place.undo(&mut client, request(Op::Undo)).await.unwrap();
+        let undone = database.undo(&mut client, request(Op::Undo)).await.unwrap();
         assert_eq!(undone, Guarded::Done(()));
     }
-    assert_eq!(place.traces("done").await, 1);
-    assert_eq!(place.traces("undone seventeen").await, 1, "it gets what the step brought");
+    assert_eq!(database.count_traces("done").await, 1);
+    assert_eq!(database.count_traces("undone seventeen").await, 1, "it gets what the step brought");
 }
 
-// Goal: of many that come at once one is carried out, and all are answered as it was.
-// Method: the first waits within its effect until all others wait for it.
+// Goal: of many concurrent requests for a step one is carried out, and all get the same answer.
+// Method: the first one waits within its effect until all others wait for it.
 #[tokio::test]
-async fn of_many_at_once_one_is_carried_out() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+async fn concurrent_requests_are_carried_out_once() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     let mut others = Vec::new();
-    let first = place.barrier.act(&mut client, request(Op::Action), async |transaction| {
+    let first = database.barrier.act(&mut client, request(Op::Action), async |transaction| {
         for _ in 0..5 {
-            let place = place.clone();
+            let database = database.clone();
             others.push(tokio::spawn(async move {
-                let mut client = place.client().await;
-                place.act(&mut client, request(Op::Action)).await
+                let mut client = database.client().await;
+                database.act(&mut client, request(Op::Action)).await
             }));
         }
-        place.wait_for_waiters("transactionid", 5).await;
-        traced(transaction).await
+        database.wait_for_waiters("transactionid", 5).await;
+        insert_trace(transaction).await
     });
     assert_eq!(first.await.unwrap(), done());
     for other in others {
         assert_eq!(other.await.unwrap().unwrap(), done());
     }
-    assert_eq!(place.traces("done").await, 1);
+    assert_eq!(database.count_traces("done").await, 1);
 }
 
-// Goal: who waits in vain for another of the same request is told to ask again, which is no
-// refusal, and then gets the answer.
+// Goal: if a request waits too long for another one of the same step, its outcome is unknown and
+// not a refusal. When it is repeated, it gets the answer.
 #[tokio::test]
-async fn a_wait_in_vain_is_no_refusal() {
-    let Some(place) = Place::open().await else { return };
-    let (mut first, mut second) = (place.client().await, place.client().await);
-    let hasty = place.barrier.clone().patience(Duration::from_millis(50));
-    let act = place.barrier.act(&mut first, request(Op::Action), async |transaction| {
-        let other = hasty.act(&mut second, request(Op::Action), async |other| traced(other).await);
+async fn lock_timeout_is_not_a_refusal() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let (mut first, mut second) = (database.client().await, database.client().await);
+    let hasty = database.barrier.clone().patience(Duration::from_millis(50));
+    let act = database.barrier.act(&mut first, request(Op::Action), async |transaction| {
+        let other =
+            hasty.act(&mut second, request(Op::Action), async |other| insert_trace(other).await);
         let refused = other.await;
         assert!(matches!(refused, Err(Error::Busy(_))), "{refused:?}");
         assert_eq!(Outcome::<String>::from(refused), Outcome::Unknown);
         let undone: Result<Guarded<()>, _> =
             hasty.undo(&mut second, request(Op::Undo), async |_, _: String| Ok(())).await;
         assert_eq!(Undo::from(undone), Undo::Unknown, "nobody knows yet what there is to undo");
-        traced(transaction).await
+        insert_trace(transaction).await
     });
     assert_eq!(act.await.unwrap(), done());
-    assert_eq!(place.act(&mut second, request(Op::Action)).await.unwrap(), done());
-    assert_eq!(place.traces("done").await, 1);
+    assert_eq!(database.act(&mut second, request(Op::Action)).await.unwrap(), done());
+    assert_eq!(database.count_traces("done").await, 1);
 }
 
-// Goal: a compensation that comes first undoes nothing, and keeps the step away for good.
+// Goal: a compensation that arrives before its step undoes nothing, and the step is refused from
+// then on.
 #[tokio::test]
-async fn an_undoing_that_comes_first_undoes_nothing() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+async fn compensation_before_its_step_does_nothing() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     for _ in 0..2 {
-        let undone = place.undo(&mut client, request(Op::Undo)).await.unwrap();
+        let undone = database.undo(&mut client, request(Op::Undo)).await.unwrap();
         assert_eq!(undone, Guarded::Done(()));
-        let late = place.act(&mut client, request(Op::Action)).await.unwrap();
+        let late = database.act(&mut client, request(Op::Action)).await.unwrap();
         assert_eq!(late, Guarded::Refused);
     }
-    assert_eq!((place.traces("done").await, place.traces("undone seventeen").await), (0, 0));
+    assert_eq!(database.count_traces("done").await, 0);
+    assert_eq!(database.count_traces("undone seventeen").await, 0);
 }
 
-// Goal: a step that comes once more after its compensation is refused.
+// Goal: a step that arrives again after its compensation is refused.
 #[tokio::test]
-async fn a_step_that_comes_after_its_undoing_is_refused() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
-    assert_eq!(place.act(&mut client, request(Op::Action)).await.unwrap(), done());
-    place.undo(&mut client, request(Op::Undo)).await.unwrap();
-    let late = place.act(&mut client, request(Op::Action)).await.unwrap();
+async fn step_after_its_compensation_is_refused() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
+    assert_eq!(database.act(&mut client, request(Op::Action)).await.unwrap(), done());
+    database.undo(&mut client, request(Op::Undo)).await.unwrap();
+    let late = database.act(&mut client, request(Op::Action)).await.unwrap();
     assert_eq!(late, Guarded::Refused);
-    assert_eq!((place.traces("done").await, place.traces("undone seventeen").await), (1, 1));
+    assert_eq!(database.count_traces("done").await, 1);
+    assert_eq!(database.count_traces("undone seventeen").await, 1);
 }
 
-// Goal: a step and its compensation that come at once leave nothing behind, whichever is first.
+// Goal: if a step and its compensation arrive concurrently, no effect is left, whichever is first.
 #[tokio::test]
-async fn a_step_and_its_undoing_at_once_leave_nothing() {
-    let Some(place) = Place::open().await else { return };
-    let (mut one, mut two) = (place.client().await, place.client().await);
+async fn concurrent_step_and_compensation_leave_no_effect() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let (mut one, mut two) = (database.client().await, database.client().await);
     for saga in 0..50 {
-        let act = place.act(&mut one, of_saga(request(Op::Action), saga));
-        let undo = place.undo(&mut two, of_saga(request(Op::Undo), saga));
+        let act = database.act(&mut one, of_saga(request(Op::Action), saga));
+        let undo = database.undo(&mut two, of_saga(request(Op::Undo), saga));
         let (acted, undone) = tokio::join!(act, undo);
         assert_eq!(undone.unwrap(), Guarded::Done(()));
         assert!([done(), Guarded::Refused].contains(&acted.unwrap()));
     }
-    assert_eq!(place.traces("done").await, place.traces("undone seventeen").await);
+    let undone = database.count_traces("undone seventeen").await;
+    assert_eq!(database.count_traces("done").await, undone);
 }
 
-// Goal: a refusal is kept, what was changed before it is not, and there is nothing to undo; also
-// when a statement had failed before it.
+// Goal: a refusal is stored, the changes before it are not, and there is nothing to undo. This also
+// holds if a statement has failed before.
 #[tokio::test]
 async fn a_refusal_is_kept_and_its_effect_is_not() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     let refused = async |transaction: &mut Transaction<'_>| {
-        traced(transaction).await?;
+        insert_trace(transaction).await?;
         let failed = transaction.execute("INSERT INTO trace VALUES (NULL)", &[]).await;
         Err::<String, _>(Abort::rejected(failed.map_or("none left", |_| "it was no text")))
     };
-    let told = place.barrier.act(&mut client, request(Op::Action), refused).await.unwrap();
+    let told = database.barrier.act(&mut client, request(Op::Action), refused).await.unwrap();
     assert_eq!(told, Guarded::Rejected("none left".to_owned()));
-    let told = place.act(&mut client, request(Op::Action)).await.unwrap();
+    let told = database.act(&mut client, request(Op::Action)).await.unwrap();
     assert_eq!(told, Guarded::Rejected("none left".to_owned()));
-    let undone = place.undo(&mut client, request(Op::Undo)).await.unwrap();
+    let undone = database.undo(&mut client, request(Op::Undo)).await.unwrap();
     assert_eq!(undone, Guarded::Done(()));
-    assert_eq!((place.traces("done").await, place.traces("undone seventeen").await), (0, 0));
+    assert_eq!(database.count_traces("done").await, 0);
+    assert_eq!(database.count_traces("undone seventeen").await, 0);
 }
 
-// Goal: a compensation that was refused is another effect when an operator asks for it again.
+// Goal: when an operator retries a refused compensation, it counts as another effect.
 #[tokio::test]
-async fn a_refused_undoing_runs_again_in_its_next_round() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
-    place.act(&mut client, request(Op::Action)).await.unwrap();
+async fn refused_compensation_runs_again_in_its_next_round() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
+    database.act(&mut client, request(Op::Action)).await.unwrap();
     let locked = async |_: &mut Transaction<'_>, _: String| Err(Abort::rejected("locked"));
-    let told = place.barrier.undo(&mut client, request(Op::Undo), locked).await.unwrap();
+    let told = database.barrier.undo(&mut client, request(Op::Undo), locked).await.unwrap();
     assert_eq!(told, Guarded::Rejected("locked".to_owned()));
-    let told = place.undo(&mut client, request(Op::Undo)).await.unwrap();
+    let told = database.undo(&mut client, request(Op::Undo)).await.unwrap();
     assert_eq!(told, Guarded::Rejected("locked".to_owned()));
     let mut again = request(Op::Undo);
     again.key = EffectKey { round: 1, ..again.key };
-    assert_eq!(place.undo(&mut client, again).await.unwrap(), Guarded::Done(()));
-    assert_eq!(place.traces("undone seventeen").await, 1);
+    assert_eq!(database.undo(&mut client, again).await.unwrap(), Guarded::Done(()));
+    assert_eq!(database.count_traces("undone seventeen").await, 1);
 }
 
-// Goal: of sagas that have ended no row stays, and everything is refused; whoever was let through
-// before comes first, and what goes on stays.
-// Method: a step of an old saga is in the middle when one of a much later saga says that it ended.
-// A step that arrives then waits behind the deletion: it would keep that waiting otherwise.
+// Goal: the rows of ended sagas are deleted, and requests of these sagas are refused. Steps that
+// were admitted before the deletion commit first, and the rows of other sagas stay.
+// Method: a step of an old saga is in progress when a request of a much later saga reports that the
+// old one has ended. A step that arrives then waits for the deletion; otherwise new steps could
+// delay the deletion forever.
 #[tokio::test]
-async fn what_has_ended_is_forgotten_and_refused() {
-    let Some(place) = Place::open().await else { return };
-    let (mut old, mut later) = (place.client().await, place.client().await);
-    place.act(&mut old, of_saga(request(Op::Action), 8)).await.unwrap();
+async fn ended_sagas_are_forgotten_and_refused() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let (mut old, mut later) = (database.client().await, database.client().await);
+    database.act(&mut old, of_saga(request(Op::Action), 8)).await.unwrap();
     let mut next = of_saga(request(Op::Action), DELETES);
     next.age.oldest = next.age.place;
     let (begun, begins) = oneshot::channel();
-    let acts = place.barrier.act(&mut old, request(Op::Action), async |transaction| {
+    let acts = database.barrier.act(&mut old, request(Op::Action), async |transaction| {
         begun.send(()).unwrap();
-        place.wait_for_waiters("advisory", 2).await;
-        traced(transaction).await
+        database.wait_for_waiters("advisory", 2).await;
+        insert_trace(transaction).await
     });
     let forgets = async {
         begins.await.unwrap();
-        place.act(&mut later, next).await.unwrap()
+        database.act(&mut later, next).await.unwrap()
     };
     let arrives = async {
-        place.wait_for_waiters("advisory", 1).await;
+        database.wait_for_waiters("advisory", 1).await;
         let of = of_saga(request(Op::Action), DELETES + 1);
-        place.act(&mut place.client().await, of).await.unwrap()
+        database.act(&mut database.client().await, of).await.unwrap()
     };
     let (acted, told, arrived) = tokio::join!(acts, forgets, arrives);
     assert_eq!((acted.unwrap(), told, arrived), (done(), done(), done()));
     let rows = later.query("SELECT FROM saga_barrier", &[]).await.unwrap();
     assert_eq!(rows.len(), 2, "those of the ones that go on");
-    assert_eq!(place.act(&mut old, request(Op::Action)).await.unwrap(), Guarded::Refused);
-    assert_eq!(place.undo(&mut old, request(Op::Undo)).await.unwrap(), Guarded::Refused);
-    assert_eq!(place.act(&mut later, next).await.unwrap(), done());
-    assert_eq!(place.traces("done").await, 4);
+    assert_eq!(database.act(&mut old, request(Op::Action)).await.unwrap(), Guarded::Refused);
+    assert_eq!(database.undo(&mut old, request(Op::Undo)).await.unwrap(), Guarded::Refused);
+    assert_eq!(database.act(&mut later, next).await.unwrap(), done());
+    assert_eq!(database.count_traces("done").await, 4);
 }

@@ -1,4 +1,4 @@
-//! Executors that were replaced.
+//! Requests of replaced executors.
 
 use std::time::Duration;
 
@@ -9,80 +9,83 @@ use consensus_actors::saga::{
 use tokio::sync::oneshot;
 use tokio_postgres::Transaction;
 
-use crate::place::{Place, by, done, of_saga, request, traced};
+use crate::database::{TestDatabase, done, insert_trace, of_saga, request, with_epoch};
 
-// Goal: an executor that was replaced has no say, whatever it asks for, once the database has heard
-// of the next; another coordinator's executors have.
+// Goal: all requests of a replaced executor are refused after the database has received a request
+// of the next one. Executors of another coordinator are not affected.
 #[tokio::test]
-async fn an_executor_that_was_replaced_is_refused() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+async fn replaced_executor_is_refused() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     let of = request(Op::Action);
-    assert_eq!(place.act(&mut client, by(of, 4)).await.unwrap(), done());
-    assert_eq!(place.act(&mut client, by(of, 3)).await.unwrap(), Guarded::Refused);
-    let stale = by(of_saga(of, 8), 3);
-    assert_eq!(place.act(&mut client, stale).await.unwrap(), Guarded::Refused);
-    let undo = by(request(Op::Undo), 3);
-    assert_eq!(place.undo(&mut client, undo).await.unwrap(), Guarded::Refused);
+    assert_eq!(database.act(&mut client, with_epoch(of, 4)).await.unwrap(), done());
+    assert_eq!(database.act(&mut client, with_epoch(of, 3)).await.unwrap(), Guarded::Refused);
+    let stale = with_epoch(of_saga(of, 8), 3);
+    assert_eq!(database.act(&mut client, stale).await.unwrap(), Guarded::Refused);
+    let undo = with_epoch(request(Op::Undo), 3);
+    assert_eq!(database.undo(&mut client, undo).await.unwrap(), Guarded::Refused);
     let other = Request { coordinator: CoordinatorId(2), ..stale };
-    assert_eq!(place.act(&mut client, other).await.unwrap(), done());
-    assert_eq!((place.traces("done").await, place.traces("undone seventeen").await), (2, 0));
+    assert_eq!(database.act(&mut client, other).await.unwrap(), done());
+    assert_eq!(database.count_traces("done").await, 2);
+    assert_eq!(database.count_traces("undone seventeen").await, 0);
 }
 
-// Goal: the next executor is heard of even if what it asks for does not work out.
+// Goal: the epoch of the next executor is stored even if its request fails.
 #[tokio::test]
-async fn the_next_executor_is_heard_of_whatever_becomes_of_its_request() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+async fn epoch_is_stored_even_if_the_request_fails() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     let of = request(Op::Action);
     let fails = async |_: &mut Transaction<'_>| Err::<String, _>(Abort::failed("no rate"));
-    place.barrier.act(&mut client, by(of, 2), fails).await.unwrap_err();
-    assert_eq!(place.act(&mut client, of).await.unwrap(), Guarded::Refused);
-    assert_eq!(place.traces("done").await, 0);
+    database.barrier.act(&mut client, with_epoch(of, 2), fails).await.unwrap_err();
+    assert_eq!(database.act(&mut client, of).await.unwrap(), Guarded::Refused);
+    assert_eq!(database.count_traces("done").await, 0);
 }
 
-// Goal: what an executor has begun is committed before the next one is heard of, or not at all.
-// Method: the next asks while the former is in the middle of an effect, of another saga.
+// Goal: an effect of an executor is committed before the epoch of the next executor is stored, or
+// not at all.
+// Method: the next executor sends a request while an effect of the earlier one, for another saga,
+// is in progress.
 #[tokio::test]
-async fn an_executor_commits_before_the_next_is_heard_of() {
-    let Some(place) = Place::open().await else { return };
-    let (mut former, mut next) = (place.client().await, place.client().await);
-    let hasty = place.barrier.clone().patience(Duration::from_millis(50));
-    let other = by(of_saga(request(Op::Action), 8), 2);
-    let act = place.barrier.act(&mut former, request(Op::Action), async |transaction| {
-        let early = hasty.act(&mut next, other, async |other| traced(other).await).await;
+async fn executor_commits_before_the_next_epoch_is_stored() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let (mut former, mut next) = (database.client().await, database.client().await);
+    let hasty = database.barrier.clone().patience(Duration::from_millis(50));
+    let other = with_epoch(of_saga(request(Op::Action), 8), 2);
+    let act = database.barrier.act(&mut former, request(Op::Action), async |transaction| {
+        let early = hasty.act(&mut next, other, async |other| insert_trace(other).await).await;
         assert!(matches!(early, Err(Error::Busy(_))), "{early:?}");
-        traced(transaction).await
+        insert_trace(transaction).await
     });
     assert_eq!(act.await.unwrap(), done());
-    assert_eq!(place.act(&mut next, other).await.unwrap(), done());
-    let late = place.act(&mut former, of_saga(request(Op::Action), 9)).await.unwrap();
+    assert_eq!(database.act(&mut next, other).await.unwrap(), done());
+    let late = database.act(&mut former, of_saga(request(Op::Action), 9)).await.unwrap();
     assert_eq!(late, Guarded::Refused);
-    assert_eq!(place.traces("done").await, 2);
+    assert_eq!(database.count_traces("done").await, 2);
 }
 
-// Goal: a program that stands still in the middle of an effect keeps the next executor waiting for
-// so long and no longer, and what it had done by then is undone.
-// Method: the effect of the former never ends.
+// Goal: a program that is suspended during an effect blocks the next executor only for a limited
+// time, and its changes are rolled back.
+// Method: the effect of the earlier executor never ends.
 #[tokio::test]
-async fn an_executor_that_stands_still_keeps_nobody() {
-    let Some(place) = Place::open().await else { return };
-    let (mut former, mut next) = (place.client().await, place.client().await);
-    let brief = place.barrier.clone().idle(Duration::from_millis(300));
+async fn suspended_executor_blocks_the_next_only_briefly() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let (mut former, mut next) = (database.client().await, database.client().await);
+    let brief = database.barrier.clone().idle(Duration::from_millis(300));
     let (reached, reaches) = oneshot::channel();
     let stands_still = brief.act(&mut former, request(Op::Action), async |transaction| {
-        traced(transaction).await?;
+        insert_trace(transaction).await?;
         reached.send(()).unwrap();
         std::future::pending::<Result<String, Abort>>().await
     });
     let goes_on = async {
         reaches.await.unwrap();
-        place.act(&mut next, by(request(Op::Action), 2)).await
+        database.act(&mut next, with_epoch(request(Op::Action), 2)).await
     };
     tokio::select! {
         _ = stands_still => panic!("it stands still"),
         told = goes_on => assert_eq!(told.unwrap(), done()),
     }
-    assert_eq!(place.traces("done").await, 1);
-    place.act(&mut former, request(Op::Action)).await.expect_err("its session has ended");
+    assert_eq!(database.count_traces("done").await, 1);
+    database.act(&mut former, request(Op::Action)).await.expect_err("its session has ended");
 }

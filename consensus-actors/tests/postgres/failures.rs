@@ -1,4 +1,4 @@
-//! What dies in the middle of an effect, and what is asked for again then.
+//! Failures during an effect, and the next attempt after them.
 
 use std::sync::Arc;
 
@@ -10,72 +10,72 @@ use tokio::sync::oneshot;
 use tokio_postgres::{Client, Transaction};
 
 use crate::{
-    place::{Place, done, of_saga, request, traced},
+    database::{TestDatabase, done, insert_trace, of_saga, request},
     server::Server,
 };
 
-/// Asserts that nothing has come about, and that the step can be carried out yet.
-async fn assert_may_be_tried_again(place: &Place, client: &mut Client) {
-    assert_eq!(place.traces("done").await, 0);
-    assert_eq!(place.act(client, request(Op::Action)).await.unwrap(), done());
-    assert_eq!(place.act(client, request(Op::Action)).await.unwrap(), done());
-    assert_eq!(place.traces("done").await, 1);
+/// Asserts that there is no effect, and that the step can still be carried out.
+async fn assert_may_be_tried_again(database: &TestDatabase, client: &mut Client) {
+    assert_eq!(database.count_traces("done").await, 0);
+    assert_eq!(database.act(client, request(Op::Action)).await.unwrap(), done());
+    assert_eq!(database.act(client, request(Op::Action)).await.unwrap(), done());
+    assert_eq!(database.count_traces("done").await, 1);
 }
 
-// Goal: an effect that breaks off changes nothing and is no refusal, whether the database or the
-// program broke it off, or the program did not look at what the database said.
+// Goal: an effect that is aborted changes nothing and is not a refusal. It may be aborted by the
+// database, by the program, or by an error of the database that the program ignored.
 #[tokio::test]
-async fn an_effect_that_breaks_off_is_tried_again() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+async fn aborted_effect_can_be_retried() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     let of_database = async |transaction: &mut Transaction<'_>| {
-        traced(transaction).await?;
+        insert_trace(transaction).await?;
         transaction.execute("INSERT INTO trace VALUES (NULL)", &[]).await?;
         Ok("seventeen".to_owned())
     };
-    let told = place.barrier.act(&mut client, request(Op::Action), of_database).await;
+    let told = database.barrier.act(&mut client, request(Op::Action), of_database).await;
     let text = told.as_ref().unwrap_err().to_string();
     assert!(text.contains("null value"), "it says what the database says: {text}");
     assert_eq!(Outcome::<String>::from(told), Outcome::Unknown);
     let of_program = async |transaction: &mut Transaction<'_>| {
-        traced(transaction).await?;
+        insert_trace(transaction).await?;
         Err::<String, _>(Abort::failed("no rate"))
     };
-    let told = place.barrier.act(&mut client, request(Op::Action), of_program).await;
+    let told = database.barrier.act(&mut client, request(Op::Action), of_program).await;
     assert!(matches!(told, Err(Error::Effect(_))), "{told:?}");
     let careless = async |transaction: &mut Transaction<'_>| {
-        let told = traced(transaction).await;
+        let told = insert_trace(transaction).await;
         let _ = transaction.execute("INSERT INTO trace VALUES (NULL)", &[]).await;
         told
     };
-    let told = place.barrier.act(&mut client, request(Op::Action), careless).await;
+    let told = database.barrier.act(&mut client, request(Op::Action), careless).await;
     assert!(matches!(told, Err(Error::Database(_))), "{told:?}");
-    assert_may_be_tried_again(&place, &mut client).await;
+    assert_may_be_tried_again(&database, &mut client).await;
 }
 
-// Goal: what cannot be kept in the log of its saga does not come about.
+// Goal: if the output of a step is too large for the log of its saga, the step has no effect.
 #[tokio::test]
-async fn what_brings_too_much_is_rolled_back() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+async fn step_with_too_large_output_is_rolled_back() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     let much = async |transaction: &mut Transaction<'_>| {
-        traced(transaction).await?;
+        insert_trace(transaction).await?;
         Ok("x".repeat(100_000))
     };
-    let told = place.barrier.act(&mut client, request(Op::Action), much).await;
+    let told = database.barrier.act(&mut client, request(Op::Action), much).await;
     assert!(matches!(told, Err(Error::TooLarge(_))), "{told:?}");
-    assert_may_be_tried_again(&place, &mut client).await;
+    assert_may_be_tried_again(&database, &mut client).await;
 }
 
-// Goal: an effect that is dropped in its middle, as a step is at its timeout, leaves nothing, and
-// the same connection goes on.
+// Goal: an effect that is dropped while it runs, like a step at its timeout, leaves no changes, and
+// the connection can still be used.
 #[tokio::test]
-async fn an_effect_that_is_dropped_leaves_nothing() {
-    let Some(place) = Place::open().await else { return };
-    let mut client = place.client().await;
+async fn dropped_effect_is_rolled_back() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let mut client = database.client().await;
     let (reached, reaches) = oneshot::channel();
-    let act = place.barrier.act(&mut client, request(Op::Action), async |transaction| {
-        traced(transaction).await?;
+    let act = database.barrier.act(&mut client, request(Op::Action), async |transaction| {
+        insert_trace(transaction).await?;
         reached.send(()).unwrap();
         std::future::pending::<Result<String, Abort>>().await
     });
@@ -83,17 +83,17 @@ async fn an_effect_that_is_dropped_leaves_nothing() {
         _ = act => panic!("it never ends"),
         reached = reaches => reached.unwrap(),
     }
-    assert_may_be_tried_again(&place, &mut client).await;
+    assert_may_be_tried_again(&database, &mut client).await;
 }
 
-// Goal: an effect that panics leaves nothing.
+// Goal: an effect that panics leaves no changes.
 #[tokio::test]
-async fn an_effect_that_panics_leaves_nothing() {
-    let Some(place) = Place::open().await else { return };
-    let (mut client, elsewhere) = (place.client().await, place.clone());
+async fn panicking_effect_is_rolled_back() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let (mut client, elsewhere) = (database.client().await, database.clone());
     let panics = tokio::spawn(async move {
         let act = elsewhere.barrier.act(&mut client, request(Op::Action), async |transaction| {
-            traced(transaction).await?;
+            insert_trace(transaction).await?;
             if transaction.query_one("SELECT true", &[]).await?.get(0) {
                 panic!("on purpose");
             }
@@ -102,16 +102,16 @@ async fn an_effect_that_panics_leaves_nothing() {
         act.await
     });
     assert!(panics.await.unwrap_err().is_panic());
-    assert_may_be_tried_again(&place, &mut place.client().await).await;
+    assert_may_be_tried_again(&database, &mut database.client().await).await;
 }
 
-// Goal: a session that the server ends between an effect and its commit leaves nothing.
+// Goal: if the server ends the session between an effect and its commit, no changes are left.
 #[tokio::test]
-async fn a_session_that_ends_before_its_commit_leaves_nothing() {
-    let Some(place) = Place::open().await else { return };
-    let (mut client, other) = (place.client().await, place.client().await);
-    let told = place.barrier.act(&mut client, request(Op::Action), async |transaction| {
-        let told = traced(transaction).await;
+async fn effect_of_a_lost_session_is_rolled_back() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let (mut client, other) = (database.client().await, database.client().await);
+    let told = database.barrier.act(&mut client, request(Op::Action), async |transaction| {
+        let told = insert_trace(transaction).await;
         let session = transaction.query_one("SELECT pg_backend_pid()", &[]).await?;
         let session: i32 = session.get(0);
         other.execute("SELECT pg_terminate_backend($1)", &[&session]).await?;
@@ -119,42 +119,42 @@ async fn a_session_that_ends_before_its_commit_leaves_nothing() {
     });
     let told = told.await;
     assert!(matches!(told, Err(Error::Database(_))), "{told:?}");
-    assert_may_be_tried_again(&place, &mut place.client().await).await;
+    assert_may_be_tried_again(&database, &mut database.client().await).await;
 }
 
-// Goal: a server that is killed in the middle of an effect has done nothing when it is back, and
-// remembers what it had answered.
+// Goal: if the server is killed during an effect, the effect is gone after the restart, and the
+// earlier answers are still there.
 #[tokio::test]
-async fn a_server_that_is_killed_has_done_all_or_nothing() {
+async fn killed_server_has_committed_all_or_nothing() {
     let Some(server) = Server::start() else { return };
-    let place = Place::on(Arc::new(server)).await;
-    let mut client = place.client().await;
+    let database = TestDatabase::on(Arc::new(server)).await;
+    let mut client = database.client().await;
     let answered = of_saga(request(Op::Action), 8);
     let one = async |transaction: &mut Transaction<'_>| {
         transaction.execute("INSERT INTO trace VALUES ('before')", &[]).await?;
         Ok("before".to_owned())
     };
-    place.barrier.act(&mut client, answered, one).await.unwrap();
-    let told = place.barrier.act(&mut client, request(Op::Action), async |transaction| {
-        let told = traced(transaction).await;
-        place.server.kill_and_restart();
+    database.barrier.act(&mut client, answered, one).await.unwrap();
+    let told = database.barrier.act(&mut client, request(Op::Action), async |transaction| {
+        let told = insert_trace(transaction).await;
+        database.server.kill_and_restart();
         told
     });
     let told = told.await;
     assert!(matches!(told, Err(Error::Database(_))), "{told:?}");
-    let mut client = place.client().await;
-    assert_may_be_tried_again(&place, &mut client).await;
-    let again = place.act(&mut client, answered).await.unwrap();
+    let mut client = database.client().await;
+    assert_may_be_tried_again(&database, &mut client).await;
+    let again = database.act(&mut client, answered).await.unwrap();
     assert_eq!(again, Guarded::Done("before".to_owned()));
-    assert_eq!(place.traces("before").await, 1);
+    assert_eq!(database.count_traces("before").await, 1);
 }
 
-// Goal: what was committed while nobody heard of it is found by the next attempt.
-// Method: the commit waits in a deferred trigger until the program's connection is gone.
+// Goal: if the reply to a commit is lost, the next attempt finds the result.
+// Method: the commit waits in a deferred trigger until the connection of the program is closed.
 #[tokio::test]
-async fn a_commit_whose_reply_is_lost_is_found() {
-    let Some(place) = Place::open().await else { return };
-    let ((mut client, connection), holder) = (place.connect().await, place.client().await);
+async fn commit_with_a_lost_reply_is_found() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let ((mut client, connection), holder) = (database.connect().await, database.client().await);
     holder
         .batch_execute(
             "SELECT pg_advisory_lock(1717); \
@@ -166,14 +166,14 @@ async fn a_commit_whose_reply_is_lost_is_found() {
         .await
         .unwrap();
     let cut = async {
-        place.wait_for_waiters("advisory", 1).await;
+        database.wait_for_waiters("advisory", 1).await;
         connection.abort();
     };
-    let (told, ()) = tokio::join!(place.act(&mut client, request(Op::Action)), cut);
+    let (told, ()) = tokio::join!(database.act(&mut client, request(Op::Action)), cut);
     assert!(matches!(told, Err(Error::Commit(_))), "{told:?}");
     assert_eq!(Outcome::<String>::from(told), Outcome::Unknown);
     holder.batch_execute("SELECT pg_advisory_unlock(1717)").await.unwrap();
-    let again = place.act(&mut place.client().await, request(Op::Action)).await;
+    let again = database.act(&mut database.client().await, request(Op::Action)).await;
     assert_eq!(again.unwrap(), done());
-    assert_eq!(place.traces("done").await, 1);
+    assert_eq!(database.count_traces("done").await, 1);
 }

@@ -1,14 +1,22 @@
-//! A real PostgreSQL database takes part in sagas: each effect comes about once, whatever dies.
+//! A real PostgreSQL database as a participant of sagas and of transactions. Each effect happens
+//! once, whichever process fails.
 //!
-//! The server is the one that `POSTGRES_URL` names, or one that the tests start. Without any they
-//! say that they were skipped. In a server of yours they leave schemas behind, `saga_test_..`.
+//! The tests use the server in `POSTGRES_URL`, or start their own. Without PostgreSQL they print
+//! that they were skipped. A server of yours must allow 300 connections and 300 prepared
+//! transactions. The tests leave schemas named `saga_test_..` and databases named
+//! `transaction_test_..` there.
 
+mod bank;
+mod branches;
+mod database;
 mod duplicates;
 mod executors;
 mod failures;
 #[cfg(feature = "mutants")]
 mod mutants;
-mod place;
+mod proxy;
+mod recovery;
 mod sagas;
 mod server;
 mod tables;
+mod transfers;

@@ -1,4 +1,4 @@
-//! Sagas whose steps are in a PostgreSQL database.
+//! Sagas whose steps use a PostgreSQL database.
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use consensus_actors::{
 };
 use tokio_postgres::Transaction;
 
-use crate::place::Place;
+use crate::database::TestDatabase;
 
-/// An order: goods are taken from the stock, and then shipped, each a statement of SQL.
+/// An order: goods are taken from the stock and then shipped, each by one SQL statement.
 #[derive(Clone, Serialize, Deserialize)]
 struct Order {
     goods: i64,
@@ -22,7 +22,7 @@ struct Order {
 impl Order {
     #[step(undo = put_back, retry(max = 20, backoff = "5ms..50ms"))]
     async fn take(&self, cx: &SagaCx) -> Outcome<i64> {
-        let place = cx.get::<Place>();
+        let database = cx.get::<TestDatabase>();
         let goods = self.goods;
         let take = async |transaction: &mut Transaction<'_>| {
             let take = "UPDATE stock SET count = count - $1 WHERE count >= $1";
@@ -31,31 +31,31 @@ impl Order {
             }
             Ok(goods)
         };
-        let mut client = place.client().await;
-        let taken = place.barrier.act(&mut client, cx.request(), take).await;
+        let mut client = database.client().await;
+        let taken = database.barrier.act(&mut client, cx.request(), take).await;
         // The reply to every first attempt is lost.
         if cx.attempt() == 1 { Outcome::Unknown } else { taken.into() }
     }
 
     async fn put_back(&self, cx: &SagaCx) -> Undo {
-        let place = cx.get::<Place>();
+        let database = cx.get::<TestDatabase>();
         let back = async |transaction: &mut Transaction<'_>, goods: i64| {
             let back = "UPDATE stock SET count = count + $1, returned = returned + 1";
             transaction.execute(back, &[&goods]).await?;
             Ok(())
         };
-        let mut client = place.client().await;
-        let undone = place.barrier.undo(&mut client, cx.request(), back).await;
+        let mut client = database.client().await;
+        let undone = database.barrier.undo(&mut client, cx.request(), back).await;
         if cx.attempt() == 1 { Undo::Unknown } else { undone.into() }
     }
 
     #[step(pivot, after(take), retry(max = 20, backoff = "5ms..50ms"))]
     async fn ship(&self, cx: &SagaCx) -> Outcome<String> {
-        let place = cx.get::<Place>();
+        let database = cx.get::<TestDatabase>();
         let refused = self.refused;
-        place
+        database
             .barrier
-            .act(&mut place.client().await, cx.request(), async |transaction| {
+            .act(&mut database.client().await, cx.request(), async |transaction| {
                 transaction.execute("UPDATE stock SET shipped = shipped + 1", &[]).await?;
                 if refused { Err(Abort::rejected("no lorry")) } else { Ok("shipped".to_owned()) }
             })
@@ -64,21 +64,21 @@ impl Order {
     }
 }
 
-async fn sagas(cluster: &MemoryCluster, place: &Place) -> Vec<Sagas> {
+async fn sagas(cluster: &MemoryCluster, database: &TestDatabase) -> Vec<Sagas> {
     let mut all = Vec::new();
     for node in cluster.nodes() {
-        let hosting = node.sagas("orders").with(place.clone()).register::<Order>();
+        let hosting = node.sagas("orders").with(database.clone()).register::<Order>();
         all.push(hosting.await.unwrap());
     }
     all
 }
 
-// Goal: sagas of which every first reply is lost are carried out, or undone, as if it were not: the
-// sums in the database are right.
+// Goal: sagas whose first replies are all lost are carried out or undone like any others. The sums
+// in the database are correct.
 #[tokio::test]
-async fn sagas_end_whole_in_a_database() {
-    let Some(place) = Place::open().await else { return };
-    let client = place.client().await;
+async fn sagas_are_atomic_in_a_database() {
+    let Some(database) = TestDatabase::open().await else { return };
+    let client = database.client().await;
     client
         .batch_execute(
             "CREATE TABLE stock (count bigint, shipped bigint, returned bigint); \
@@ -90,7 +90,7 @@ async fn sagas_end_whole_in_a_database() {
         node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
     });
     let cluster = cluster.unwrap();
-    let sagas = sagas(&cluster, &place).await;
+    let sagas = sagas(&cluster, &database).await;
     for n in 0..9 {
         let order = Order { goods: 2, refused: n % 3 == 2 };
         let told = sagas[n % 3].start(order).await.unwrap().wait().await.unwrap();

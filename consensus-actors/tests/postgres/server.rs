@@ -1,6 +1,6 @@
-//! A PostgreSQL server for tests: the one that `POSTGRES_URL` names, or one of their own, which
-//! lives in a temporary directory and ends with them. This file stands alone, for the tests of
-//! others.
+//! A PostgreSQL server for tests. It is the one in `POSTGRES_URL`, or a server that the tests start
+//! in a temporary directory and stop at their end. This file has no dependencies on others, so that
+//! other tests can include it.
 
 use std::{
     env, fs,
@@ -14,34 +14,38 @@ use std::{
 
 use tempfile::TempDir;
 
-/// How long a server may take to start, or to end.
+/// How long a server may take to start or to stop.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Users that a server may run as when the tests run as root, which PostgreSQL refuses.
+/// How many prepared transactions a server allows, unless a test sets another number.
+const PREPARED_MAX: u32 = 300;
+
+/// Users for the server if the tests run as root. PostgreSQL refuses to run as root.
 const USERS: [&str; 2] = ["postgres", "nobody"];
 
-/// Stops the server when nobody holds the other end of its input any more: also when the tests were
-/// killed. What the server says goes to a file.
+/// Runs the server, and stops it when the input of this shell is closed. That also happens if the
+/// tests are killed. The output of the server goes to a file.
 const GUARDED: &str = r#"exec 3<&0; "$@" >log 2>&1 3<&- & server=$!
 (cat <&3; kill -INT "$server" 2>/dev/null) & wait "$server""#;
 
-/// A server. The last that holds it ends it.
+/// A server. If the tests have started it, it stops when the last reference is dropped.
 pub(crate) struct Server {
     config: String,
-    own: Option<Own>,
+    own: Option<OwnServer>,
 }
 
 /// A server that the tests started.
-struct Own {
+struct OwnServer {
     programs: PathBuf,
     user: Option<&'static str>,
     directory: TempDir,
+    prepared_max: u32,
     running: Mutex<Option<Child>>,
 }
 
 impl Server {
-    /// Returns the server that the tests of this process share. `None` if there is no PostgreSQL,
-    /// which is said.
+    /// Returns the server that the tests of this process share. If there is no PostgreSQL, prints
+    /// that and returns `None`.
     pub(crate) fn shared() -> Option<Arc<Self>> {
         static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -57,16 +61,23 @@ impl Server {
         Some(server)
     }
 
-    /// Starts a server for the caller alone, who may kill it. `None` if there is no PostgreSQL,
-    /// which is said.
+    /// Starts a server that only the caller uses, so that the caller can kill it. If there is no
+    /// PostgreSQL, prints that and returns `None`.
     pub(crate) fn start() -> Option<Self> {
+        Self::start_with(PREPARED_MAX)
+    }
+
+    /// Starts a server that allows this many prepared transactions. Otherwise like
+    /// [`Server::start`].
+    pub(crate) fn start_with(prepared_max: u32) -> Option<Self> {
         let Some(programs) = programs() else {
             skipped();
             return None;
         };
         let directory = tempfile::Builder::new().prefix("pg").tempdir().expect("a directory");
         let user = user(directory.path());
-        let own = Own { programs, user, directory, running: Mutex::new(None) };
+        let running = Mutex::new(None);
+        let own = OwnServer { programs, user, directory, prepared_max, running };
         let mut initdb = own.command("initdb");
         initdb.args(["-A", "trust", "-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"]);
         assert_success("initdb", initdb.arg("-D").arg(own.data()).output());
@@ -78,15 +89,15 @@ impl Server {
         })
     }
 
-    /// Returns how it is connected to, as a program's configuration would say it.
+    /// Returns the connection string.
     pub(crate) fn config(&self) -> &str {
         &self.config
     }
 
-    /// Kills it at once, and starts it again.
+    /// Kills the server and starts it again.
     ///
     /// # Panics
-    /// If it is not a server of the tests.
+    /// Panics if the tests did not start the server.
     pub(crate) fn kill_and_restart(&self) {
         let own = self.own.as_ref().expect("a server of the tests");
         let server = own.pid().expect("it runs");
@@ -94,14 +105,25 @@ impl Server {
         own.end();
         own.run();
     }
+
+    /// Stops the server in the ordinary way, and starts it again.
+    ///
+    /// # Panics
+    /// Panics if the tests did not start the server.
+    #[allow(dead_code, reason = "not all tests that include this file restart the server")]
+    pub(crate) fn restart(&self) {
+        let own = self.own.as_ref().expect("a server of the tests");
+        own.end();
+        own.run();
+    }
 }
 
-impl Own {
+impl OwnServer {
     fn data(&self) -> PathBuf {
         self.directory.path().join("data")
     }
 
-    /// Returns a command that runs a program of PostgreSQL's as the user it has to be.
+    /// Returns a command that runs a PostgreSQL program as the right user.
     fn command(&self, program: &str) -> Command {
         let program = self.programs.join(program);
         let mut command = match self.user {
@@ -117,12 +139,11 @@ impl Own {
         command
     }
 
-    /// Starts the server and waits until it takes connections.
+    /// Starts the server, and waits until it accepts connections.
     fn run(&self) {
         let (begun, former) = (Instant::now(), self.pid());
         loop {
-            // After a kill, what the former server leaves may keep the next from starting for a
-            // while.
+            // After a kill, remains of the earlier server may prevent the start for a while.
             let child = self.spawn();
             *self.running.lock().unwrap_or_else(PoisonError::into_inner) = Some(child);
             if self.is_ready(begun, former.as_deref()) {
@@ -139,18 +160,20 @@ impl Own {
         let mut guarded = Command::new("sh");
         guarded.args(["-c", GUARDED, "sh"]).arg(server.get_program()).args(server.get_args());
         guarded.arg("-D").arg(self.data()).arg("-k").arg(self.directory.path());
-        guarded.args(["-c", "listen_addresses=", "-c", "fsync=off", "-c", "max_connections=50"]);
+        guarded.args(["-c", "listen_addresses=", "-c", "fsync=off", "-c", "max_connections=300"]);
+        guarded.args(["-c", &format!("max_prepared_transactions={}", self.prepared_max)]);
         guarded.current_dir(self.directory.path()).stdin(Stdio::piped());
-        // What the shell says of a server that was killed.
+        // The shell prints a message if its server was killed.
         guarded.stderr(Stdio::null());
         guarded.spawn().expect("a shell")
     }
 
-    /// Waits until the server says that it is ready; `false` if it ended, or takes too long. What a
-    /// former one said, which was killed, still stands until then.
+    /// Waits until the server reports that it is ready. Returns `false` if it has ended or takes
+    /// too long. Until the new server writes its status file, the file is still the one of the
+    /// earlier server, with the process id `former`.
     fn is_ready(&self, begun: Instant, former: Option<&str>) -> bool {
         while begun.elapsed() < PATIENCE {
-            let told = self.told();
+            let told = self.status_file();
             let ready = told.lines().nth(7).is_some_and(|line| line.trim() == "ready");
             if ready && told.lines().next() != former {
                 return true;
@@ -166,36 +189,36 @@ impl Own {
         false
     }
 
-    /// Returns what the server says of itself.
-    fn told(&self) -> String {
+    /// Returns the status file of the server.
+    fn status_file(&self) -> String {
         fs::read_to_string(self.data().join("postmaster.pid")).unwrap_or_default()
     }
 
     fn pid(&self) -> Option<String> {
-        self.told().lines().next().map(str::to_owned)
+        self.status_file().lines().next().map(str::to_owned)
     }
 
-    /// Ends the server if it runs, and waits for that.
+    /// Stops the server if it runs, and waits for its end.
     fn end(&self) {
         let child = self.running.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(mut child) = child else { return };
-        // Waiting closes its input, and so ends the server.
+        // `wait` closes the input of the shell, which stops the server.
         let _ = child.wait();
     }
 }
 
-impl Drop for Own {
+impl Drop for OwnServer {
     fn drop(&mut self) {
         self.end();
     }
 }
 
-/// Says that a test was skipped, where the harness of tests does not hide it.
+/// Prints that a test was skipped, in a way that the test harness does not capture.
 pub(crate) fn skipped() {
     let _ = writeln!(io::stderr(), "skipped: no PostgreSQL");
 }
 
-/// Returns where `initdb` and `postgres` are, the latest version of them.
+/// Returns the directory of the latest `initdb` and `postgres`.
 fn programs() -> Option<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
@@ -209,8 +232,8 @@ fn programs() -> Option<PathBuf> {
     places.find(|place| ["initdb", "postgres"].iter().all(|name| place.join(name).is_file()))
 }
 
-/// Returns the user that the server is to run as, if not as this process does, and gives the
-/// directory to it.
+/// Returns the user for the server if it must not run as the present one, and makes this user the
+/// owner of the directory.
 fn user(directory: &Path) -> Option<&'static str> {
     if id(&["-u"]) != "0" {
         return None;

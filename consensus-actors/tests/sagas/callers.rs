@@ -1,4 +1,4 @@
-//! What becomes of a saga whose caller goes away.
+//! Sagas whose caller or starting node is gone.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ fn undone() -> Saga<String> {
     Saga::Compensated { failed: Some("ship".to_owned()), cause: "no lorry".to_owned() }
 }
 
-// Goal: compensations run though nobody waits for the saga: neither who dropped what it got from
-// the start, nor who was aborted while it waited.
+// Goal: compensations run although no caller waits for the saga. One caller drops its `Run` at
+// once, and another is aborted while it waits.
 #[tokio::test]
 async fn s27_saga_is_undone_without_its_caller() {
     let shop = Shop::open(10, 10).await;
@@ -36,16 +36,17 @@ async fn s27_saga_is_undone_without_its_caller() {
     }
     caller.abort();
     assert!(caller.await.unwrap_err().is_cancelled());
-    assert_eq!(shop.told().await, ((8, 2, 0), (6, 2, 0)), "both are in the middle");
+    assert_eq!(shop.totals().await, ((8, 2, 0), (6, 2, 0)), "both are in the middle");
     for id in [dropped, aborted] {
         assert_eq!(shop.sagas[0].run::<PlaceOrder>(id).wait().await.unwrap(), undone());
     }
-    assert_eq!(shop.told().await, ((10, 2, 2), (10, 2, 2)));
+    assert_eq!(shop.totals().await, ((10, 2, 2), (10, 2, 2)));
 }
 
-// Goal: compensations run though the node on which the saga was started is gone, whether it carried
-// it out or another did.
-// Method: three nodes with disks and sockets; the one that started it stops while it ships.
+// Goal: compensations run although the node that started the saga has stopped, whether it or
+// another node carried out the saga.
+// Method: three nodes with disks and sockets. The node that started the saga stops during the
+// shipping step.
 #[test]
 fn s27_saga_is_undone_without_its_node() {
     for in_charge in [2, 3] {
@@ -64,8 +65,8 @@ fn s27_saga_is_undone_without_its_node() {
         nodes[2].stop();
         runtime.block_on(async {
             assert_eq!(shop.sagas[0].run::<PlaceOrder>(id).wait().await.unwrap(), undone());
-            let goods = shop.services[0].goods.told().await.unwrap();
-            let money = shop.services[0].money.told().await.unwrap();
+            let goods = shop.services[0].goods.totals().await.unwrap();
+            let money = shop.services[0].money.totals().await.unwrap();
             assert_eq!((goods, money), ((10, 1, 1), (10, 1, 1)));
         });
         nodes[..2].iter().for_each(|node| node.stop());

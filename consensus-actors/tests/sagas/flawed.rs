@@ -1,4 +1,4 @@
-//! What orders take from, and what is wrong with it: participants for the test of a saga.
+//! Participants with errors, for the test of a saga.
 
 use std::{
     collections::BTreeSet,
@@ -10,31 +10,31 @@ use consensus_actors::{
     saga::{EffectKey, Epoch, Guard, Guarded, Outcome, Request, Saga, SagaCx, SagaTest, Undo},
 };
 
-/// What is wrong with a store.
+/// The error of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     None,
-    /// It takes whenever it is asked.
+    /// It takes the amount at each request, also at a repeated one.
     Unguarded,
-    /// It says that it puts back, and keeps everything.
+    /// It reports that it has put the amount back, but keeps it.
     Keeps,
-    /// It cannot put back what was not taken.
+    /// It refuses a compensation if nothing was taken.
     NeedsStep,
-    /// It puts back what was not taken.
+    /// It puts the amount back even if it was not taken.
     GivesAnyway,
-    /// It answers a request that is repeated with another value each time.
+    /// It answers each repeated request with another value.
     Counts,
-    /// What was to be put back can still be taken.
+    /// A step that arrives after its compensation is still carried out.
     Open,
-    /// It takes once for each executor.
+    /// It takes the amount once for each executor.
     TakesForEach,
-    /// It forgets what it has put back.
+    /// It forgets which steps it has undone.
     Forgets,
-    /// It panics whenever it is asked for the first time.
+    /// It panics at the first request.
     Panics,
 }
 
-/// An amount that is taken from and put back.
+/// An amount from which steps take, and to which compensations put back.
 pub(crate) struct Store {
     left: u32,
     guard: Guard,
@@ -42,7 +42,7 @@ pub(crate) struct Store {
     asked: u32,
     taken: BTreeSet<EffectKey>,
     put_back: BTreeSet<EffectKey>,
-    /// Those that it has taken for.
+    /// The epochs for which it has taken the amount.
     epochs: BTreeSet<Epoch>,
 }
 
@@ -128,11 +128,11 @@ impl Store {
     }
 }
 
-/// What orders work with.
+/// The participants of an order.
 pub(crate) struct Shop {
     pub(crate) goods: Mutex<Store>,
     pub(crate) money: Mutex<Store>,
-    /// What shipping, and mailing, take from.
+    /// The store for shipping. Mailing takes from `stamps`.
     pub(crate) lorries: Mutex<Store>,
     pub(crate) stamps: Mutex<Store>,
 }
@@ -147,35 +147,35 @@ impl Shop {
         }
     }
 
-    /// Returns what is left of goods, money, lorries and stamps.
+    /// Returns the remaining goods, money, lorries and stamps.
     fn left(&self) -> [u32; 4] {
         [&self.goods, &self.money, &self.lorries, &self.stamps].map(|it| locked(it).left)
     }
 
-    /// Tells whether all of it was done, or nothing.
-    pub(crate) fn whole<T>(&self, ended: &Saga<T>, done: [u32; 4]) -> Result<(), String> {
+    /// Checks that either all steps were done or none.
+    pub(crate) fn check_atomic<T>(&self, ended: &Saga<T>, done: [u32; 4]) -> Result<(), String> {
         let whole = if matches!(ended, Saga::Completed(_)) { done } else { [10, 100, 5, 5] };
         let left = self.left();
         if left == whole { Ok(()) } else { Err(format!("{left:?} are left, not {whole:?}")) }
     }
 }
 
-/// Locks a store, also one that has panicked.
+/// Locks a store, even if it has panicked.
 fn locked(store: &Mutex<Store>) -> MutexGuard<'_, Store> {
     store.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Has a step take from a store.
+/// Carries out a step that takes from a store.
 pub(crate) fn take(cx: &SagaCx, of: impl Fn(&Shop) -> &Mutex<Store>, count: u32) -> Outcome<u32> {
     locked(of(cx.get())).take(cx.request(), count).into()
 }
 
-/// Has a compensation put back.
+/// Carries out a compensation that puts back.
 pub(crate) fn put_back(cx: &SagaCx, of: impl Fn(&Shop) -> &Mutex<Store>, count: u32) -> Undo {
     locked(of(cx.get())).put_back(cx.request(), count).into()
 }
 
-/// One step behind the other, of which the last decides.
+/// Three steps, one after the other. The last one is the pivot.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Fetch {
     pub(crate) goods: u32,
@@ -211,10 +211,10 @@ impl Fetch {
     }
 }
 
-/// Tests it with what is wrong with the goods.
+/// Returns the test of a saga whose store of goods has this error.
 pub(crate) fn fetch(flaw: Flaw) -> SagaTest<Fetch> {
     Fetch { goods: 2 }
         .test()
         .with(async move || Shop::new(flaw))
-        .check(async |shop: &Shop, ended: &Saga<String>| shop.whole(ended, [8, 80, 4, 5]))
+        .check(async |shop: &Shop, ended: &Saga<String>| shop.check_atomic(ended, [8, 80, 4, 5]))
 }

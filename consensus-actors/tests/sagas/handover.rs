@@ -1,17 +1,17 @@
-//! Another node goes on with sagas.
+//! Sagas that another node continues.
 
 use std::{net::TcpListener, time::Duration};
 
 use consensus_actors::{Node, saga::Saga};
 use tempfile::TempDir;
 
-use crate::order::{PlaceOrder, Rare, Shop, hasty};
+use crate::order::{PlaceOrder, Rare, Shop, with_fast_elections};
 
-// Goal: sagas go on while they are handed from node to node, again and again, in the middle of
-// their steps; all end whole, and each effect comes about once.
-// Method: orders of which every third is refused at the end, and a transfer every few milliseconds.
+// Goal: sagas continue while they are transferred from node to node, repeatedly and in the middle
+// of their steps. All of them end either completed or undone, and each effect happens once.
+// Method: every third order is refused at the end, and there is a transfer every few milliseconds.
 #[tokio::test]
-async fn sagas_are_handed_over_in_the_middle() {
+async fn sagas_continue_after_transfers() {
     let shop = Shop::open(1_000, 1_000).await;
     let orders = (0..60).map(|n| {
         let sagas = shop.sagas[n % 3].clone();
@@ -26,7 +26,7 @@ async fn sagas_are_handed_over_in_the_middle() {
     let orders: Vec<_> = orders.collect();
     for round in 0..8 {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        // One that is under way already is as good.
+        // It does not matter if another transfer is already in progress.
         shop.sagas[0].transfer(Some(round % 3 + 1)).await.ok();
     }
     for order in orders {
@@ -35,21 +35,21 @@ async fn sagas_are_handed_over_in_the_middle() {
         let undone = Saga::Compensated { failed, cause };
         assert_eq!(told, if refused { undone } else { Saga::Completed("1 for 2".to_owned()) });
     }
-    assert_eq!(shop.told().await, ((960, 60, 20), (920, 60, 20)));
+    assert_eq!(shop.totals().await, ((960, 60, 20), (920, 60, 20)));
     assert!(shop.shipped() >= 60);
 }
 
-// Goal: a saga that the node in charge does not know is stuck, and stops no other; a node that
-// knows it goes on with it.
+// Goal: a saga whose definition the leader lacks is stuck, and stops no other saga. A node that has
+// the definition continues it.
 #[tokio::test]
-async fn a_saga_that_is_unknown_stops_no_other() {
+async fn unregistered_saga_does_not_stop_others() {
     let shop = Shop::open(10, 10).await;
     shop.sagas[0].transfer(Some(2)).await.unwrap();
     let rare = shop.sagas[0].start(Rare).await.unwrap();
     let Saga::Stuck { step: None, cause, .. } = rare.wait().await.unwrap() else {
         panic!("node 2 does not know it")
     };
-    assert!(cause.contains("is registered on the node in charge"), "{cause}");
+    assert!(cause.contains("is not registered on the executor"), "{cause}");
     let order = PlaceOrder { goods: 1, money: 1, ..PlaceOrder::default() };
     let told = shop.sagas[2].start(order).await.unwrap().wait().await.unwrap();
     assert_eq!(told, Saga::Completed("1 for 1".to_owned()));
@@ -75,16 +75,16 @@ pub(crate) fn nodes(data: &TempDir) -> Vec<Node> {
     let start = |id: u64| {
         let builder = addresses.iter().zip(1..).fold(Node::builder(), |b, (at, id)| b.peer(id, at));
         let builder = builder.id(id).cluster("shop").data(data.path().join(id.to_string()));
-        hasty(builder).start().unwrap()
+        with_fast_elections(builder).start().unwrap()
     };
     (1..=3).map(start).collect()
 }
 
-// Goal: when the node that carries sagas out is stopped in the middle of their steps, another ends
-// them, and each effect comes about once.
-// Method: three nodes with disks and sockets; the one in charge is stopped while all ship.
+// Goal: if the node that carries out the sagas stops in the middle of their steps, another node
+// completes them, and each effect happens once.
+// Method: three nodes with disks and sockets. The leader is stopped while all sagas ship.
 #[test]
-fn another_goes_on_when_a_node_stops() {
+fn another_node_continues_when_one_stops() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let data = TempDir::new().unwrap();
     let nodes = nodes(&data);
@@ -111,7 +111,7 @@ fn another_goes_on_when_a_node_stops() {
             let undone = Saga::Compensated { failed, cause };
             assert_eq!(told, if refused { undone } else { Saga::Completed("1 for 2".to_owned()) });
         }
-        assert_eq!(shop.told().await, ((92, 12, 4), (84, 12, 4)));
+        assert_eq!(shop.totals().await, ((92, 12, 4), (84, 12, 4)));
     });
     assert!(shop.shipped() > 12, "some were asked for by both");
     nodes.iter().skip(1).for_each(Node::stop);

@@ -1,5 +1,5 @@
-//! The test of a saga finds what is wrong with its steps, its participants and its definition, and
-//! names the run that shows it.
+//! The test of a saga finds errors in its steps, its participants and its definition, and names the
+//! run that shows them.
 
 use std::{
     cell::RefCell,
@@ -25,7 +25,7 @@ use crate::{
     order::{self, Services},
 };
 
-async fn flaw_of(test: SagaTest<Fetch>) -> Broken {
+async fn failure_of(test: SagaTest<Fetch>) -> Broken {
     test.await.expect_err("there is something wrong")
 }
 
@@ -45,10 +45,11 @@ fn counts(report: &Report) -> [usize; 6] {
     })
 }
 
-// Goal: a saga whose participants have guards passes, and the runs are as many as the graph says.
-// Method: `goods`, `money` and `ship` one behind the other. Requests: 3 of the plain run; 0, 2 and
-// 4 where `goods`, `money`, `ship` is refused. Records: 7, 3, 6 and 9; of those behind which a
-// request is on its way 3, 1, 3 and 5.
+// Goal: a saga whose participants have guards passes, and the number of runs follows from the
+// graph.
+// Method: `goods`, `money` and `ship`, one after the other. There are 3 requests in the plain run,
+// and 0, 2 and 4 if `goods`, `money` or `ship` is refused. There are 7, 3, 6 and 9 records in these
+// runs. Requests are in flight after 3, 1, 3 and 5 of them.
 #[tokio::test]
 async fn a_guarded_saga_passes_in_all_runs() {
     let report = fetch(Flaw::None).all().await.unwrap();
@@ -59,7 +60,7 @@ async fn a_guarded_saga_passes_in_all_runs() {
     assert_eq!(counts(&report), [1, 0, 0, 0, 0, 4]);
 }
 
-/// Steps of all classes, some beside others, some of which are asked for once.
+/// Steps of all classes. Some are parallel, and some are requested only once.
 #[derive(Clone, Serialize, Deserialize)]
 struct Order {
     goods: u32,
@@ -106,7 +107,7 @@ impl Order {
     }
 }
 
-/// Two steps beside each other, and nothing that decides.
+/// Two parallel steps and no pivot.
 #[derive(Clone, Serialize, Deserialize)]
 struct Swap;
 
@@ -131,13 +132,13 @@ impl Swap {
     }
 }
 
-// Goal: steps of all classes pass, also such as are asked for once only, or for ever, beside each
-// other, and without one that decides.
+// Goal: sagas with steps of all classes pass. Some steps are parallel, some have only one attempt
+// or nearly unlimited attempts, and one saga has no pivot.
 #[tokio::test]
 async fn guarded_sagas_of_any_shape_pass() {
     let test = Order { goods: 2 }.test().with(async || Shop::new(Flaw::None));
     let report = test
-        .check(async |shop: &Shop, ended: &Saga<u32>| shop.whole(ended, [8, 80, 4, 3]))
+        .check(async |shop: &Shop, ended: &Saga<u32>| shop.check_atomic(ended, [8, 80, 4, 3]))
         .all()
         .await
         .unwrap();
@@ -145,18 +146,19 @@ async fn guarded_sagas_of_any_shape_pass() {
 
     let test = Swap.test().with(async || Shop::new(Flaw::None));
     let report = test
-        .check(async |shop: &Shop, ended: &Saga<u32>| shop.whole(ended, [9, 99, 5, 5]))
+        .check(async |shop: &Shop, ended: &Saga<u32>| shop.check_atomic(ended, [9, 99, 5, 5]))
         .all()
         .await
         .unwrap();
-    // Two requests of the plain run, two where one is refused, each; and four where both are done
-    // and undone, of which `money` is not heard of and so has no reply to lose.
+    // The plain run has two requests. The two runs with a refused step have two each. The run in
+    // which both steps are done and undone has four. All replies of `money` are lost in it, so
+    // there is no reply left to lose.
     assert_eq!(report.runs(Trial::RepeatEachStep), 2 + 2 + 2 + 4);
     assert_eq!(report.runs(Trial::LoseEachReply), 2 + 2 + 2 + 3);
 }
 
-// Goal: participants of production can be tested as they are.
-// Method: a node in memory for each run, whose groups are taken from.
+// Goal: participants of production can be tested without changes.
+// Method: each run has its own node in memory, whose groups the steps take from.
 #[tokio::test]
 async fn replicated_participants_pass() {
     let test = order::PlaceOrder { goods: 1, money: 2, ..Default::default() }.test();
@@ -169,13 +171,13 @@ async fn replicated_participants_pass() {
             let money = node.host::<order::Store>("money").await.unwrap();
             goods.fill(10).await.unwrap();
             money.fill(10).await.unwrap();
-            // The one of the run before ends.
+            // This drops the cluster of the previous run.
             cluster.replace(Some(next));
             Services { goods, money, shipped: Arc::default(), healed: Arc::default() }
         })
         .check(async |services: &Services, ended: &Saga<String>| {
-            let goods = services.goods.told().await.map_err(|error| error.to_string())?.0;
-            let money = services.money.told().await.map_err(|error| error.to_string())?.0;
+            let goods = services.goods.totals().await.map_err(|error| error.to_string())?.0;
+            let money = services.money.totals().await.map_err(|error| error.to_string())?.0;
             let whole = if matches!(ended, Saga::Completed(_)) { (9, 8) } else { (10, 10) };
             if (goods, money) == whole { Ok(()) } else { Err(format!("{goods} and {money}")) }
         })
@@ -185,14 +187,14 @@ async fn replicated_participants_pass() {
     assert_eq!(report.runs(Trial::FailEachStep), 9);
 }
 
-// Goal: a step that is carried out whenever it is asked for is found wherever requests come twice,
-// and the run is named; where none does, it is not.
+// Goal: a step that is carried out at each request is found in every kind of run in which requests
+// arrive twice, and the run is named. It is not found in other runs.
 #[tokio::test]
 async fn a_step_without_a_guard_is_found() {
     fetch(Flaw::Unguarded).await.unwrap();
-    let late = ", and goods comes late";
+    let late = ", after a late request for goods";
     for (test, run, when) in [
-        (fetch(Flaw::Unguarded).repeat_each_step(), "goods comes twice", ""),
+        (fetch(Flaw::Unguarded).repeat_each_step(), "goods is requested twice", ""),
         (fetch(Flaw::Unguarded).lose_each_reply(), "the first reply of goods is lost", ""),
         (
             fetch(Flaw::Unguarded).crash_after_each_record(),
@@ -200,50 +202,53 @@ async fn a_step_without_a_guard_is_found() {
             late,
         ),
     ] {
-        let broken = flaw_of(test).await;
+        let broken = failure_of(test).await;
         assert_eq!(broken.run(), run);
         assert!(broken.expected().ends_with(&format!("when it has completed{when}")), "{broken}");
         assert!(broken.came().contains("[6, 80, 4, 5] are left"), "{broken}");
     }
 }
 
-// Goal: a step that is carried out once for each executor is found where one of them is not heard.
+// Goal: a step that is carried out once for each executor is found if the reply to one executor is
+// lost.
 #[tokio::test]
-async fn a_step_that_each_executor_has_done_is_found() {
-    let broken = flaw_of(fetch(Flaw::TakesForEach).all()).await;
-    assert_eq!(broken.run(), "crash after record 2 (goods intended), its requests unheard");
+async fn step_done_once_per_executor_is_found() {
+    let broken = failure_of(fetch(Flaw::TakesForEach).all()).await;
+    assert_eq!(broken.run(), "crash after record 2 (goods intended), replies to its requests lost");
     assert!(broken.came().contains("[6, 80, 4, 5] are left"), "{broken}");
 }
 
-// Goal: a compensation that does nothing is found where a step fails behind what it is to undo.
+// Goal: a compensation that does nothing is found if the saga is undone after the step was carried
+// out.
 #[tokio::test]
-async fn an_undo_that_does_nothing_is_found() {
-    let broken = flaw_of(fetch(Flaw::Keeps).fail_each_step()).await;
-    // The step was carried out, and nobody heard of it.
+async fn compensation_without_effect_is_found() {
+    let broken = failure_of(fetch(Flaw::Keeps).fail_each_step()).await;
+    // The step was carried out, but its replies were lost.
     assert_eq!(broken.run(), "no reply of goods arrives");
     assert!(broken.expected().contains("is undone because of goods"), "{broken}");
     assert!(broken.came().contains("[8, 100, 5, 5] are left"), "{broken}");
-    let broken = flaw_of(fetch(Flaw::Keeps).crash_after_each_record()).await;
+    let broken = failure_of(fetch(Flaw::Keeps).crash_after_each_record()).await;
     assert_eq!(broken.run(), "money is refused");
 }
 
-// Goal: a compensation that fails without its step, or undoes what was not done, is found.
+// Goal: a compensation that fails if its step was not carried out, or that undoes such a step, is
+// found.
 #[tokio::test]
-async fn an_undo_without_its_step_is_found() {
-    let broken = flaw_of(fetch(Flaw::NeedsStep).fail_each_step()).await;
+async fn compensation_without_its_step_is_found() {
+    let broken = failure_of(fetch(Flaw::NeedsStep).fail_each_step()).await;
     assert_eq!(broken.run(), "no request for goods arrives");
     assert_eq!(broken.came(), "it is stuck at goods: nothing was taken");
     assert!(broken.expected().contains("is undone because of goods"), "{broken}");
-    let broken = flaw_of(fetch(Flaw::GivesAnyway).fail_each_step()).await;
+    let broken = failure_of(fetch(Flaw::GivesAnyway).fail_each_step()).await;
     assert_eq!(broken.run(), "no request for goods arrives");
     assert!(broken.came().contains("[12, 100, 5, 5] are left"), "{broken}");
 }
 
-// Goal: a compensation is found that is carried out once for each key, though the key is another
-// when an operator has it tried again.
+// Goal: a compensation that is carried out once for each key is found. When an operator retries it,
+// the key is a new one.
 #[tokio::test]
-async fn an_undo_that_is_done_again_is_found() {
-    let broken = flaw_of(fetch(Flaw::GivesAnyway).fail_each_undo()).await;
+async fn repeated_compensation_is_found() {
+    let broken = failure_of(fetch(Flaw::GivesAnyway).fail_each_undo()).await;
     assert_eq!(broken.run(), "no reply of undo of goods arrives, where ship is refused");
     assert!(broken.came().contains("[12, 100, 5, 5] are left"), "{broken}");
 }
@@ -251,47 +256,47 @@ async fn an_undo_that_is_done_again_is_found() {
 // Goal: a step that answers a repeated request with another value is found.
 #[tokio::test]
 async fn a_step_that_answers_differently_is_found() {
-    let broken = flaw_of(fetch(Flaw::Counts).repeat_each_step()).await;
-    assert_eq!(broken.run(), "goods comes twice");
-    assert!(broken.expected().starts_with("goods is answered alike"), "{broken}");
+    let broken = failure_of(fetch(Flaw::Counts).repeat_each_step()).await;
+    assert_eq!(broken.run(), "goods is requested twice");
+    assert!(broken.expected().starts_with("goods gives the same answer"), "{broken}");
     assert_eq!(broken.came(), "done 2 at first, then done 3");
 }
 
-// Goal: a step that can be carried out behind its compensation is found when a request comes late.
+// Goal: a step that is carried out after its compensation is found when a request arrives late.
 #[tokio::test]
-async fn a_step_behind_its_undo_is_found() {
-    let broken = flaw_of(fetch(Flaw::Open).fail_each_step()).await;
+async fn step_after_its_compensation_is_found() {
+    let broken = failure_of(fetch(Flaw::Open).fail_each_step()).await;
     assert_eq!(broken.run(), "no request for goods arrives");
-    assert!(broken.expected().ends_with(", and goods comes late"), "{broken}");
+    assert!(broken.expected().ends_with(", after a late request for goods"), "{broken}");
     assert!(broken.came().contains("[8, 100, 5, 5] are left"), "{broken}");
-    let late = broken.story().iter().position(|line| line.contains("come late")).unwrap();
+    let late = broken.story().iter().position(|line| line.contains("late requests")).unwrap();
     assert!(broken.story()[late + 1].contains("goods: done 2"), "{broken}");
 
-    let broken = flaw_of(fetch(Flaw::Forgets).repeat_each_step()).await;
-    assert_eq!(broken.run(), "goods comes twice, where money is refused");
-    assert!(broken.expected().ends_with(", and goods comes late"), "{broken}");
+    let broken = failure_of(fetch(Flaw::Forgets).repeat_each_step()).await;
+    assert_eq!(broken.run(), "goods is requested twice, where money is refused");
+    assert!(broken.expected().ends_with(", after a late request for goods"), "{broken}");
     assert!(broken.came().contains("[8, 100, 5, 5] are left"), "{broken}");
 }
 
-// Goal: a step that panics is asked for again, since what came of it is unknown; one that always
-// does is told of, with what it says.
+// Goal: a step that panics is requested again, because its outcome is unknown. A step that always
+// panics is reported with the message.
 #[tokio::test]
-async fn a_step_that_panics_is_asked_for_again() {
+async fn panicking_step_is_requested_again() {
     fetch(Flaw::Panics).lose_each_reply().await.unwrap();
     let test = Fetch { goods: 2 }.test().with(async || ()).check(async |(): &(), _| Ok(()));
-    let broken = flaw_of(test).await;
+    let broken = failure_of(test).await;
     assert!(broken.came().starts_with("it is stuck at goods"), "{broken}");
-    // Eight attempts at the step, and as many at its compensation.
+    // There are eight attempts at the step, and eight at its compensation.
     let panicked =
         broken.story().iter().filter(|line| line.contains("goods: unknown, it panicked"));
     assert_eq!(panicked.clone().count(), 16, "{broken}");
-    assert!(panicked.clone().all(|line| line.contains("were given no")), "{broken}");
+    assert!(panicked.clone().all(|line| line.contains("have no value of type")), "{broken}");
 }
 
-// Goal: what is checked and does not hold is told with the run, its records by number and the names
-// of steps; so is a check that panics, or that looks at what steps do not have.
+// Goal: a check that fails is reported with the run, its numbered records and the names of the
+// steps. So is a check that panics, or that needs a value which the steps do not have.
 #[tokio::test]
-async fn a_check_that_fails_is_told_with_its_run() {
+async fn failed_check_is_reported_with_its_run() {
     let check = async |_: &Shop, ended: &Saga<String>| match ended {
         Saga::Compensated { failed, .. } if failed.as_deref() == Some("ship") => {
             Err("I want my parcel".to_owned())
@@ -300,10 +305,10 @@ async fn a_check_that_fails_is_told_with_its_run() {
             Ok(())
         }
     };
-    let broken = flaw_of(fetch(Flaw::None).check(check).fail_each_step()).await;
+    let broken = failure_of(fetch(Flaw::None).check(check).fail_each_step()).await;
     assert_eq!((broken.run(), broken.came()), ("ship is refused", "I want my parcel"));
     let told = format!("{broken:?}");
-    let first = "saga fetch version 1 does not hold in the run: ship is refused";
+    let first = "saga fetch version 1 failed in the run: ship is refused";
     assert!(told.starts_with(first), "{told}");
     for line in ["   1  begun", "   7  ship rejected \"the test refuses it\"", "   9  goods undone"]
     {
@@ -311,14 +316,14 @@ async fn a_check_that_fails_is_told_with_its_run() {
     }
 
     let check = async |_: &Shop, _: &Saga<String>| panic!("out of order");
-    let broken = flaw_of(fetch(Flaw::None).check(check)).await;
+    let broken = failure_of(fetch(Flaw::None).check(check)).await;
     assert_eq!((broken.run(), broken.came()), ("plain", "it panicked: out of order"));
     let check = async |_: &AtomicU32, _: &Saga<String>| Ok(());
-    let broken = flaw_of(fetch(Flaw::None).check(check)).await;
-    assert!(broken.came().contains("AtomicU32, and steps have none"), "{broken}");
+    let broken = failure_of(fetch(Flaw::None).check(check)).await;
+    assert!(broken.came().contains("AtomicU32: add one"), "{broken}");
 }
 
-/// A definition whose graph is none.
+/// A definition with an invalid graph.
 #[derive(Clone, Serialize, Deserialize)]
 struct Nothing;
 
@@ -338,25 +343,25 @@ impl SagaDefinition for Nothing {
     }
 }
 
-// Goal: what cannot be tested is refused, and it is said what is missing.
+// Goal: a test that cannot run is refused with the reason.
 #[tokio::test]
-async fn what_cannot_be_tested_is_refused() {
+async fn invalid_test_is_refused() {
     let broken = Nothing.test().check(async |(): &(), _| Ok(())).await.unwrap_err();
     assert!(broken.came().contains("Empty"), "{broken}");
-    let broken = flaw_of(Fetch { goods: 2 }.test()).await;
-    assert!(broken.came().contains("by .check(..)"), "{broken}");
-    // An input with which a step is refused.
+    let broken = failure_of(Fetch { goods: 2 }.test()).await;
+    assert!(broken.came().contains(".check(..)"), "{broken}");
+    // With this input, a step is refused.
     let test = Fetch { goods: 11 }.test().with(async || Shop::new(Flaw::None));
-    let broken = flaw_of(test.check(async |_: &Shop, _| Ok(())).all()).await;
+    let broken = failure_of(test.check(async |_: &Shop, _| Ok(())).all()).await;
     assert_eq!(broken.run(), "plain");
     assert!(broken.expected().contains("with which all steps succeed"), "{broken}");
     assert_eq!(broken.came(), "it is undone because of goods (only 10 left)");
     let test = Fetch { goods: 2 }.test().with(async || -> Shop { panic!("no room") });
-    let broken = flaw_of(test.check(async |_: &Shop, _| Ok(())).all()).await;
+    let broken = failure_of(test.check(async |_: &Shop, _| Ok(())).all()).await;
     assert_eq!(broken.came(), "it panicked: no room");
 }
 
-/// A step that takes its time, and one that does what it did not before.
+/// A saga with a slow step, and with a step that is refused only the first time.
 #[derive(Clone, Serialize, Deserialize)]
 struct Fickle {
     takes: Duration,
@@ -386,10 +391,10 @@ impl Fickle {
     }
 }
 
-// Goal: a step has its timeout, and is asked for again.
+// Goal: a step has a timeout, and is requested again after it.
 // Method: tokio's clock, which is paused.
 #[tokio::test(start_paused = true)]
-async fn a_step_has_its_time() {
+async fn step_has_a_timeout() {
     let began = tokio::time::Instant::now();
     let test = Fickle { takes: Duration::from_secs(60) }.test();
     let test = test.with(async || Arc::<AtomicU32>::default());
@@ -397,16 +402,16 @@ async fn a_step_has_its_time() {
     assert_eq!(began.elapsed(), Duration::from_secs(2));
 }
 
-// Goal: a fault that does not come about is no run that passes.
-// Method: a step that is refused in the first run only, since the runs share what it counts by; so
-// the logs of the others are shorter.
+// Goal: a run in which the planned fault did not happen does not pass.
+// Method: a step is refused in the first run only, because the runs share its counter. So the logs
+// of the other runs are shorter.
 #[tokio::test]
 async fn a_saga_that_differs_between_runs_is_found() {
     let shared = Arc::<AtomicU32>::default();
     let test = Fickle { takes: Duration::ZERO }.test().with(async move || Arc::clone(&shared));
     let test = test.check(async |_: &Arc<AtomicU32>, _| Ok(()));
     let broken = test.crash_after_each_record().await.unwrap_err();
-    // Without a crash the log has seven records: it begins, and three steps are intended and done.
+    // Without a crash the log has seven records: the start, and two for each of the three steps.
     assert_eq!(broken.run(), "crash after record 8");
-    assert!(broken.came().starts_with("it went otherwise"), "{broken}");
+    assert!(broken.came().starts_with("this run differed"), "{broken}");
 }

@@ -1,4 +1,4 @@
-//! Sagas that keep others from what they have half done.
+//! Sagas that hide their intermediate state from others by holding keys.
 
 use std::{
     collections::BTreeSet,
@@ -9,35 +9,36 @@ use std::{
 use consensus_actors::{
     Code, MemoryCluster,
     prelude::*,
-    saga::{Holds, Outcome, Saga, SagaCx, SagaId, Sagas, Undo},
+    saga::{LockKeys, Outcome, Saga, SagaCx, SagaId, Sagas, Undo},
 };
 use tokio::sync::{Barrier, Notify};
 
-use crate::order::hasty;
+use crate::order::with_fast_elections;
 
-/// An account that is read and written, as services of others are.
+/// An account that is read and written separately, as in an external service.
 #[derive(Default)]
 struct Account {
     cents: Mutex<i64>,
     visits: Mutex<Visits>,
 }
 
-/// Which sagas are between reading and writing, which were, and how many were at once.
+/// The sagas that have read and not yet written, those that have finished, and the largest number
+/// at the same time.
 #[derive(Default)]
 struct Visits {
     within: BTreeSet<SagaId>,
     gone: BTreeSet<SagaId>,
-    crowd: usize,
+    max_within: usize,
 }
 
 impl Account {
     fn read(&self, saga: SagaId) -> i64 {
         let mut visits = self.visits.lock().unwrap();
-        // Of an executor that was replaced something may come late.
+        // A late request of a replaced executor must not add the saga again.
         if !visits.gone.contains(&saga) {
             visits.within.insert(saga);
         }
-        visits.crowd = visits.crowd.max(visits.within.len());
+        visits.max_within = visits.max_within.max(visits.within.len());
         *self.cents.lock().unwrap()
     }
 
@@ -48,35 +49,35 @@ impl Account {
     }
 }
 
-/// How a deposit keeps others away.
+/// How a deposit protects itself against other sagas.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum Care {
+enum Protection {
     None,
     Waits,
     Refuses,
-    /// It adds to what there is then, not to what it read.
+    /// It adds to the present amount, and not to the amount that it has read.
     Adds,
 }
 
-/// Reads, and writes what it read and some more.
+/// A saga that reads the account, and then writes the sum.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Deposit {
     cents: i64,
-    care: Care,
-    /// Both are to have read before either writes.
+    protection: Protection,
+    /// Both sagas read before either of them writes.
     meets: bool,
-    /// It stays there until it is let go.
+    /// It waits after reading until it is notified.
     stays: bool,
     refused: bool,
 }
 
 #[saga(version = 1, holds = keys)]
 impl Deposit {
-    fn keys(&self) -> Holds {
-        match self.care {
-            Care::None | Care::Adds => Holds::nothing(),
-            Care::Waits => Holds::waiting(["account"]),
-            Care::Refuses => Holds::or_refused(["account"]),
+    fn keys(&self) -> LockKeys {
+        match self.protection {
+            Protection::None | Protection::Adds => LockKeys::nothing(),
+            Protection::Waits => LockKeys::waiting(["account"]),
+            Protection::Refuses => LockKeys::or_refused(["account"]),
         }
     }
 
@@ -104,17 +105,17 @@ impl Deposit {
         }
         let account = cx.get::<Arc<Account>>();
         let mut cents = account.cents.lock().unwrap();
-        *cents = match self.care {
-            Care::Adds => *cents + self.cents,
-            Care::None | Care::Waits | Care::Refuses => read + self.cents,
+        *cents = match self.protection {
+            Protection::Adds => *cents + self.cents,
+            Protection::None | Protection::Waits | Protection::Refuses => read + self.cents,
         };
         account.leave(cx.key().saga);
         Outcome::Done(*cents)
     }
 }
 
-fn deposit(cents: i64, care: Care) -> Deposit {
-    Deposit { cents, care, meets: false, stays: false, refused: false }
+fn deposit(cents: i64, protection: Protection) -> Deposit {
+    Deposit { cents, protection, meets: false, stays: false, refused: false }
 }
 
 struct Bank {
@@ -126,7 +127,7 @@ struct Bank {
 
 impl Bank {
     async fn open() -> Self {
-        let cluster = MemoryCluster::configured(3, hasty).unwrap();
+        let cluster = MemoryCluster::configured(3, with_fast_elections).unwrap();
         let (account, go) = (Arc::<Account>::default(), Arc::<Notify>::default());
         let meeting = Arc::new(Barrier::new(2));
         let mut sagas = Vec::new();
@@ -143,43 +144,44 @@ impl Bank {
         *self.account.cents.lock().unwrap()
     }
 
-    /// Waits until so many sagas have read and not written.
-    async fn read_by(&self, count: usize) {
+    /// Waits until this many sagas have read and not yet written.
+    async fn wait_for_readers(&self, count: usize) {
         while self.account.visits.lock().unwrap().within.len() < count {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 }
 
-// Goal: two sagas that both read before either writes lose an update; sagas that hold the account
-// do not, nor such as add to what there is then.
+// Goal: two sagas lose an update if both read before either writes. Sagas that hold the account
+// lose none, and neither do sagas that add to the present amount.
 #[tokio::test]
-async fn s30_interleaved_sagas_lose_no_update_they_guard_against() {
-    for (care, meets, cents) in
-        [(Care::None, true, 5), (Care::Adds, true, 10), (Care::Waits, false, 10)]
+async fn s30_keys_prevent_lost_updates() {
+    for (protection, meets, cents) in
+        [(Protection::None, true, 5), (Protection::Adds, true, 10), (Protection::Waits, false, 10)]
     {
         let bank = Bank::open().await;
-        let order = Deposit { meets, ..deposit(5, care) };
+        let order = Deposit { meets, ..deposit(5, protection) };
         let first = bank.sagas[0].start(order.clone()).await.unwrap();
         let second = bank.sagas[1].start(order).await.unwrap();
         assert!(matches!(first.wait().await.unwrap(), Saga::Completed(_)));
         assert!(matches!(second.wait().await.unwrap(), Saga::Completed(_)));
-        assert_eq!(bank.cents(), cents, "{care:?}");
+        assert_eq!(bank.cents(), cents, "{protection:?}");
     }
 }
 
-// Goal: a saga that names what another holds waits, is seen to, and begins when that one has ended,
-// in the order of their starts: whether it was completed, undone or given up.
+// Goal: a saga that needs a key which another saga holds waits, and operators can see that. It
+// begins when the other one has ended, in the order in which they were started, whether the other
+// one was completed, undone or abandoned.
 #[tokio::test]
 async fn s29_a_saga_waits_for_what_another_holds() {
     let bank = Bank::open().await;
-    let holder = Deposit { stays: true, ..deposit(1, Care::Waits) };
+    let holder = Deposit { stays: true, ..deposit(1, Protection::Waits) };
     let first = bank.sagas[0].start(holder.clone()).await.unwrap();
-    bank.read_by(1).await;
-    let undone = Deposit { refused: true, ..deposit(10, Care::Waits) };
+    bank.wait_for_readers(1).await;
+    let undone = Deposit { refused: true, ..deposit(10, Protection::Waits) };
     let second = bank.sagas[1].start(undone).await.unwrap();
     let third = bank.sagas[2].start(holder).await.unwrap();
-    let last = bank.sagas[0].start(deposit(100, Care::Waits)).await.unwrap();
+    let last = bank.sagas[0].start(deposit(100, Protection::Waits)).await.unwrap();
     let shown = bank.sagas[0].show(last.id()).await.unwrap();
     assert_eq!(shown.listed.waits, Some(("account".to_owned(), first.id())));
     assert_eq!((shown.listed.standing, shown.log), (None, Vec::new()));
@@ -187,7 +189,7 @@ async fn s29_a_saga_waits_for_what_another_holds() {
     bank.go.notify_one();
     assert_eq!(first.wait().await.unwrap(), Saga::Completed(1));
     assert!(matches!(second.wait().await.unwrap(), Saga::Compensated { .. }));
-    bank.read_by(1).await;
+    bank.wait_for_readers(1).await;
     let shown = bank.sagas[0].show(last.id()).await.unwrap();
     assert_eq!(shown.listed.waits, Some(("account".to_owned(), third.id())));
     bank.sagas[1].abandon(third.id(), "nobody comes").await.unwrap();
@@ -195,16 +197,17 @@ async fn s29_a_saga_waits_for_what_another_holds() {
     assert_eq!(third.wait().await.unwrap(), Saga::Abandoned);
 }
 
-// Goal: what waits can be cancelled and given up, and nothing else; whoever is behind it goes on.
+// Goal: a waiting saga can be cancelled and abandoned; other commands are refused. The sagas behind
+// it continue.
 #[tokio::test]
-async fn s29_what_waits_can_be_cancelled() {
+async fn s29_waiting_saga_can_be_cancelled() {
     let bank = Bank::open().await;
-    let holder = Deposit { stays: true, ..deposit(1, Care::Waits) };
+    let holder = Deposit { stays: true, ..deposit(1, Protection::Waits) };
     let first = bank.sagas[0].start(holder).await.unwrap();
-    bank.read_by(1).await;
-    let second = bank.sagas[1].start(deposit(10, Care::Waits)).await.unwrap();
-    let third = bank.sagas[1].start(deposit(20, Care::Waits)).await.unwrap();
-    let last = bank.sagas[2].start(deposit(100, Care::Waits)).await.unwrap();
+    bank.wait_for_readers(1).await;
+    let second = bank.sagas[1].start(deposit(10, Protection::Waits)).await.unwrap();
+    let third = bank.sagas[1].start(deposit(20, Protection::Waits)).await.unwrap();
+    let last = bank.sagas[2].start(deposit(100, Protection::Waits)).await.unwrap();
     let refused = bank.sagas[2].retry(second.id(), "go on").await.unwrap_err();
     assert_eq!(refused.code(), Code::OrderRefused);
     bank.sagas[2].cancel(second.id(), "not any more").await.unwrap();
@@ -216,30 +219,32 @@ async fn s29_what_waits_can_be_cancelled() {
     assert_eq!(last.wait().await.unwrap(), Saga::Completed(101));
 }
 
-// Goal: a saga that would not wait is not started, and may be once nobody holds the key.
+// Goal: a saga that refuses to wait is not started while another one holds its key. It can be
+// started when the key is free.
 #[tokio::test]
 async fn s29_a_saga_that_does_not_wait_is_refused() {
     let bank = Bank::open().await;
-    let holder = Deposit { stays: true, ..deposit(1, Care::Refuses) };
+    let holder = Deposit { stays: true, ..deposit(1, Protection::Refuses) };
     let first = bank.sagas[0].start(holder).await.unwrap();
-    let refused = bank.sagas[1].start(deposit(10, Care::Refuses)).await.unwrap_err();
+    let refused = bank.sagas[1].start(deposit(10, Protection::Refuses)).await.unwrap_err();
     assert_eq!(refused.code(), Code::KeyHeld);
     assert!(refused.message().contains(&format!("{:032x}", first.id().0)), "{refused}");
     bank.go.notify_one();
     assert_eq!(first.wait().await.unwrap(), Saga::Completed(1));
-    let second = bank.sagas[1].start(deposit(10, Care::Refuses)).await.unwrap();
+    let second = bank.sagas[1].start(deposit(10, Protection::Refuses)).await.unwrap();
     assert_eq!(second.wait().await.unwrap(), Saga::Completed(11));
 }
 
-// Goal: what is held stays held when another node goes on, and is given back then.
-// Method: many deposits that hold one account, and a transfer every few milliseconds.
+// Goal: keys stay locked when another node continues the sagas, and are released when the sagas
+// end.
+// Method: many deposits that hold the same account, and a transfer every few milliseconds.
 #[tokio::test]
-async fn s29_what_is_held_stays_so_over_executors() {
+async fn s29_keys_stay_locked_across_executors() {
     let bank = Bank::open().await;
     let mut runs = Vec::new();
     for n in 0..30 {
         let refused = n % 4 == 0;
-        let order = Deposit { refused, ..deposit(1, Care::Waits) };
+        let order = Deposit { refused, ..deposit(1, Protection::Waits) };
         runs.push((refused, bank.sagas[n % 3].start(order).await.unwrap()));
         if n % 5 == 0 {
             bank.sagas[0].transfer(Some(n as u64 / 5 % 3 + 1)).await.ok();
@@ -249,5 +254,5 @@ async fn s29_what_is_held_stays_so_over_executors() {
         let told = run.wait().await.unwrap();
         assert_eq!(matches!(told, Saga::Compensated { .. }), refused, "{told:?}");
     }
-    assert_eq!(bank.account.visits.lock().unwrap().crowd, 1, "two were within at once");
+    assert_eq!(bank.account.visits.lock().unwrap().max_within, 1, "two were within at once");
 }

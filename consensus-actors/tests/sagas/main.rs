@@ -1,14 +1,15 @@
-//! Sagas over replicated actors: they end whole, whichever node carries them out.
+//! Sagas over replicated actors. They end either completed or undone, whichever node carries them
+//! out.
 
 mod callers;
 mod flawed;
 mod handover;
 mod harness;
 mod holding;
+mod macros;
 mod nested;
 mod operators;
 mod order;
 mod running;
 mod shown;
 mod tools;
-mod written;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use consensus_actors::{
     MemoryCluster,
     prelude::*,
-    saga::{Holds, Outcome, Record, Saga, SagaCx, SagaId, Sagas, Undo},
+    saga::{LockKeys, Outcome, Record, Saga, SagaCx, SagaId, Sagas, Undo},
 };
 
-use crate::order::{Store, StoreClient, hasty};
+use crate::order::{Store, StoreClient, with_fast_elections};
 
-/// What steps work with.
+/// The participants of the steps.
 #[derive(Clone)]
 struct Hotels {
     rooms: StoreClient,
@@ -27,8 +27,8 @@ struct Booking {
 
 #[saga(version = 1, holds = keys)]
 impl Booking {
-    fn keys(&self) -> Holds {
-        Holds::waiting(self.key.clone())
+    fn keys(&self) -> LockKeys {
+        LockKeys::waiting(self.key.clone())
     }
 
     #[step(undo = free_rooms, retry(max = 20, backoff = "5ms..50ms"))]
@@ -50,22 +50,22 @@ impl Booking {
     }
 }
 
-/// A journey: a booking, and what may be refused behind it.
+/// A journey: a booking, and then a confirmation that may be refused.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Journey {
     booking: Booking,
     key: Option<String>,
     refused: bool,
-    /// Confirming takes so many milliseconds.
+    /// How long confirming takes, in milliseconds.
     lasts: u64,
-    /// The booking waits for so many milliseconds before it begins.
+    /// How long the step waits before it starts the booking, in milliseconds.
     delay: u64,
 }
 
 #[saga(version = 1, holds = keys)]
 impl Journey {
-    fn keys(&self) -> Holds {
-        Holds::waiting(self.key.clone())
+    fn keys(&self) -> LockKeys {
+        LockKeys::waiting(self.key.clone())
     }
 
     #[step(undo = unbook, timeout = "20s", retry(max = 20, backoff = "5ms..50ms"))]
@@ -104,7 +104,7 @@ struct Agency {
 
 impl Agency {
     async fn open() -> Self {
-        let cluster = MemoryCluster::configured(3, hasty).unwrap();
+        let cluster = MemoryCluster::configured(3, with_fast_elections).unwrap();
         let (mut all, mut sagas) = (Vec::new(), Vec::new());
         for node in cluster.nodes() {
             let hotels = Hotels {
@@ -121,16 +121,16 @@ impl Agency {
         Self { sagas, hotels, _cluster: cluster }
     }
 
-    /// Returns what is left of rooms and seats, and how often they were taken and put back.
-    async fn told(&self) -> ((i64, u32, u32), (i64, u32, u32)) {
-        (self.hotels.rooms.told().await.unwrap(), self.hotels.seats.told().await.unwrap())
+    /// Returns the remaining rooms and seats, and how often they were taken and put back.
+    async fn totals(&self) -> ((i64, u32, u32), (i64, u32, u32)) {
+        (self.hotels.rooms.totals().await.unwrap(), self.hotels.seats.totals().await.unwrap())
     }
 
     async fn travel(&self, journey: Journey) -> Saga<i64> {
         self.sagas[0].start(journey).await.unwrap().wait().await.unwrap()
     }
 
-    /// Returns the sagas that have not ended, and whose steps they are.
+    /// Returns the sagas that have not ended, each with its parent.
     async fn under_way(&self) -> Vec<(SagaId, Option<SagaId>)> {
         let mut all = Vec::new();
         for listed in self.sagas[0].list(None).await.unwrap() {
@@ -145,65 +145,65 @@ impl Agency {
     }
 }
 
-// Goal: a saga carries another out as its step, brings what that brings, and says in the log whose
-// step it is; when both have ended nothing is left.
+// Goal: a saga runs another one as its step and gets its output, and the log names the parent. When
+// both have ended, nothing of them is left.
 #[tokio::test]
-async fn s31_a_saga_is_a_step() {
+async fn s31_saga_runs_as_a_step() {
     let agency = Agency::open().await;
     let run =
         agency.sagas[1].start(Journey { lasts: 200, ..journey(booking(2, 3)) }).await.unwrap();
     while agency.under_way().await != [(run.id(), None)]
-        || agency.told().await != ((98, 1, 0), (97, 1, 0))
+        || agency.totals().await != ((98, 1, 0), (97, 1, 0))
     {
         let under_way = agency.under_way().await;
         assert!(under_way.iter().all(|(id, parent)| *id == run.id() || *parent == Some(run.id())));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(run.wait().await.unwrap(), Saga::Completed(3));
-    assert_eq!(agency.told().await, ((98, 1, 0), (97, 1, 0)));
+    assert_eq!(agency.totals().await, ((98, 1, 0), (97, 1, 0)));
     assert_eq!(agency.under_way().await, []);
 }
 
-// Goal: a saga that is completed is undone when the one turns back whose step it is; one that was
-// refused undoes itself, and its refusal is that of the step.
+// Goal: a completed saga is undone if its parent is undone. A nested saga that was refused undoes
+// itself, and its refusal is the refusal of the step.
 #[tokio::test]
-async fn s31_what_is_completed_is_undone_with_its_saga() {
+async fn s31_completed_nested_saga_is_undone_with_its_parent() {
     let agency = Agency::open().await;
     let told = agency.travel(Journey { refused: true, ..journey(booking(2, 3)) }).await;
     let (failed, cause) = (Some("confirm".to_owned()), "no visa".to_owned());
     assert_eq!(told, Saga::Compensated { failed, cause });
-    assert_eq!(agency.told().await, ((100, 1, 1), (100, 1, 1)));
+    assert_eq!(agency.totals().await, ((100, 1, 1), (100, 1, 1)));
 
     let told = agency.travel(journey(booking(2, 300))).await;
     let Saga::Compensated { failed: Some(failed), cause } = told else { panic!("{told:?}") };
     assert_eq!(failed, "book");
     assert!(cause.contains("\"seats\"") && cause.contains("only 100 left"), "{cause}");
-    assert_eq!(agency.told().await, ((100, 2, 2), (100, 1, 1)));
+    assert_eq!(agency.totals().await, ((100, 2, 2), (100, 1, 1)));
     assert_eq!(agency.under_way().await, []);
 }
 
-// Goal: a saga that was not begun yet when its step is undone is not begun any more.
-// Method: the journey is cancelled before the step begins its booking, and the attempt outlives
-// that.
+// Goal: a nested saga that has not started when its step is undone does not start later.
+// Method: the journey is cancelled before the step starts its booking, and the attempt continues
+// after that.
 #[tokio::test]
-async fn s31_what_is_undone_is_not_begun() {
+async fn s31_undone_step_starts_no_saga() {
     let agency = Agency::open().await;
     let late = Journey { delay: 300, ..journey(booking(2, 3)) };
     let run = agency.sagas[0].start(late).await.unwrap();
     agency.sagas[0].cancel(run.id(), "changed my mind").await.unwrap();
     let told = run.wait().await.unwrap();
     assert!(matches!(told, Saga::Compensated { failed: None, .. }), "{told:?}");
-    let ((rooms, taken, put_back), _) = agency.told().await;
+    let ((rooms, taken, put_back), _) = agency.totals().await;
     assert_eq!((rooms, taken), (100, put_back));
     assert_eq!(agency.under_way().await, []);
 }
 
-// Goal: sagas and their steps that are sagas go on while they are handed from node to node; each
-// step is one saga, never two and never none.
-// Method: journeys of which every third is refused at the end, and a transfer every few
+// Goal: sagas and their nested sagas continue while they are transferred from node to node. Each
+// step is exactly one saga.
+// Method: every third journey is refused at the end, and there is a transfer every few
 // milliseconds.
 #[tokio::test]
-async fn s31_each_step_is_one_saga_whoever_carries_it_out() {
+async fn s31_each_step_starts_one_saga() {
     let agency = Agency::open().await;
     let journeys = (0..30).map(|n| {
         let sagas = agency.sagas[n % 3].clone();
@@ -217,7 +217,7 @@ async fn s31_each_step_is_one_saga_whoever_carries_it_out() {
     let journeys: Vec<_> = journeys.collect();
     for round in 0..8 {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        // One that is under way already is as good.
+        // It does not matter if another transfer is already in progress.
         agency.sagas[0].transfer(Some(round % 3 + 1)).await.ok();
     }
     for journey in journeys {
@@ -226,14 +226,15 @@ async fn s31_each_step_is_one_saga_whoever_carries_it_out() {
         let undone = Saga::Compensated { failed, cause };
         assert_eq!(told, if refused { undone } else { Saga::Completed(2) });
     }
-    assert_eq!(agency.told().await, ((80, 30, 10), (60, 30, 10)));
+    assert_eq!(agency.totals().await, ((80, 30, 10), (60, 30, 10)));
     assert_eq!(agency.under_way().await, []);
 }
 
-// Goal: sagas that would wait for each other through their steps do not: one of them is undone.
-// Method: two journeys hold a key each, and their bookings want each other's.
+// Goal: there is no deadlock of sagas that wait for each other through their steps, because one of
+// them is undone.
+// Method: two journeys hold a key each, and each booking needs the key of the other journey.
 #[tokio::test]
-async fn s29_no_circle_of_sagas_waits() {
+async fn s29_sagas_do_not_deadlock() {
     let agency = Agency::open().await;
     let crossing = |own: &str, other: &str| Journey {
         key: Some(own.to_owned()),
@@ -251,5 +252,5 @@ async fn s29_no_circle_of_sagas_waits() {
     let done = told.iter().filter(|it| **it == Saga::Completed(1)).count();
     let refused = told.iter().filter(|it| refused(it)).count();
     assert_eq!((done, refused), (1, 1), "{told:?}");
-    assert_eq!(agency.told().await.0.0, 99);
+    assert_eq!(agency.totals().await.0.0, 99);
 }

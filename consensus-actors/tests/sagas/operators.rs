@@ -1,4 +1,4 @@
-//! What operators do about sagas.
+//! The commands of operators for sagas.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -13,10 +13,10 @@ fn locked() -> PlaceOrder {
     PlaceOrder { goods: 1, money: 1, refused: true, keeps_goods: true, ..PlaceOrder::default() }
 }
 
-// Goal: a compensation that fails leaves its saga stuck, visibly, while the others of it are done;
-// once its cause is gone it is retried, by a call to any node, and the reason is in the log.
+// Goal: if a compensation fails, its saga is listed as stuck, with its other compensations done.
+// When the cause is removed, an operator retries it through any node, and the reason is in the log.
 #[tokio::test]
-async fn what_is_stuck_is_retried() {
+async fn stuck_saga_is_retried() {
     let shop = Shop::open(10, 10).await;
     let run = shop.sagas[0].start(locked()).await.unwrap();
     let Saga::Stuck { step: Some(step), cause, hint } = run.wait().await.unwrap() else {
@@ -24,7 +24,7 @@ async fn what_is_stuck_is_retried() {
     };
     assert_eq!((&*step, &*cause), ("goods", "the door is locked"));
     assert!(hint.contains(&format!("{:032x}", run.id().0)), "{hint}");
-    assert_eq!(shop.told().await, ((9, 1, 0), (10, 1, 1)));
+    assert_eq!(shop.totals().await, ((9, 1, 0), (10, 1, 1)));
     for sagas in &shop.sagas {
         let stuck = sagas.stuck(None).await.unwrap();
         assert_eq!((stuck.len(), stuck[0].id), (1, run.id()));
@@ -39,13 +39,13 @@ async fn what_is_stuck_is_retried() {
         told = run.wait().await.unwrap();
     }
     assert!(matches!(told, Saga::Compensated { .. }), "{told:?}");
-    assert_eq!(shop.told().await, ((10, 1, 1), (10, 1, 1)));
+    assert_eq!(shop.totals().await, ((10, 1, 1), (10, 1, 1)));
     assert_eq!(shop.sagas[1].stuck(None).await.unwrap(), []);
 }
 
-// Goal: what is stuck is skipped, or given up, with a reason that is kept as long as the saga is.
+// Goal: a stuck saga can be skipped or abandoned, with a reason that is kept as long as the saga.
 #[tokio::test]
-async fn what_is_stuck_is_skipped_or_given_up() {
+async fn stuck_saga_is_skipped_or_abandoned() {
     let shop = Shop::open(10, 10).await;
     let (skipped, given_up) = (
         shop.sagas[0].start(locked()).await.unwrap(),
@@ -75,8 +75,8 @@ async fn what_is_stuck_is_skipped_or_given_up() {
     assert!(why.message().contains("has ended"), "{why}");
 }
 
-// Goal: a saga is cancelled before its pivot is asked for, and not after; one that nobody knows is
-// refused.
+// Goal: a saga can be cancelled before its pivot is requested, and not afterwards. An unknown saga
+// is refused.
 #[tokio::test]
 async fn a_saga_is_cancelled_before_its_pivot() {
     let shop = Shop::open(10, 10).await;
@@ -92,7 +92,7 @@ async fn a_saga_is_cancelled_before_its_pivot() {
 
     let slow = PlaceOrder { goods: 1, money: 1, waits: 500, ..PlaceOrder::default() };
     let run = shop.sagas[0].start(slow).await.unwrap();
-    while shop.told().await.0 != (8, 2, 0) {
+    while shop.totals().await.0 != (8, 2, 0) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     shop.sagas[1].cancel(run.id(), "changed their mind").await.unwrap();
@@ -101,7 +101,7 @@ async fn a_saga_is_cancelled_before_its_pivot() {
     assert!(log.iter().any(|entry| entry.record == ordered), "{log:?}");
     let cause = "it was cancelled".to_owned();
     assert_eq!(run.wait().await.unwrap(), Saga::Compensated { failed: None, cause });
-    assert_eq!(shop.told().await.0, (9, 2, 1));
+    assert_eq!(shop.totals().await.0, (9, 2, 1));
     let why = shop.sagas[0].cancel(SagaId(1), "what is it").await.unwrap_err();
     assert_eq!(why.code(), Code::UnknownSaga);
     let why = shop.sagas[0].run::<PlaceOrder>(SagaId(1)).wait().await.unwrap_err();

@@ -1,5 +1,5 @@
-//! What the tests carry out: an order, which takes goods from the stock, money from the purse, and
-//! then ships. Its flaws are its input.
+//! The saga of these tests: an order takes goods from the stock and money from the purse, and is
+//! then shipped. Its input selects the faults.
 
 use std::{
     sync::{
@@ -18,7 +18,7 @@ use consensus_actors::{
     },
 };
 
-/// An amount that sagas take from and give back to, with how often they did.
+/// An amount from which sagas take and to which they put back. It counts how often they did.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 pub(crate) struct Store {
     left: i64,
@@ -55,9 +55,10 @@ impl Store {
         })
     }
 
-    /// What is left, how often something was taken, and how often put back.
+    /// Returns the amount that is left, how often it was taken from, and how often it was put back
+    /// to.
     #[query]
-    fn told(&self) -> (i64, u32, u32) {
+    fn totals(&self) -> (i64, u32, u32) {
         (self.left, self.taken, self.put_back)
     }
 }
@@ -65,31 +66,31 @@ impl Store {
 pub(crate) const GOODS: StepId = StepId(0);
 pub(crate) const MONEY: StepId = StepId(1);
 
-/// An order, and what is wrong with it.
+/// An order and its faults.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PlaceOrder {
     pub(crate) goods: i64,
     pub(crate) money: i64,
-    /// The first attempts at shipping panic, as many as this.
+    /// The number of attempts at shipping that panic before one succeeds.
     pub(crate) panics: u32,
-    /// Taking money takes so many milliseconds.
+    /// How long taking the money takes, in milliseconds.
     pub(crate) waits: u64,
-    /// Shipping takes so many milliseconds.
+    /// How long shipping takes, in milliseconds.
     pub(crate) lasts: u64,
     /// Shipping is refused.
     pub(crate) refused: bool,
-    /// Giving the goods back does not work.
+    /// The compensation for the goods fails.
     pub(crate) keeps_goods: bool,
 }
 
-/// What steps work with.
+/// The participants of the steps.
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) goods: StoreClient,
     pub(crate) money: StoreClient,
-    /// How often shipping was asked for.
+    /// How often shipping was requested.
     pub(crate) shipped: Arc<AtomicU32>,
-    /// Whether giving goods back works after all.
+    /// Whether the compensation for the goods works in spite of `keeps_goods`.
     pub(crate) healed: Arc<AtomicU32>,
 }
 
@@ -162,7 +163,7 @@ fn taken(reply: consensus_actors::Result<Guarded<i64>>) -> Outcome<Bytes> {
     Outcome::<i64>::from(reply).encoded()
 }
 
-/// A saga of one step, which not every node knows.
+/// A saga of one step, which is registered only on one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Rare;
 
@@ -182,16 +183,16 @@ impl SagaDefinition for Rare {
     }
 }
 
-/// Nodes that carry orders out, each with clients of its own.
+/// Nodes that carry out orders, each with its own clients.
 pub(crate) struct Shop {
     pub(crate) sagas: Vec<Sagas>,
     pub(crate) services: Vec<Services>,
-    /// What the nodes live in, if they share a thread.
+    /// The cluster of the nodes, if they share a thread.
     _cluster: Option<MemoryCluster>,
 }
 
 impl Shop {
-    /// Opens one on three nodes with so many goods, and so much money.
+    /// Starts three nodes with this amount of goods and money.
     pub(crate) async fn open(goods: i64, money: i64) -> Self {
         Self::configured(goods, money, |node| node).await
     }
@@ -201,12 +202,13 @@ impl Shop {
         money: i64,
         configure: impl Fn(NodeBuilder) -> NodeBuilder,
     ) -> Self {
-        let cluster = MemoryCluster::configured(3, |node| configure(hasty(node))).unwrap();
+        let cluster = MemoryCluster::configured(3, |node| configure(with_fast_elections(node)));
+        let cluster = cluster.unwrap();
         let shop = Self::on(cluster.nodes(), goods, money).await;
         Self { _cluster: Some(cluster), ..shop }
     }
 
-    /// Opens one on nodes that are there.
+    /// Uses existing nodes.
     pub(crate) async fn on(nodes: &[Node], goods: i64, money: i64) -> Self {
         let (shipped, healed) = (Arc::<AtomicU32>::default(), Arc::<AtomicU32>::default());
         let (mut sagas, mut services) = (Vec::new(), Vec::new());
@@ -218,7 +220,7 @@ impl Shop {
                 healed: Arc::clone(&healed),
             };
             let hosting = node.sagas("orders").with(of_node.clone()).register::<PlaceOrder>();
-            // Only the first node knows the other.
+            // Only the first node has the other definition.
             let hosting = if node.id() == 1 { hosting.register::<Rare>() } else { hosting };
             sagas.push(hosting.snapshot_every(40).await.unwrap());
             services.push(of_node);
@@ -228,19 +230,19 @@ impl Shop {
         Self { sagas, services, _cluster: None }
     }
 
-    /// Returns what is left of goods and money, and how often they were taken and put back.
-    pub(crate) async fn told(&self) -> ((i64, u32, u32), (i64, u32, u32)) {
+    /// Returns the remaining goods and money, and how often they were taken and put back.
+    pub(crate) async fn totals(&self) -> ((i64, u32, u32), (i64, u32, u32)) {
         let Services { goods, money, .. } = self.services.last().unwrap();
-        (goods.told().await.unwrap(), money.told().await.unwrap())
+        (goods.totals().await.unwrap(), money.totals().await.unwrap())
     }
 
-    /// Returns how often shipping was asked for.
+    /// Returns how often shipping was requested.
     pub(crate) fn shipped(&self) -> u32 {
         self.services[0].shipped.load(Ordering::SeqCst)
     }
 }
 
-/// Has a node's elections take less time.
-pub(crate) fn hasty(node: NodeBuilder) -> NodeBuilder {
+/// Shortens the elections of a node.
+pub(crate) fn with_fast_elections(node: NodeBuilder) -> NodeBuilder {
     node.election_timeout(Duration::from_millis(300)).heartbeat(Duration::from_millis(60))
 }

@@ -1,11 +1,11 @@
-//! Sagas without faults of nodes.
+//! Sagas on nodes without faults.
 
 use consensus_actors::{Code, Protocol, saga::Saga};
 
 use crate::order::{PlaceOrder, Shop};
 
-// Goal: a saga started on any node is carried out once, and its caller gets what its last step
-// brought; under both protocols.
+// Goal: a saga that is started on any node is carried out once, and its caller gets the output of
+// the last step, under both protocols.
 #[tokio::test]
 async fn a_saga_is_carried_out_once() {
     for protocol in Protocol::ALL {
@@ -18,13 +18,13 @@ async fn a_saga_is_carried_out_once() {
             let elsewhere = shop.sagas[(place + 1) % 3].run::<PlaceOrder>(run.id());
             assert_eq!(elsewhere.wait().await.unwrap(), done);
         }
-        assert_eq!(shop.told().await, ((94, 3, 0), (97, 3, 0)));
+        assert_eq!(shop.totals().await, ((94, 3, 0), (97, 3, 0)));
     }
 }
 
-// Goal: many at once are all carried out, more than go into one write.
+// Goal: many concurrent sagas are all carried out. Their records do not fit into one write.
 #[tokio::test]
-async fn many_are_carried_out_at_once() {
+async fn many_sagas_run_at_once() {
     let shop = Shop::open(1_000, 1_000).await;
     let runs = (0..200).map(|n| {
         let sagas = shop.sagas[n % 3].clone();
@@ -36,14 +36,14 @@ async fn many_are_carried_out_at_once() {
     for run in runs.collect::<Vec<_>>() {
         assert_eq!(run.await.unwrap(), Saga::Completed("1 for 2".to_owned()));
     }
-    assert_eq!(shop.told().await, ((800, 200, 0), (600, 200, 0)));
+    assert_eq!(shop.totals().await, ((800, 200, 0), (600, 200, 0)));
     assert_eq!(shop.sagas[0].list(None).await.unwrap(), []);
 }
 
-// Goal: what was done is undone when a step is rejected, and the caller is told which and why:
-// whether it stands beside what was done or behind it.
+// Goal: if a step is rejected, the steps that were done are undone, whether they are parallel to it
+// or before it. The caller gets the name of the step and the reason.
 #[tokio::test]
-async fn a_rejected_step_has_the_others_undone() {
+async fn rejected_step_undoes_the_others() {
     let shop = Shop::open(10, 10).await;
     let order = PlaceOrder { goods: 3, money: 11, ..PlaceOrder::default() };
     let told = shop.sagas[0].start(order).await.unwrap().wait().await.unwrap();
@@ -53,22 +53,22 @@ async fn a_rejected_step_has_the_others_undone() {
     let told = shop.sagas[1].start(order).await.unwrap().wait().await.unwrap();
     let (failed, cause) = (Some("ship".to_owned()), "no lorry".to_owned());
     assert_eq!(told, Saga::Compensated { failed, cause });
-    assert_eq!(shop.told().await, ((10, 2, 2), (10, 1, 1)));
+    assert_eq!(shop.totals().await, ((10, 2, 2), (10, 1, 1)));
 }
 
-// Goal: a step that panics is asked for again: what came of it is unknown, and no refusal.
+// Goal: a step that panics is requested again, because its outcome is unknown and not a refusal.
 #[tokio::test]
-async fn a_step_that_panics_is_asked_for_again() {
+async fn panicking_step_is_requested_again() {
     let shop = Shop::open(10, 10).await;
     let order = PlaceOrder { goods: 1, money: 1, panics: 2, ..PlaceOrder::default() };
     let told = shop.sagas[2].start(order).await.unwrap().wait().await.unwrap();
     assert_eq!(told, Saga::Completed("1 for 1".to_owned()));
     assert_eq!(shop.shipped(), 3);
-    assert_eq!(shop.told().await, ((9, 1, 0), (9, 1, 0)));
+    assert_eq!(shop.totals().await, ((9, 1, 0), (9, 1, 0)));
 }
 
-// Goal: a saga that is started under a key is started once, while it is under way and after it has
-// ended, on any node; the key is worth nothing with another input.
+// Goal: a saga with a key is started only once, on any node, while it is under way and after it has
+// ended. The key is refused with another input.
 #[tokio::test]
 async fn a_key_starts_one_saga() {
     let shop = Shop::open(10, 10).await;
@@ -82,7 +82,7 @@ async fn a_key_starts_one_saga() {
         }
     }
     assert!(ids.iter().all(|id| *id == ids[0]), "{ids:?}");
-    assert_eq!(shop.told().await, ((9, 1, 0), (9, 1, 0)));
+    assert_eq!(shop.totals().await, ((9, 1, 0), (9, 1, 0)));
     let other = PlaceOrder { goods: 2, ..order };
     let refused = shop.sagas[0].start_once("o-17", other).await.unwrap_err();
     assert_eq!(refused.code(), Code::KeyReused);

@@ -1,4 +1,4 @@
-//! What operators see of a saga.
+//! The operator's view of a saga.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -7,9 +7,9 @@ use consensus_actors::{
     saga::{Now, Op, Saga, SagaId, Sagas, Shown, ShownStep, Stands},
 };
 
-use crate::order::{PlaceOrder, Shop, hasty};
+use crate::order::{PlaceOrder, Shop, with_fast_elections};
 
-/// Returns how often a step was asked for, and its compensation.
+/// Returns how often a step and its compensation were requested.
 fn attempts(shown: &Shown, step: &str) -> (u32, u32) {
     let step = named(shown, step);
     (step.attempts, step.undo_attempts)
@@ -19,8 +19,8 @@ fn named<'a>(shown: &'a Shown, step: &str) -> &'a ShownStep {
     shown.steps.iter().find(|it| it.name == step).expect("there is such a step")
 }
 
-/// Looks until a saga looks so.
-async fn looks(sagas: &Sagas, id: SagaId, so: impl Fn(&Shown) -> bool) -> Shown {
+/// Repeats the query until the saga has the expected state.
+async fn wait_until_shown(sagas: &Sagas, id: SagaId, so: impl Fn(&Shown) -> bool) -> Shown {
     loop {
         let shown = sagas.show(id).await.unwrap();
         if so(&shown) {
@@ -30,12 +30,13 @@ async fn looks(sagas: &Sagas, id: SagaId, so: impl Fn(&Shown) -> bool) -> Shown 
     }
 }
 
-// Goal: attempts are counted, of steps whose replies were lost and of compensations that were
-// refused and retried; the tree is there when the saga has ended, with input, outputs and times.
-// Method: one node, which nobody takes over from, so that all attempts are known.
+// Goal: attempts are counted, for steps whose replies were lost and for compensations that were
+// refused and retried. After the saga has ended, its steps are still shown, with input, outputs and
+// times.
+// Method: a single node, so that no other node takes over and all attempts are known.
 #[tokio::test]
-async fn attempts_are_shown_also_of_what_has_ended() {
-    let cluster = MemoryCluster::configured(1, hasty).unwrap();
+async fn attempts_are_shown_after_the_end() {
+    let cluster = MemoryCluster::configured(1, with_fast_elections).unwrap();
     let shop = Shop::on(cluster.nodes(), 10, 10).await;
     let order = PlaceOrder {
         goods: 1,
@@ -47,17 +48,18 @@ async fn attempts_are_shown_also_of_what_has_ended() {
     };
     let run = shop.sagas[0].start(order).await.unwrap();
     assert!(matches!(run.wait().await.unwrap(), Saga::Stuck { .. }));
-    let shown = shop.sagas[0].show(run.id()).await.unwrap();
+    // The saga is stuck as soon as one compensation has failed. The other one may still be running.
+    let is_quiet = |shown: &Shown| shown.steps.iter().all(|step| step.now.is_none());
+    let shown = wait_until_shown(&shop.sagas[0], run.id(), is_quiet).await;
     assert_eq!(named(&shown, "goods").stands, Stands::UndoFailed);
     let counts = ["goods", "money", "ship"].map(|step| attempts(&shown, step));
     assert_eq!(counts, [(1, 1), (1, 1), (3, 0)]);
     assert_eq!((shown.is_live, shown.in_charge), (true, Some(1)));
-    assert!(shown.steps.iter().all(|step| step.now.is_none()), "{:?}", shown.steps);
 
     shop.services[0].healed.store(1, Ordering::SeqCst);
     shop.sagas[0].retry(run.id(), "the door is open").await.unwrap();
     let has_ended = |shown: &Shown| matches!(shown.listed.standing, Some(Saga::Compensated { .. }));
-    let ended = looks(&shop.sagas[0], run.id(), has_ended).await;
+    let ended = wait_until_shown(&shop.sagas[0], run.id(), has_ended).await;
     let counts = ["goods", "money", "ship"].map(|step| attempts(&ended, step));
     assert_eq!(counts, [(1, 2), (1, 1), (3, 0)]);
     assert_eq!((&ended.input, ended.listed.records), (&shown.input, ended.log.len() as u64));
@@ -66,10 +68,10 @@ async fn attempts_are_shown_also_of_what_has_ended() {
     assert!(goods.asked <= goods.ended && goods.ended <= goods.undone, "{goods:?}");
 }
 
-// Goal: while a step is being asked for, the node in charge says since when, and how often it was;
-// the others name that node, and say nothing of what they do not know.
+// Goal: while a step is in flight, the node that carries out the sagas shows since when, and the
+// number of attempts. The other nodes name that node and show no such data.
 #[tokio::test]
-async fn the_node_in_charge_tells_what_is_asked_for() {
+async fn executor_shows_its_requests_in_flight() {
     let shop = Shop::open(10, 10).await;
     let order = PlaceOrder { goods: 1, money: 2, lasts: 60_000, ..PlaceOrder::default() };
     let run = shop.sagas[0].start(order).await.unwrap();
@@ -80,11 +82,11 @@ async fn the_node_in_charge_tells_what_is_asked_for() {
         }
         None => shown.steps.iter().all(|step| step.now.is_none()),
     };
-    // Who leads may change while it is looked at: then it is looked at again.
+    // The leader may change between two queries; then both are repeated.
     loop {
         let mut all = Vec::new();
         for (place, sagas) in shop.sagas.iter().enumerate() {
-            all.push((place as u64 + 1, looks(sagas, run.id(), is_told).await));
+            all.push((place as u64 + 1, wait_until_shown(sagas, run.id(), is_told).await));
         }
         let live: Vec<_> = all.iter().filter(|(_, shown)| shown.is_live).collect();
         if let [(node, shown)] = &*live

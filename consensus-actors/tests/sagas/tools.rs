@@ -1,15 +1,16 @@
-//! Operators meet sagas over HTTP and on the command line.
+//! Sagas over HTTP and on the command line.
 
 use std::{
     net::{SocketAddr, TcpListener},
     process::{Command, Output},
+    time::Duration,
 };
 
 use consensus_actors::{Node, saga::Saga};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::order::{PlaceOrder, Shop, hasty};
+use crate::order::{PlaceOrder, Shop, with_fast_elections};
 
 fn get(at: SocketAddr, path: &str) -> (u16, Value) {
     let agent: ureq::Agent =
@@ -24,7 +25,7 @@ fn run(at: SocketAddr, arguments: &[&str]) -> Output {
 }
 
 /// Starts three nodes that serve HTTP.
-fn three() -> (TempDir, Vec<Node>) {
+fn start_three_nodes() -> (TempDir, Vec<Node>) {
     let data = TempDir::new().unwrap();
     // The ports are free until a node takes each.
     let ports = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -32,7 +33,7 @@ fn three() -> (TempDir, Vec<Node>) {
     let start = |id: u64| {
         let node = peers.iter().zip(1..).fold(Node::builder(), |it, (at, id)| it.peer(id, at));
         let node = node.id(id).data(data.path().join(id.to_string())).http("127.0.0.1:0");
-        hasty(node).start().unwrap()
+        with_fast_elections(node).start().unwrap()
     };
     let nodes = (1..=3).map(start).collect();
     (data, nodes)
@@ -43,12 +44,13 @@ fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-// Goal: what is stuck is found, looked at and skipped with the tools alone; what cannot be is
-// refused with a code.
+// Goal: with the tools alone, an operator can find a stuck saga, inspect it and skip its step. A
+// command that is not possible is refused with a code.
 #[tokio::test(flavor = "multi_thread")]
-async fn tools_find_and_help_what_is_stuck() {
+async fn tools_find_and_skip_a_stuck_step() {
     let data = TempDir::new().unwrap();
-    let node = hasty(Node::builder().data(data.path()).http("127.0.0.1:0")).start().unwrap();
+    let node = Node::builder().data(data.path()).http("127.0.0.1:0");
+    let node = with_fast_elections(node).start().unwrap();
     let (at, nodes) = (node.http().unwrap(), [node]);
     let shop = Shop::on(&nodes, 10, 10).await;
     let order = PlaceOrder {
@@ -70,7 +72,14 @@ async fn tools_find_and_help_what_is_stuck() {
         (&first["id"], told.map(|name| first[name].clone())),
         (&json!(id), expected.map(Value::from))
     );
-    let (_, shown) = get(at, &format!("/v1/sagas/orders/{id}"));
+    // The saga is stuck as soon as one compensation has failed. The other one may still be running.
+    let shown = loop {
+        let (_, shown) = get(at, &format!("/v1/sagas/orders/{id}"));
+        if shown["steps"][1]["standing"] != "done" {
+            break shown;
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    };
     let log = shown["log"].as_array().unwrap();
     assert_eq!((&log[0]["record"], &log[0]["detail"]["goods"]), (&json!("begun"), &json!(1)));
     let told = |it: &Value| [it["step"].clone(), it["depth"].clone(), it["standing"].clone()];
@@ -101,10 +110,10 @@ async fn tools_find_and_help_what_is_stuck() {
     let listed = printed(&run(at, &["list", "orders", "--stuck"]));
     assert!(listed.contains(&id) && listed.contains("the door is locked"), "{listed}");
     let shown = printed(&run(at, &["show", "orders", &id]));
-    assert!(shown.contains("undo_failed") && shown.contains("do: "), "{shown}");
+    assert!(shown.contains("undo_failed") && shown.contains("hint: "), "{shown}");
     assert!(shown.contains("└ ship") && shown.contains("ASKED MS"), "{shown}");
     assert!(shown.contains("UNDO ATTEMPTS") && shown.contains("input: {\"goods\":1,"), "{shown}");
-    // There is no column for what is being asked for, as nothing is.
+    // Nothing is in flight, so there is no column for it.
     assert!(!shown.contains(" NOW "), "{shown}");
     let refused = run(at, &["cancel", "orders", &id, "--reason", "why not"]);
     let told = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -118,17 +127,17 @@ async fn tools_find_and_help_what_is_stuck() {
     nodes[0].stop();
 }
 
-// Goal: while a step is being asked for, the tools say since when, and how often it was, where they
-// ask the node in charge; elsewhere they name that node.
+// Goal: while a step is in flight, the tools show since when, and the number of attempts, if they
+// query the node that carries out the sagas. Other nodes name that node.
 #[tokio::test(flavor = "multi_thread")]
-async fn tools_tell_what_is_asked_for_or_who_knows() {
-    let (data, nodes) = three();
+async fn tools_show_requests_in_flight_or_name_the_executor() {
+    let (data, nodes) = start_three_nodes();
     let shop = Shop::on(&nodes, 10, 10).await;
     let order = PlaceOrder { goods: 1, money: 2, lasts: 60_000, ..PlaceOrder::default() };
     let saga = shop.sagas[0].start(order).await.unwrap();
     let id = format!("{:032x}", saga.id().0);
     let path = format!("/v1/sagas/orders/{id}");
-    // Who leads may change while it is looked at: then it is looked at again.
+    // The leader may change between two queries; then both are repeated.
     loop {
         let all = nodes.iter().map(|node| (node.id(), node.http().unwrap()));
         let all: Vec<_> = all.map(|(node, at)| (node, at, get(at, &path).1)).collect();
@@ -136,7 +145,7 @@ async fn tools_tell_what_is_asked_for_or_who_knows() {
         let other = all.iter().find(|(.., shown)| shown["is_live"] == false);
         if let (Some((node, at, shown)), Some((_, elsewhere, other))) = (live, other)
             && shown["steps"][2]["now"]["op"] == "action"
-            // Before the first attempt the step only waits for its turn.
+            // Before its first attempt, the step is only scheduled.
             && shown["steps"][2]["attempts"].as_u64() >= Some(1)
         {
             let ship = &shown["steps"][2];
@@ -145,14 +154,14 @@ async fn tools_tell_what_is_asked_for_or_who_knows() {
             assert_eq!(other["steps"][2]["now"], Value::Null);
             let told = printed(&run(*at, &["show", "orders", &id]));
             let referred = printed(&run(*elsewhere, &["show", "orders", &id]));
-            let line = format!("in charge: node {node}; it tells what is being asked for now");
+            let line = format!("executor: node {node}; call it with --addr for current requests");
             if told.contains(" NOW ") && referred.contains(&line) {
                 assert!(told.contains(" ms ago") || told.contains("next in "), "{told}");
-                assert!(!told.contains("in charge") && !referred.contains(" NOW "), "{referred}");
+                assert!(!told.contains("executor: ") && !referred.contains(" NOW "), "{referred}");
                 break;
             }
         }
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        tokio::time::sleep(Duration::from_millis(5)).await;
     }
     shop.sagas[1].abandon(saga.id(), "it lasts too long").await.unwrap();
     assert_eq!(saga.wait().await.unwrap(), Saga::Abandoned);

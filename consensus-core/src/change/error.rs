@@ -1,130 +1,134 @@
-//! Why a membership does not change.
+//! The reasons why a membership change is refused.
 
 use super::{CONTACT_BYTES_MAX, MEMBERS_MAX};
 use crate::members::NodeId;
 
-/// Why a membership does not change.
+/// The reason why a membership change is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ChangeError {
     /// Another change is under way.
-    #[error("another change of the membership is under way; wait until it is over")]
+    #[error("another membership change is in progress; wait until it is complete")]
     Underway,
     /// The leader is new, and has not committed anything in its term.
-    #[error("the leader has just been elected and knows too little yet; ask again")]
+    #[error("the leader was just elected and is not ready yet; try again")]
     NotReady,
-    /// A learner lacks too much to vote.
+    /// A learner lacks too many entries to become a voter.
     #[error(
-        "{node} has {matched} of {last} log entries: it may vote when it has caught up; wait, and \
-         see that it runs"
+        "{node} has only {matched} of {last} log entries, and must catch up before it can vote; \
+         wait, and check that it is running"
     )]
     CatchingUp {
         /// The learner.
         node: NodeId,
-        /// Up to where its log is known to be the leader's.
+        /// The last index up to which its log is known to match the leader's.
         matched: u64,
-        /// Where the leader's log ends.
+        /// The last index of the leader's log.
         last: u64,
     },
-    /// Too few of those that would vote are heard of.
+    /// Too few of the new voters answer the leader.
     #[error(
-        "of the {voters} voters that there would be, the leader hears of {heard} only: nothing \
-         could be decided any more; start the others, or replace those that are lost, first"
+        "after this change, only {heard} of {voters} voters would answer the leader, which is no \
+         majority; first start the others, or replace those that are lost"
     )]
     NoMajority {
-        /// How many voters there would be.
+        /// The number of voters after the change.
         voters: usize,
-        /// How many of them the leader hears of.
+        /// How many of them answer the leader.
         heard: usize,
     },
-    /// The id was a member's that was removed.
-    #[error("{node} was removed, and an id is never used again; choose a new one")]
+    /// The id belonged to a member that was removed.
+    #[error("{node} was removed, and its id cannot be used again; choose a new id")]
     Retired {
         /// The id.
         node: NodeId,
     },
     /// The group's protocol has no witnesses.
-    #[error("a group under Multi-Paxos has no witnesses: all of its members store commands")]
+    #[error("Multi-Paxos does not support witnesses: all members of the group store commands")]
     NoWitnesses,
-    /// The sizes of quorums that were set do not fit the voters that there would be.
+    /// The configured sizes of quorums do not fit the number of voters after the change.
     #[error(
-        "there would be {voters} voters, for whom phase1 = {prepare} and phase2 = {accept} do not \
-         fit: neither may be more than there are voters, and together they must be more; set \
-         others on all members and start them again, or leave both out, first"
+        "phase1 = {prepare} and phase2 = {accept} do not fit the {voters} voters after this \
+         change: neither may be greater than the number of voters, and their sum must be greater; \
+         first set other values on all members and restart them, or remove both settings"
     )]
     QuorumSizes {
-        /// How many voters there would be.
+        /// The number of voters after the change.
         voters: usize,
-        /// How many would have to promise.
+        /// The size of a quorum of the first phase.
         prepare: usize,
-        /// How many would have to accept.
+        /// The size of a quorum of the second phase.
         accept: usize,
     },
-    /// The node takes no part.
+    /// The node is not a member.
     #[error("{node} is not a member of the group")]
     NotAMember {
         /// The node.
         node: NodeId,
     },
-    /// The node is a member, and elsewhere.
-    #[error("{node} is a member already, at {contact}; choose another id, or move that member")]
+    /// The node is already a member, with another address.
+    #[error(
+        "{node} is already a member, with the address {contact}; choose another id, or change the \
+         address of that member"
+    )]
     Elsewhere {
         /// The node.
         node: NodeId,
-        /// Where it is reached.
+        /// Its present address.
         contact: String,
     },
-    /// A node would take its own place.
-    #[error("{node} cannot take its own place: a node without its disk needs a new id")]
+    /// A node cannot replace itself.
+    #[error("{node} cannot replace itself; a node that has lost its disk needs a new id")]
     SameNode {
         /// The node.
         node: NodeId,
     },
-    /// Nobody would vote.
-    #[error("a group needs a voter; add another one first")]
+    /// There would be no voter.
+    #[error("the group would have no voter; add another voter first")]
     NoVoter,
-    /// Witnesses would be half of the voters, or more.
+    /// Half of the voters or more would be witnesses.
     #[error(
-        "{witnesses} of {voters} voters would store no commands; witnesses must be fewer than half"
+        "{witnesses} of {voters} voters would be witnesses, which store no commands; fewer than \
+         half may be witnesses"
     )]
     TooManyWitnesses {
-        /// How many witnesses there would be among the voters.
+        /// The number of witnesses among the voters after the change.
         witnesses: usize,
-        /// How many voters there would be.
+        /// The number of voters after the change.
         voters: usize,
     },
     /// The leader would be a witness, and a witness cannot lead.
-    #[error("{node} leads, and a witness cannot; transfer the lead to another voter first")]
+    #[error("{node} leads, and a witness cannot lead; transfer leadership to another voter first")]
     WitnessLeads {
         /// The leader.
         node: NodeId,
     },
-    /// A witness would be counted on for the state, which it has not.
+    /// A witness has no data, so it cannot be added as a member that needs it.
     #[error(
-        "{node} is a witness, has no data, and stays one; add a node with another id for the data, \
-         and remove {node}"
+        "{node} is a witness without data, and cannot become a full member; add a node with \
+         another id, and remove {node}"
     )]
     StaysWitness {
         /// The witness.
         node: NodeId,
     },
-    /// More members than a group may have.
-    #[error("there would be {members} members, and {MEMBERS_MAX} are the most")]
+    /// There would be more members than a group may have.
+    #[error("the group would have {members} members; the maximum is {MEMBERS_MAX}")]
     TooMany {
-        /// How many there would be.
+        /// The number of members after the change.
         members: usize,
     },
-    /// An address that is too long to be one.
-    #[error("an address of {bytes} bytes is longer than {CONTACT_BYTES_MAX}")]
+    /// An address is too long.
+    #[error("an address has {bytes} bytes; the maximum is {CONTACT_BYTES_MAX}")]
     LongContact {
-        /// Its length.
+        /// Its length in bytes.
         bytes: usize,
     },
 }
 
 impl ChangeError {
-    /// Returns what to say of it: where members have had no time to answer yet, nothing is made of
-    /// their silence.
+    /// Returns the error to report. If members have not had time to answer a new leader yet, it is
+    /// [`Self::NotReady`] instead of an error about their silence.
     pub(crate) fn unless_early(self, is_early: bool) -> Self {
         match self {
             Self::CatchingUp { .. } | Self::NoMajority { .. } if is_early => Self::NotReady,
@@ -132,7 +136,7 @@ impl ChangeError {
         }
     }
 
-    /// Tells whether the same change may be taken in a moment, without anybody doing anything.
+    /// Returns whether the same change may succeed soon without any other action.
     pub fn is_passing(&self) -> bool {
         match self {
             Self::Underway | Self::NotReady => true,

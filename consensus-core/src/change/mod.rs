@@ -1,15 +1,15 @@
-//! What operators ask of a group's membership, and what becomes of it.
+//! Membership changes that operators request.
 //!
-//! Which voters decide changes through a joint configuration, whatever changes at once
-//! (dissertation 4.3). Who is new follows first and votes when it has caught up (4.2.1), so that a
-//! change costs no time in which nothing can be decided.
+//! Raft always changes voters through a joint configuration, even a single one (dissertation 4.3).
+//! A new member first follows the log and becomes a voter when it has caught up (4.2.1). So the
+//! group can commit entries during the whole change.
 
 mod error;
 mod waiting;
 mod wire;
 
 pub use error::ChangeError;
-pub(crate) use waiting::{Progressed, Waiting};
+pub(crate) use waiting::{ChangeProgress, WaitingChanges};
 
 use std::collections::BTreeSet;
 
@@ -18,71 +18,73 @@ use crate::{
     membership::{Membership, Parts},
 };
 
-/// A change of a group's membership. It happens as a whole, and asked for again it changes nothing.
+/// A change of a group's membership. It takes effect as a whole. A repeated request has no further
+/// effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Adds a member that follows and does not vote.
+    /// Adds a member that follows the log and does not vote.
     AddLearner {
-        /// The node, under an id that no member ever had.
+        /// The node. Its id must be new to the group.
         node: NodeId,
-        /// Where it is reached.
+        /// Its address.
         contact: String,
     },
-    /// Adds a member that follows, and votes as soon as it has caught up; a learner may become one.
+    /// Adds a member that follows the log, and votes as soon as it has caught up. The node may
+    /// already be a learner.
     AddVoter {
-        /// The node, under an id that no member ever had.
+        /// The node. Its id must be new to the group, unless it is a learner.
         node: NodeId,
-        /// Where it is reached.
+        /// Its address.
         contact: String,
     },
-    /// Lets a learner vote, which must have caught up.
+    /// Makes a learner a voter. It must have caught up.
     Promote {
         /// The learner.
         node: NodeId,
     },
-    /// Lets a voter follow only.
+    /// Makes a voter a learner.
     Demote {
         /// The voter.
         node: NodeId,
     },
-    /// Removes a member, for good: its id is never used again.
+    /// Removes a member. Its id can never be used again.
     Remove {
         /// The member.
         node: NodeId,
     },
-    /// Lets `new` follow, and take the place of `old` in one step as soon as it has caught up.
+    /// Adds `new` as a learner. As soon as it has caught up, it replaces `old` in one step.
     Replace {
-        /// The member that leaves, lost or not.
+        /// The member to remove. It need not be alive.
         old: NodeId,
-        /// The node that comes, under an id that no member ever had.
+        /// The new node. Its id must be new to the group.
         new: NodeId,
-        /// Where it is reached.
+        /// The address of the new node.
         contact: String,
     },
-    /// Makes a member a witness: it stores no commands from then on, and stays one.
+    /// Makes a member a witness, which stores no commands. This cannot be undone.
     Witness {
         /// The member.
         node: NodeId,
     },
-    /// Notes that a member is reached elsewhere.
+    /// Changes the address of a member.
     Move {
         /// The member.
         node: NodeId,
-        /// Where it is reached.
+        /// Its new address.
         contact: String,
     },
-    /// Several of these in one step; they hold no such list themselves.
+    /// Several changes in one step. The list must not contain another one.
     All(Vec<Self>),
 }
 
-/// How many members a group may have: beyond it a majority only costs.
+/// The maximum number of members of a group. More would only make majorities slower.
 pub const MEMBERS_MAX: usize = 64;
 
-/// How long the address of a member may be, in bytes.
+/// The maximum length of a member's address in bytes.
 pub const CONTACT_BYTES_MAX: usize = 255;
 
 impl Change {
-    /// Returns the single changes that this one is made of.
+    /// Returns the single changes in this one.
     fn steps(&self) -> &[Self] {
         match self {
             Self::All(changes) => changes,
@@ -97,14 +99,16 @@ impl Change {
         }
     }
 
-    /// Returns what `membership` is to become. Of a joint one, what it is about to become counts.
+    /// Returns `membership` after the change. If it is joint, the change applies to the
+    /// configuration that will replace it.
     ///
     /// # Errors
-    /// [`ChangeError`] where it makes no sense, whatever the state of the group.
+    /// [`ChangeError`] if the change is invalid in any state of the group.
     pub fn apply(&self, membership: &Membership) -> Result<Membership, ChangeError> {
-        let mut parts = membership.left().parts().clone();
-        let mut counted = self.steps().iter().filter_map(|step| step.counts_on(membership));
-        if let Some(node) = counted.find(|node| self.misjudges(*node, membership)) {
+        let mut parts = membership.after_joint().parts().clone();
+        let mut counted =
+            self.steps().iter().filter_map(|step| step.node_that_needs_data(membership));
+        if let Some(node) = counted.find(|node| self.needs_data_from_witness(*node, membership)) {
             return Err(ChangeError::StaysWitness { node });
         }
         for step in self.steps() {
@@ -113,7 +117,7 @@ impl Change {
         parts.check()?;
         let mut grown = parts.clone();
         for learner in parts.joining.keys().copied() {
-            // It may have gone for one that came before.
+            // The promotion of another learner may have removed it.
             if grown.is_member(learner) {
                 grown.promote(learner)?;
             }
@@ -122,11 +126,11 @@ impl Change {
         Ok(Membership::of(parts))
     }
 
-    /// Returns the node that a step counts on for the state.
-    fn counts_on(&self, membership: &Membership) -> Option<NodeId> {
+    /// Returns the node that needs the data after a step, if any.
+    fn node_that_needs_data(&self, membership: &Membership) -> Option<NodeId> {
         match self {
             Self::AddVoter { node, .. } | Self::AddLearner { node, .. } => Some(*node),
-            // Who takes the place of a witness is one.
+            // A node that replaces a witness is a witness itself.
             Self::Replace { old, new, .. } => Some(*new).filter(|_| !membership.is_witness(*old)),
             Self::Promote { .. }
             | Self::Demote { .. }
@@ -137,20 +141,22 @@ impl Change {
         }
     }
 
-    /// Tells whether a node that is counted on for the state is a witness: it never has it.
-    fn misjudges(&self, node: NodeId, membership: &Membership) -> bool {
+    /// Returns whether a node that needs the data is a witness. A witness never gets it.
+    fn needs_data_from_witness(&self, node: NodeId, membership: &Membership) -> bool {
         let is_it = |step: &Self| matches!(step, Self::Witness { node: it } if *it == node);
         membership.is_witness(node) && !self.steps().iter().any(is_it)
     }
 
-    /// Tells whether `membership`, which is committed, has all that was asked for.
+    /// Returns whether `membership`, which is committed, already includes the change.
     pub fn is_done(&self, membership: &Membership) -> bool {
         let votes = |node: NodeId| membership.voters().is_voter(node);
         let is_done = |step: &Self| match step {
             Self::AddLearner { node, .. } => {
-                membership.is_member(*node) && !self.misjudges(*node, membership)
+                membership.is_member(*node) && !self.needs_data_from_witness(*node, membership)
             }
-            Self::AddVoter { node, .. } => votes(*node) && !self.misjudges(*node, membership),
+            Self::AddVoter { node, .. } => {
+                votes(*node) && !self.needs_data_from_witness(*node, membership)
+            }
             Self::Promote { node } => votes(*node),
             Self::Demote { node } => {
                 membership.is_learner(*node) && !membership.parts().joining.contains_key(node)
@@ -174,9 +180,9 @@ impl Change {
 impl Parts {
     fn change(&mut self, step: &Change) -> Result<(), ChangeError> {
         match step {
-            Change::AddLearner { node, contact } => self.enlist(*node, contact),
+            Change::AddLearner { node, contact } => self.add_member(*node, contact),
             Change::AddVoter { node, contact } => {
-                self.enlist(*node, contact)?;
+                self.add_member(*node, contact)?;
                 if !self.voters.is_voter(*node) {
                     self.joining.entry(*node).or_insert(None);
                 }
@@ -187,16 +193,16 @@ impl Parts {
             Change::Remove { node } => self.remove(*node),
             Change::Replace { old, new, contact } => self.replace(*old, *new, contact),
             Change::Witness { node } => {
-                self.expect(*node)?;
+                self.check_member(*node)?;
                 self.witnesses.insert(*node);
                 Ok(())
             }
             Change::Move { node, contact } => {
-                self.expect(*node)?;
-                self.reach(*node, contact);
+                self.check_member(*node)?;
+                self.set_contact(*node, contact);
                 Ok(())
             }
-            // Lists of lists are not read from the wire; of one made by hand all is done.
+            // The decoder refuses nested lists. One that was built in code is applied completely.
             Change::All(steps) => steps.iter().try_for_each(|step| self.change(step)),
         }
     }
@@ -205,11 +211,11 @@ impl Parts {
         self.voters.is_voter(node) || self.learners.contains(&node)
     }
 
-    fn expect(&self, node: NodeId) -> Result<(), ChangeError> {
+    fn check_member(&self, node: NodeId) -> Result<(), ChangeError> {
         if self.is_member(node) { Ok(()) } else { Err(ChangeError::NotAMember { node }) }
     }
 
-    fn enlist(&mut self, node: NodeId, contact: &str) -> Result<(), ChangeError> {
+    fn add_member(&mut self, node: NodeId, contact: &str) -> Result<(), ChangeError> {
         if self.retired.contains(&node) {
             return Err(ChangeError::Retired { node });
         }
@@ -222,14 +228,14 @@ impl Parts {
             }
             Some(_) => Ok(()),
             None => {
-                self.reach(node, contact);
+                self.set_contact(node, contact);
                 Ok(())
             }
         }
     }
 
-    /// Notes where a member is reached; nowhere, if that is not said.
-    fn reach(&mut self, node: NodeId, contact: &str) {
+    /// Sets the address of a member. An empty one removes it.
+    fn set_contact(&mut self, node: NodeId, contact: &str) {
         if contact.is_empty() {
             self.contacts.remove(&node);
         } else {
@@ -238,7 +244,7 @@ impl Parts {
     }
 
     fn promote(&mut self, node: NodeId) -> Result<(), ChangeError> {
-        self.expect(node)?;
+        self.check_member(node)?;
         self.learners.remove(&node);
         self.voters.insert(node);
         match self.joining.remove(&node).flatten() {
@@ -248,7 +254,7 @@ impl Parts {
     }
 
     fn demote(&mut self, node: NodeId) -> Result<(), ChangeError> {
-        self.expect(node)?;
+        self.check_member(node)?;
         self.voters.remove(node);
         self.learners.insert(node);
         self.joining.remove(&node);
@@ -259,7 +265,7 @@ impl Parts {
         if self.retired.contains(&node) {
             return Ok(());
         }
-        self.expect(node)?;
+        self.check_member(node)?;
         self.voters.remove(node);
         self.learners.remove(&node);
         self.joining.remove(&node);
@@ -277,9 +283,9 @@ impl Parts {
             return Err(ChangeError::SameNode { node: old });
         }
         if !self.retired.contains(&old) {
-            self.expect(old)?;
+            self.check_member(old)?;
         }
-        self.enlist(new, contact)?;
+        self.add_member(new, contact)?;
         if self.witnesses.contains(&old) {
             self.witnesses.insert(new);
         }
@@ -297,7 +303,7 @@ impl Parts {
         if voters == 0 {
             return Err(ChangeError::NoVoter);
         }
-        // So every majority has somebody who stores what it decides.
+        // So every majority has a member that stores the commands.
         let witnesses = self.voters.voters().filter(|node| self.witnesses.contains(node)).count();
         if witnesses * 2 >= voters {
             return Err(ChangeError::TooManyWitnesses { witnesses, voters });
@@ -315,16 +321,16 @@ impl Parts {
 }
 
 impl Membership {
-    /// Returns the next configuration on the way to `target`, which is not joint: the joint one
-    /// where voters differ, `target` itself where they do not (dissertation 4.3).
-    pub(crate) fn toward(&self, target: &Self) -> Self {
+    /// Returns the next configuration on the way to `target`, which is not joint. It is a joint one
+    /// if the voters differ, else `target` itself (dissertation 4.3).
+    pub(crate) fn next_toward(&self, target: &Self) -> Self {
         let (from, to) = (self.parts(), target.parts());
         if from.voters == to.voters {
             return target.clone();
         }
         let outgoing = from.voters.clone();
         let mut parts = Parts { outgoing, ..to.clone() };
-        // Who still votes is not gone yet.
+        // Voters of the old configuration are not removed yet.
         for node in from.voters.voters() {
             parts.retired.remove(&node);
             if from.witnesses.contains(&node) {
@@ -337,8 +343,9 @@ impl Membership {
         Self::of(parts)
     }
 
-    /// Returns what a joint configuration is to become; one that is not joint stays as it is.
-    pub(crate) fn left(&self) -> Self {
+    /// Returns the configuration that follows a joint one. A configuration that is not joint is
+    /// returned unchanged.
+    pub(crate) fn after_joint(&self) -> Self {
         if !self.is_joint() {
             return self.clone();
         }
@@ -353,22 +360,22 @@ impl Membership {
         Self::of(parts)
     }
 
-    /// Returns what may become of the membership by itself: it stays, or is left if it is joint,
-    /// and some of the learners vote that are to.
-    pub(crate) fn growths(&self) -> Vec<Self> {
-        let left = self.left();
-        let joining: Vec<NodeId> = left.joining().map(|(node, _)| node).collect();
+    /// Returns the configurations that a leader may reach without a request: the present one, the
+    /// one after a joint one, and those in which some of the waiting learners have become voters.
+    pub(crate) fn automatic_successors(&self) -> Vec<Self> {
+        let after = self.after_joint();
+        let joining: Vec<NodeId> = after.joining().map(|(node, _)| node).collect();
         let some = |which: u64| {
             let chosen = joining.iter().enumerate().filter(|(at, _)| which >> at & 1 == 1);
             chosen.map(|(_, node)| *node).collect::<BTreeSet<_>>()
         };
         let subsets = (1..1 << joining.len()).map(some);
-        let grown: Vec<_> = subsets.filter_map(|it| left.promoting(&it).ok()).collect();
-        [self.clone(), left].into_iter().chain(grown).collect()
+        let grown: Vec<_> = subsets.filter_map(|it| after.with_promoted(&it).ok()).collect();
+        [self.clone(), after].into_iter().chain(grown).collect()
     }
 
-    /// Returns what becomes of the membership when these learners vote.
-    pub(crate) fn promoting(&self, learners: &BTreeSet<NodeId>) -> Result<Self, ChangeError> {
+    /// Returns the membership after these learners have become voters.
+    pub(crate) fn with_promoted(&self, learners: &BTreeSet<NodeId>) -> Result<Self, ChangeError> {
         let steps = learners.iter().map(|node| Change::Promote { node: *node });
         Change::All(steps.collect()).apply(self)
     }

@@ -1,4 +1,4 @@
-//! Who waits for a change that a leader carries out.
+//! Requests for membership changes that wait for their completion at the leader.
 
 use super::{Change, ChangeError};
 use crate::{
@@ -7,49 +7,49 @@ use crate::{
     process::{Effect, Effects, Process, Ticket},
 };
 
-/// How many may wait for a change: operators, and those that ask again.
+/// The maximum number of waiting requests, including repeated ones.
 const WAITING_MAX: usize = 64;
 
-/// What became of a change that was asked for.
-pub(crate) enum Progressed {
-    /// The group has what was asked for.
+/// The progress of a requested change.
+pub(crate) enum ChangeProgress {
+    /// The group's membership includes the change.
     Done,
-    /// It will, if nothing comes between.
+    /// The change is under way. It completes unless something prevents it.
     UnderWay,
 }
 
-/// Who waits until there is a configuration, decided for good, that has what was asked for.
+/// Requests that wait until a committed configuration includes their change.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Waiting(Vec<(Ticket, Change)>);
+pub(crate) struct WaitingChanges(Vec<(Ticket, Change)>);
 
-impl Waiting {
-    /// Answers who asked for a change, or lets it wait.
-    pub(crate) fn take<P: Process>(
+impl WaitingChanges {
+    /// Answers a request for a change, or keeps it waiting.
+    pub(crate) fn answer_or_wait<P: Process>(
         &mut self,
         (ticket, change): (Ticket, Change),
-        begun: Result<Progressed, SubmitError>,
+        progress: Result<ChangeProgress, SubmitError>,
         out: &mut Effects<P>,
     ) {
-        let error = match begun {
-            Ok(Progressed::Done) => return out.push(Effect::Done { ticket }),
-            Ok(Progressed::UnderWay) => return self.wait((ticket, change), out),
+        let error = match progress {
+            Ok(ChangeProgress::Done) => return out.push(Effect::Done { ticket }),
+            Ok(ChangeProgress::UnderWay) => return self.wait((ticket, change), out),
             Err(error) => error,
         };
         out.push(Effect::Answer { ticket, error });
     }
 
-    /// Lets somebody wait. Of too many whoever has waited longest goes: who asks again and again
-    /// has given up before.
-    fn wait<P: Process>(&mut self, asked: (Ticket, Change), out: &mut Effects<P>) {
+    /// Adds a request. If there are too many, the oldest is refused: a client that repeats its
+    /// request has given up the earlier ones.
+    fn wait<P: Process>(&mut self, request: (Ticket, Change), out: &mut Effects<P>) {
         if self.0.len() == WAITING_MAX {
             let (ticket, _) = self.0.remove(0);
             out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit: WAITING_MAX } });
         }
-        self.0.push(asked);
+        self.0.push(request);
     }
 
-    /// Answers who waits for what the present configuration, which is decided for good, has; or
-    /// cannot come to have any more.
+    /// Answers the requests whose change is part of `present`, which is committed, or has become
+    /// impossible.
     pub(crate) fn answer<P: Process>(&mut self, present: &Membership, out: &mut Effects<P>) {
         self.0.retain(|(ticket, change)| {
             let ticket = *ticket;
@@ -59,7 +59,7 @@ impl Waiting {
             }
             let error = match change.apply(present) {
                 Ok(target) if target == *present => return true,
-                // Somebody asked for the opposite meanwhile.
+                // Another request has asked for the opposite since.
                 Ok(_) => ChangeError::Underway,
                 Err(error) => error,
             };
@@ -68,17 +68,17 @@ impl Waiting {
         });
     }
 
-    /// Tells whether nobody waits.
+    /// Returns whether no request waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Returns who waits.
+    /// Returns the tickets of the waiting requests.
     pub(crate) fn tickets(&self) -> impl Iterator<Item = Ticket> + '_ {
         self.0.iter().map(|(ticket, _)| *ticket)
     }
 
-    /// Takes all that wait.
+    /// Removes all waiting requests, and returns their tickets.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = Ticket> + use<> {
         std::mem::take(&mut self.0).into_iter().map(|(ticket, _)| ticket)
     }
@@ -89,21 +89,21 @@ mod tests {
     use super::*;
     use crate::raft::Raft;
 
-    // Goal: who asks again and again while a change goes on, and gives up in between, is not turned
-    // away in the end: of too many whoever has waited longest is.
+    // Goal: a client that repeats its request during a long change, and gives up the earlier ones,
+    // is not refused in the end. If too many requests wait, the oldest is refused.
     #[test]
-    fn whoever_waited_longest_makes_room() {
-        let (mut waiting, mut out) = (Waiting::default(), Effects::<Raft>::default());
+    fn oldest_request_is_refused_at_the_limit() {
+        let (mut waiting, mut out) = (WaitingChanges::default(), Effects::<Raft>::default());
         let limit = WAITING_MAX as u64;
         for ticket in (1..=limit + 2).map(Ticket) {
             let change = Change::Remove { node: crate::NodeId::new(1).expect("it is positive") };
-            waiting.take((ticket, change), Ok(Progressed::UnderWay), &mut out);
+            waiting.answer_or_wait((ticket, change), Ok(ChangeProgress::UnderWay), &mut out);
         }
-        let turned_away = out.drain().map(|effect| match effect {
+        let refused = out.drain().map(|effect| match effect {
             Effect::Answer { ticket, error: SubmitError::Busy { .. } } => ticket,
             other => panic!("{other:?}"),
         });
-        assert_eq!(turned_away.collect::<Vec<_>>(), [Ticket(1), Ticket(2)]);
+        assert_eq!(refused.collect::<Vec<_>>(), [Ticket(1), Ticket(2)]);
         assert_eq!(waiting.tickets().last(), Some(Ticket(limit + 2)));
     }
 }

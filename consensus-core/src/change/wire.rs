@@ -1,4 +1,4 @@
-//! Changes, and why there is none, as they travel.
+//! The encoding of changes and of [`ChangeError`].
 
 use bytes::Bytes;
 
@@ -42,7 +42,7 @@ impl Encode for Change {
 impl Decode for Change {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         match take_u8(input)? {
-            // A list in a list would be read without end.
+            // The elements of a list cannot be lists, so the depth of the input is limited.
             9 => {
                 let mut changes = Vec::new();
                 for _ in 0..take_u32(input)? {

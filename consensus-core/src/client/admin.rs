@@ -1,5 +1,6 @@
-//! What operators ask of a group's protocol. It travels as calls do: any node takes it, and sends
-//! it to the leader until that has answered. So each request must bear to be repeated.
+//! Requests of operators to a group's protocol. They travel like other calls: any node takes them,
+//! and repeats them to the leader until it answers. So a request must have no further effect when
+//! it is repeated.
 
 use bytes::Bytes;
 
@@ -9,30 +10,32 @@ use crate::{
     members::NodeId,
 };
 
-/// An operator's request. Its reply is the leader's number in MessagePack, nil for none known.
+/// An operator's request. Its reply is the leader's node number in MessagePack, or nil if no leader
+/// is known.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admin {
-    /// Hand the lead over.
+    /// Transfer leadership.
     Transfer {
-        /// To this member; to whoever is fit best if to nobody in particular.
+        /// The member that must lead; `None` for the most suitable one.
         to: Option<NodeId>,
     },
-    /// Change who takes part.
+    /// Change the membership.
     Change(Change),
 }
 
 impl Admin {
-    /// Returns the reply of a request that is done, while `leader` leads.
+    /// Returns the reply to a completed request, while `leader` leads.
     pub fn reply(leader: Option<NodeId>) -> Bytes {
         let encoded = rmp_serde::to_vec_named(&leader);
         encoded.expect("a number can be encoded").into()
     }
 
-    /// Tells whether `leader` leading is all that was asked for, after `asked` was asked for it.
-    pub(super) fn is_met_by(&self, leader: NodeId, asked: Option<NodeId>) -> bool {
+    /// Returns whether the request is already fulfilled because `leader` leads. `first_target` is
+    /// the node that received the first attempt.
+    pub(super) fn is_met_by(&self, leader: NodeId, first_target: Option<NodeId>) -> bool {
         match self {
-            // Asked again, the next leader would hand over too.
-            Self::Transfer { to: None } => asked.is_some_and(|asked| asked != leader),
+            // If the next leader received the request again, it would hand over, too.
+            Self::Transfer { to: None } => first_target.is_some_and(|first| first != leader),
             Self::Transfer { to: Some(_) } | Self::Change(_) => false,
         }
     }

@@ -1,4 +1,4 @@
-//! A call: what was asked for, and what became of it so far.
+//! A call: the request of a caller, and its attempts so far.
 
 use std::ops::Range;
 
@@ -10,16 +10,17 @@ use crate::{
     error::Outcome,
     members::NodeId,
     read::ReadLevel,
-    replica::{Opened, OpenedBody, RequestId, SessionId},
+    replica::{BodyRef, EnvelopeRef, RequestId, SessionId},
     time::{Time, WallTime},
 };
 
-/// What a caller asks.
+/// The request of a caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
-    /// A command in named MessagePack, applied once under the client's session.
+    /// A command in named MessagePack. It is applied once, under the client's session.
     Command(Bytes),
-    /// A command under a key of the caller's, applied once whoever repeats it.
+    /// A command with a key that the caller chose. It is applied once, even if several clients send
+    /// it.
     Keyed {
         /// The key.
         key: Bytes,
@@ -30,49 +31,52 @@ pub enum Ask {
     Query {
         /// The query in named MessagePack.
         query: Bytes,
-        /// What it is promised.
+        /// The consistency level.
         level: ReadLevel,
     },
-    /// What an operator asks of the protocol.
+    /// An operator's request to the protocol.
     Admin(Admin),
 }
 
-/// A call on its way, and who made it.
+/// A call in flight, and its caller.
 #[derive(Clone, Debug)]
 pub(super) struct Call<W> {
-    /// What was asked; nothing by the client itself, which opens its session so.
+    /// The request; `None` for the client's own call, which opens a session.
     pub(super) ask: Option<Ask>,
     pub(super) caller: Option<W>,
-    pub(super) born: WallTime,
+    pub(super) created_at: WallTime,
     pub(super) deadline: Option<Time>,
-    /// The session and number that a command was given.
+    /// The session and the number of a command.
     pub(super) identity: Option<(SessionId, RequestId)>,
-    /// What goes into the log, once that is known; it has the command then.
+    /// The encoded entry for the log, once it exists. It then contains the command, and `ask` does
+    /// not.
     pub(super) envelope: Option<Bytes>,
-    /// Attempts that may have reached a log, or may yet.
-    pub(super) open: Open,
+    /// Attempts that may have reached a log, or may still do so.
+    pub(super) open: OpenAttempts,
     pub(super) sent: u32,
-    /// Who was asked first.
-    pub(super) asked: Option<NodeId>,
-    /// Whether only the leader is to be asked: a replica said that it has no state to read.
-    pub(super) shuns_others: bool,
-    /// When the state that it was last refused was current.
+    /// The node that received the first attempt.
+    pub(super) first_target: Option<NodeId>,
+    /// Whether only the leader may get the call, since another replica has no state to read.
+    pub(super) leader_only: bool,
+    /// The time at which the state was current that was last refused as too old.
     pub(super) proven_at: Option<Time>,
-    /// When to send again.
+    /// Whether the last attempt was refused because a transaction has locked what the call uses.
+    pub(super) is_locked: bool,
+    /// When to send the call again.
     pub(super) due: Option<Time>,
-    /// Whether it waits for nothing but to be sent.
+    /// Whether the call can be sent at once.
     pub(super) is_ready: bool,
 }
 
-/// Attempts of a call that may have reached a log, and whether each was answered: one as a rule,
-/// which takes no memory of its own.
+/// Attempts of a call that may have reached a log, each with whether it was answered. Usually there
+/// is only one, which needs no allocation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Open {
+pub(super) struct OpenAttempts {
     first: Option<(Attempt, bool)>,
     others: Vec<(Attempt, bool)>,
 }
 
-impl Open {
+impl OpenAttempts {
     pub(super) fn insert(&mut self, attempt: Attempt) {
         match self.first {
             None => self.first = Some((attempt, false)),
@@ -89,17 +93,17 @@ impl Open {
         self.first.is_none() && self.others.is_empty()
     }
 
-    /// Tells whether an attempt has no answer yet.
+    /// Returns whether an attempt has no answer yet.
     pub(super) fn awaits(&self, attempt: Attempt) -> bool {
         self.first.iter().chain(&self.others).any(|open| *open == (attempt, false))
     }
 
-    /// Counts the attempts that have no answer yet.
+    /// Returns the number of attempts without an answer.
     pub(super) fn unanswered(&self) -> u32 {
         self.first.iter().chain(&self.others).filter(|(_, is_answered)| !is_answered).count() as u32
     }
 
-    /// Notes the answer to an attempt; false if it had none coming.
+    /// Notes the answer to an attempt. Returns false if none was expected.
     pub(super) fn answer(&mut self, attempt: Attempt) -> bool {
         let mut all = self.first.iter_mut().chain(&mut self.others);
         let awaited = all.find(|open| **open == (attempt, false));
@@ -108,35 +112,36 @@ impl Open {
 }
 
 impl<W> Call<W> {
-    /// Makes a call that waits to be sent.
+    /// Creates a call that can be sent at once.
     pub(super) fn new(
         (ask, caller): (Option<Ask>, Option<W>),
-        born: WallTime,
+        created_at: WallTime,
         deadline: Option<Time>,
     ) -> Self {
         Self {
             ask,
             caller,
-            born,
+            created_at,
             deadline,
             identity: None,
             envelope: None,
-            open: Open::default(),
+            open: OpenAttempts::default(),
             sent: 0,
-            asked: None,
-            shuns_others: false,
+            first_target: None,
+            leader_only: false,
             proven_at: None,
+            is_locked: false,
             due: None,
             is_ready: true,
         }
     }
 
-    /// Tells whether it is a command of the session that has no number in it.
+    /// Returns whether it is a command that still needs a number in the session.
     pub(super) fn needs_session(&self) -> bool {
         self.envelope.is_none() && matches!(self.ask, Some(Ask::Command(_)))
     }
 
-    /// Returns how many bytes of a caller's the envelope will have, about.
+    /// Returns the approximate size in bytes of the caller's data in the envelope.
     pub(super) fn size(&self) -> usize {
         match &self.ask {
             Some(Ask::Command(command) | Ask::Keyed { command, .. }) => command.len(),
@@ -144,49 +149,51 @@ impl<W> Call<W> {
         }
     }
 
-    /// Puts the call's envelope at the end of `batch`, with the `identity` that a command of the
-    /// session gets and the oldest request that has no answer. Returns where it is.
-    pub(super) fn pack(
+    /// Appends the call's envelope to `batch`. `identity` has the session and number for a command,
+    /// and the oldest request without an answer. Returns the envelope's position.
+    pub(super) fn encode_envelope(
         &mut self,
         identity: Option<(SessionId, RequestId, RequestId)>,
         batch: &mut Vec<u8>,
     ) -> Option<Range<usize>> {
         let body = match (&self.ask, identity) {
-            (None, _) => OpenedBody::Open,
+            (None, _) => BodyRef::Open,
             (Some(Ask::Keyed { key, command }), _) => {
                 let digest = twox_hash::XxHash3_128::oneshot(command);
-                OpenedBody::Keyed { key, digest, command }
+                BodyRef::Keyed { key, digest, command }
             }
             (Some(Ask::Command(command)), Some((session, request, low))) => {
                 self.identity = Some((session, request));
-                OpenedBody::InSession { session, request, low, command }
+                BodyRef::InSession { session, request, low, command }
             }
             (Some(Ask::Command(_) | Ask::Query { .. } | Ask::Admin(_)), _) => return None,
         };
-        let (from, opened) = (batch.len(), Opened { at: self.born, body });
-        batch.reserve(opened.size_hint());
-        opened.encode(batch);
-        Some(from..batch.len())
+        let (start, envelope) = (batch.len(), EnvelopeRef { at: self.created_at, body });
+        batch.reserve(envelope.size_hint());
+        envelope.encode(batch);
+        Some(start..batch.len())
     }
 
-    /// Takes the envelope out of `batch`, where it is; the command need not be kept twice.
-    pub(super) fn seal(&mut self, batch: &Bytes, at: Range<usize>) {
+    /// Stores the envelope from its position in `batch`. The separate copy of the command is
+    /// dropped.
+    pub(super) fn set_envelope(&mut self, batch: &Bytes, at: Range<usize>) {
         self.envelope = Some(batch.slice(at));
         if let Some(Ask::Command(command)) = &mut self.ask {
             *command = Bytes::new();
         }
     }
 
-    /// Takes the command out of its envelope: it gets another identity.
-    pub(super) fn unseal(&mut self) {
+    /// Takes the command out of its envelope, since it gets another identity.
+    pub(super) fn take_out_of_envelope(&mut self) {
         self.identity = None;
         if let (Some(envelope), Some(Ask::Command(command))) = (self.envelope.take(), &mut self.ask)
         {
-            *command = Opened::command(&envelope).expect("a command was put into its envelope");
+            *command =
+                EnvelopeRef::command(&envelope).expect("a command was put into its envelope");
         }
     }
 
-    /// Returns what is sent; nothing while the call has no envelope that it needs.
+    /// Returns the request to send; `None` if the call still lacks its envelope.
     pub(super) fn request(&self) -> Option<Request> {
         match &self.ask {
             Some(Ask::Query { query, level }) => {
@@ -203,8 +210,17 @@ impl<W> Call<W> {
         matches!(self.ask, Some(Ask::Query { .. }))
     }
 
-    /// Says what its caller is told at the deadline; that nothing was applied, if `denied`.
-    pub(super) fn overdue(&self, now: Time, leader: Option<NodeId>, denied: bool) -> CallError {
+    /// Returns the error for the caller at the deadline. `denied` reports the command as not
+    /// applied in any case.
+    pub(super) fn deadline_error(
+        &self,
+        now: Time,
+        leader: Option<NodeId>,
+        denied: bool,
+    ) -> CallError {
+        if self.is_locked && self.open.is_empty() {
+            return CallError::Locked;
+        }
         match self.ask {
             Some(Ask::Query { level: ReadLevel::Stale { max_lag }, .. }) => {
                 let age = self.proven_at.map(|proven_at| now.since(proven_at));

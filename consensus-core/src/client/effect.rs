@@ -1,29 +1,29 @@
-//! What a client has its host do.
+//! The effects of a client, which its host carries out.
 
 use super::{Answered, Attempt, CallError, CallId, Request};
 use crate::members::NodeId;
 
-/// What a client asks of its host.
+/// An action that the client's host must carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientEffect<W = ()> {
-    /// Sends a request to the replica on `to`, which may be this node's own.
+    /// Send a request to the replica on `to`, which may be the local one.
     Request {
         /// The node.
         to: NodeId,
-        /// Names the answer.
+        /// The id that the answer repeats.
         attempt: Attempt,
-        /// The call that this is an attempt at: the client's own, where it opens a session.
+        /// The call of this attempt. It may be the client's own one, which opens a session.
         call: CallId,
-        /// What to do.
+        /// The request.
         request: Request,
     },
-    /// Answers the caller; the call is over.
+    /// Answer the caller. The call is over.
     Finish {
         /// The call.
         call: CallId,
-        /// Who made it.
+        /// The caller.
         caller: W,
-        /// The reply, or why there is none.
+        /// The reply, or the reason why there is none.
         result: Result<Answered, CallError>,
     },
 }

@@ -1,4 +1,4 @@
-//! What callers are told when a call has no reply.
+//! The errors that callers get.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::{
     replica::Rejection,
 };
 
-/// Why a call has no reply.
+/// The reason why a call has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
@@ -18,52 +18,56 @@ pub enum CallError {
     Deadline {
         /// Whether the command may have been applied.
         outcome: Outcome,
-        /// The leader that was asked last, if any.
+        /// The leader at the deadline, if known.
         leader: Option<NodeId>,
     },
-    /// Too many calls are in flight, here or at the leader. Nothing was applied.
-    #[error("{limit} calls are in flight, the most that are taken")]
+    /// Too many calls are in flight, at this client or at the leader. Nothing was applied.
+    #[error("{limit} calls are in flight, which is the limit; try again later")]
     Busy {
-        /// The window.
+        /// The maximum number.
         limit: usize,
     },
+    /// Until the deadline, a transaction had locked what the call uses. Nothing was applied.
+    #[error("a transaction has locked what the call uses")]
+    Locked,
     /// The leader's disk is full. Nothing was applied.
     #[error("the leader's disk is full")]
     StorageFull,
-    /// The session expired while the command was retried: it may have been applied.
-    #[error("the session expired while the command was on its way")]
+    /// The session expired while the command was retried. The command may have been applied.
+    #[error("the session expired while the command was in flight")]
     SessionExpired,
     /// The replicas decided that there is no reply.
     #[error(transparent)]
     Rejected(Rejection),
-    /// A query has no answer. Queries change nothing.
+    /// A query has no reply. Queries change nothing.
     #[error("{0}")]
     Unanswered(Rejection),
-    /// The replica could not prove its state to be as fresh as a query wants it.
-    #[error("no state was proven that is at most {max_lag:?} old")]
+    /// No replica could prove that its state is fresh enough for the query.
+    #[error("no replica could prove that its state is at most {max_lag:?} old")]
     TooStale {
-        /// How old it might have been.
+        /// The maximum age that the query allows.
         max_lag: Duration,
-        /// How old it is at most by the clock of the replica; `None` if nothing is known.
+        /// The maximum age of the state by the replica's clock; `None` if unknown.
         age: Option<Duration>,
     },
-    /// The replica has not applied what a query must see.
-    #[error("the replica has not applied all up to {index}")]
+    /// The replica has not yet applied the index that the query must see.
+    #[error("the replica has not applied the log up to index {index} yet")]
     Behind {
-        /// The index that it must see.
+        /// The index.
         index: Index,
     },
-    /// The group does not do what was asked for, and would not if asked again.
+    /// The group refuses the request, and would refuse it again.
     #[error(transparent)]
     Refused(SubmitError),
 }
 
 impl CallError {
-    /// Tells whether the command has been applied.
+    /// Returns whether the command has been applied.
     pub fn outcome(&self) -> Outcome {
         match self {
             Self::Deadline { outcome, .. } => *outcome,
             Self::Busy { .. }
+            | Self::Locked
             | Self::StorageFull
             | Self::Unanswered(_)
             | Self::TooStale { .. }

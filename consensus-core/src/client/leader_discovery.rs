@@ -1,13 +1,15 @@
-//! Where the leader is: which address a client that is no member calls, and when it calls another.
+//! Leader discovery for clients that are not members: selects the address to connect to, and when
+//! to try another one.
 //!
-//! A [`Lookout`] keeps its host at one connection. Any member that takes the client says who leads
-//! and where all members are, and says so again when that changes (dissertation 6.2). The client
-//! goes where it is sent, but not in circles: a word is as old as who said it, and a leader that
-//! cannot be reached is not called again on the word of others before they had time to elect
-//! another. Whoever knows no leader is left after a while, since an isolated member never learns.
+//! A [`LeaderDiscovery`] keeps its host at one connection. Each member that accepts the client
+//! reports the leader and the addresses of all members, and reports them again when they change
+//! (dissertation 6.2). The client follows these reports, but limits the number of redirects in a
+//! row. A report may be outdated. So if a leader cannot be reached, the client ignores reports that
+//! name it until the others have had time to elect another one. It leaves a member that knows no
+//! leader after a while, since an isolated member never learns of one.
 //!
-//! It never judges what became of a call: that is [`Client`](super::Client)'s, which is told where
-//! to send by [`Move::Route`].
+//! This module does not decide the outcome of calls. [`Client`](super::Client) does, and
+//! [`Move::Route`] tells it where to send them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,171 +27,183 @@ use crate::{
     time::Time,
 };
 
-/// How long a member that does not lead is listened to before another is called.
+/// How long the client stays connected to a member that does not lead before it tries another one.
 pub const WATCH: Duration = Duration::from_secs(1);
 
-/// How long a leader that could not be reached is not called again on the word of others.
+/// How long the client ignores reports that name a leader which it could not reach.
 pub const FORGET: Duration = Duration::from_secs(1);
 
-/// The longest pause before the first attempt to connect again, and the longest of all: it doubles
-/// with each round through all addresses.
+/// The limits of the random pause before a new connection: the initial and the highest one. The
+/// limit doubles with each round through all addresses.
 pub const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
-/// How often in a row the client goes where it is sent before it stays and listens.
-const HOPS_MAX: u32 = 3;
+/// How many redirects in a row the client follows before it stays at a member and waits for news.
+const REDIRECTS_MAX: u32 = 3;
 
-/// What a member tells a client of its group.
+/// The deprecated name of [`ClusterInfo`].
+#[deprecated(note = "renamed to `ClusterInfo`")]
+pub type Whereabouts = ClusterInfo;
+
+/// A member's report about its group to a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Whereabouts {
-    /// Who leads, as far as the member knows.
+pub struct ClusterInfo {
+    /// The leader, as far as the member knows.
     pub leader: Option<NodeId>,
-    /// Where each member takes clients; a member without an address takes none.
+    /// The address for clients of each member. A member without an address accepts none.
     pub members: BTreeMap<NodeId, String>,
 }
 
-/// What the host of a [`Lookout`] is to do.
+/// An action for the host of a [`LeaderDiscovery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Move {
-    /// Give up the present connection, if there is one, and call this address.
+    /// Close the present connection, if there is one, and connect to this address.
     Call(String),
-    /// Tell [`Client::route`](super::Client::route): only a connected leader is routed to.
+    /// Pass this to [`Client::route`](super::Client::route). A leader is only named while it is
+    /// connected.
     Route(Option<NodeId>),
 }
 
-/// Finds a group's leader, and finds it again.
+/// The deprecated name of [`LeaderDiscovery`].
+#[deprecated(note = "renamed to `LeaderDiscovery`")]
+pub type Lookout = LeaderDiscovery;
+
+/// Finds the leader of a group, and finds the next one when it changes.
 #[derive(Clone, Debug)]
-pub struct Lookout {
-    /// Addresses that the client was given.
+pub struct LeaderDiscovery {
+    /// The configured addresses.
     seeds: Vec<String>,
     members: BTreeMap<NodeId, String>,
     stage: Stage,
-    /// Whom to call first once the pause is over.
-    first: Option<NodeId>,
-    /// A leader that could not be reached, and until when others' word for it counts for nothing.
-    missing: Option<(NodeId, Time)>,
-    /// Connections that were not made or were lost since the leader was last found.
+    /// The node to connect to first after the pause.
+    retry_first: Option<NodeId>,
+    /// A leader that could not be reached, and until when reports that name it are ignored.
+    unreachable: Option<(NodeId, Time)>,
+    /// The number of failed or lost connections since the leader was last found.
     failures: u32,
-    /// How often the client went where it was sent since it last chose itself.
-    hops: u32,
-    /// Which address is called next.
-    turn: usize,
+    /// The number of redirects since the client last selected an address itself.
+    redirects: u32,
+    /// The position of the next address.
+    next_address: usize,
     jitter: ChaCha8Rng,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Nobody is called before this moment.
-    Resting { until: Time },
-    /// Somebody is called, as the leader if there is a name.
-    Calling { leader: Option<NodeId> },
-    /// A member that does not lead is listened to until this moment.
-    Watching { at: NodeId, until: Time },
+    /// No connection is made before this time.
+    Paused { until: Time },
+    /// A connection is being made. `leader` is set if the node is reported to lead.
+    Connecting { leader: Option<NodeId> },
+    /// A member that does not lead is connected. The client waits for news from it until this time.
+    AtFollower { at: NodeId, until: Time },
     /// The leader is connected.
-    Found { at: NodeId },
+    AtLeader { at: NodeId },
 }
 
-impl Lookout {
-    /// Makes one that calls `seeds` until one answers; `seed` decides how long it pauses
-    /// between attempts, so that clients that lost the same leader do not all come at once.
+impl LeaderDiscovery {
+    /// Creates one that tries the addresses in `seeds` until a node answers. `seed` randomizes the
+    /// pauses, so that clients that lost the same leader do not all reconnect at once.
     pub fn new(seeds: Vec<String>, seed: u64) -> Self {
         Self {
             seeds,
             members: BTreeMap::new(),
-            stage: Stage::Resting { until: Time::ZERO },
-            first: None,
-            missing: None,
+            stage: Stage::Paused { until: Time::ZERO },
+            retry_first: None,
+            unreachable: None,
             failures: 0,
-            hops: 0,
-            turn: 0,
+            redirects: 0,
+            next_address: 0,
             jitter: ChaCha8Rng::seed_from_u64(seed),
         }
     }
 
-    /// Returns when to tick next, if ever.
+    /// Returns when to call [`Self::tick`] next, if needed.
     pub fn due(&self) -> Option<Time> {
         match self.stage {
-            Stage::Resting { until } | Stage::Watching { until, .. } => Some(until),
-            Stage::Calling { .. } | Stage::Found { .. } => None,
+            Stage::Paused { until } | Stage::AtFollower { until, .. } => Some(until),
+            Stage::Connecting { .. } | Stage::AtLeader { .. } => None,
         }
     }
 
-    /// Returns the member that is connected and does not lead, while it is listened to: it may
-    /// answer queries ([`Client::reach`](super::Client::reach)).
+    /// Returns the connected member that does not lead, if there is one. It may answer queries
+    /// ([`Client::reach`](super::Client::reach)).
     pub fn watched(&self) -> Option<NodeId> {
         match self.stage {
-            Stage::Watching { at, .. } => Some(at),
-            Stage::Resting { .. } | Stage::Calling { .. } | Stage::Found { .. } => None,
+            Stage::AtFollower { at, .. } => Some(at),
+            Stage::Paused { .. } | Stage::Connecting { .. } | Stage::AtLeader { .. } => None,
         }
     }
 
-    /// Calls somebody if it is time to.
+    /// Starts a connection if one is due.
     pub fn tick(&mut self, now: Time, out: &mut Vec<Move>) {
         if self.due().is_some_and(|due| now >= due) {
-            self.hops = 0;
-            self.call(now, out);
+            self.redirects = 0;
+            self.connect_next(now, out);
         }
     }
 
-    /// Takes what the member `at`, which is connected, says.
-    pub fn told(&mut self, now: Time, at: NodeId, whereabouts: Whereabouts, out: &mut Vec<Move>) {
-        let Whereabouts { leader, members } = whereabouts;
+    /// Handles a report of the connected member `at`.
+    pub fn told(&mut self, now: Time, at: NodeId, info: ClusterInfo, out: &mut Vec<Move>) {
+        let ClusterInfo { leader, members } = info;
         if !members.is_empty() {
             self.members = members;
         }
         if leader == Some(at) {
-            if self.stage != (Stage::Found { at }) {
-                self.stage = Stage::Found { at };
-                (self.failures, self.hops, self.missing) = (0, 0, None);
+            if self.stage != (Stage::AtLeader { at }) {
+                self.stage = Stage::AtLeader { at };
+                (self.failures, self.redirects, self.unreachable) = (0, 0, None);
                 out.push(Move::Route(Some(at)));
             }
             return;
         }
 
-        if matches!(self.stage, Stage::Found { .. }) {
+        if matches!(self.stage, Stage::AtLeader { .. }) {
             out.push(Move::Route(None));
         }
-        let reachable = leader.filter(|leader| !self.is_missing(*leader, now));
+        let reachable = leader.filter(|leader| !self.is_unreachable(*leader, now));
         let address = reachable.and_then(|leader| self.members.get(&leader).cloned());
         match address {
-            Some(address) if self.hops < HOPS_MAX => {
-                self.hops += 1;
-                self.stage = Stage::Calling { leader };
+            Some(address) if self.redirects < REDIRECTS_MAX => {
+                self.redirects += 1;
+                self.stage = Stage::Connecting { leader };
                 out.push(Move::Call(address));
             }
             Some(_) | None => {
-                if !matches!(self.stage, Stage::Watching { .. }) {
-                    self.stage = Stage::Watching { at, until: now + WATCH };
+                if !matches!(self.stage, Stage::AtFollower { .. }) {
+                    self.stage = Stage::AtFollower { at, until: now + WATCH };
                 }
             }
         }
     }
 
-    /// Takes note that the connection was lost, or was not made, or was refused.
+    /// Handles a connection that was lost, refused or never made.
     pub fn lost(&mut self, now: Time, out: &mut Vec<Move>) {
         match self.stage {
-            // It may live and only the connection have broken: nobody knows better than itself.
-            Stage::Found { at } => {
-                self.first = Some(at);
+            // Perhaps only the connection broke, and the node still leads. It knows best itself, so
+            // try it first.
+            Stage::AtLeader { at } => {
+                self.retry_first = Some(at);
                 out.push(Move::Route(None));
             }
-            Stage::Calling { leader: Some(leader) } => {
-                self.missing = Some((leader, now + FORGET));
+            Stage::Connecting { leader: Some(leader) } => {
+                self.unreachable = Some((leader, now + FORGET));
             }
-            Stage::Calling { leader: None } | Stage::Watching { .. } | Stage::Resting { .. } => {}
+            Stage::Connecting { leader: None }
+            | Stage::AtFollower { .. }
+            | Stage::Paused { .. } => {}
         }
         let rounds = self.failures / u32::try_from(self.addresses(now).len().max(1)).unwrap_or(1);
         self.failures += 1;
         let longest = BACKOFF.0.saturating_mul(2_u32.saturating_pow(rounds)).min(BACKOFF.1);
         let micros = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX).max(1);
         let pause = Duration::from_micros(self.jitter.next_u64() % micros);
-        self.stage = Stage::Resting { until: now + pause };
+        self.stage = Stage::Paused { until: now + pause };
     }
 
-    /// Calls whoever's turn it is.
-    fn call(&mut self, now: Time, out: &mut Vec<Move>) {
-        let first = self.first.take();
+    /// Connects to the next address.
+    fn connect_next(&mut self, now: Time, out: &mut Vec<Move>) {
+        let first = self.retry_first.take();
         if let Some(address) = first.and_then(|leader| self.members.get(&leader).cloned()) {
-            self.stage = Stage::Calling { leader: first };
+            self.stage = Stage::Connecting { leader: first };
             out.push(Move::Call(address));
             return;
         }
@@ -197,17 +211,17 @@ impl Lookout {
         if addresses.is_empty() {
             return;
         }
-        let address = addresses.get(self.turn % addresses.len()).cloned();
-        self.turn = self.turn.wrapping_add(1);
-        self.stage = Stage::Calling { leader: None };
+        let address = addresses.get(self.next_address % addresses.len()).cloned();
+        self.next_address = self.next_address.wrapping_add(1);
+        self.stage = Stage::Connecting { leader: None };
         out.extend(address.map(Move::Call));
     }
 
-    /// Returns whom to call: the members, then what the client was given, which may be right when
-    /// all members have moved.
+    /// Returns the addresses to try: those of the members, then the configured ones, which may be
+    /// right after all members have moved.
     fn addresses(&self, now: Time) -> Vec<String> {
         let there = |(node, address): (&NodeId, &String)| {
-            (!self.is_missing(*node, now)).then(|| address.clone())
+            (!self.is_unreachable(*node, now)).then(|| address.clone())
         };
         let mut addresses: Vec<String> = self.members.iter().filter_map(there).collect();
         let known = |seed: &&String| !self.members.values().any(|address| address == *seed);
@@ -215,12 +229,12 @@ impl Lookout {
         if addresses.is_empty() { self.seeds.clone() } else { addresses }
     }
 
-    fn is_missing(&self, node: NodeId, now: Time) -> bool {
-        self.missing.is_some_and(|(missing, until)| missing == node && now < until)
+    fn is_unreachable(&self, node: NodeId, now: Time) -> bool {
+        self.unreachable.is_some_and(|(unreachable, until)| unreachable == node && now < until)
     }
 }
 
-impl Encode for Whereabouts {
+impl Encode for ClusterInfo {
     fn encode(&self, out: &mut Vec<u8>) {
         put_u64(out, self.leader.map_or(0, NodeId::number));
         put_u32(out, self.members.len() as u32);
@@ -231,7 +245,7 @@ impl Encode for Whereabouts {
     }
 }
 
-impl Decode for Whereabouts {
+impl Decode for ClusterInfo {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         let leader = NodeId::new(take_u64(input)?);
         let count = take_u32(input)?;

@@ -1,13 +1,15 @@
-//! A client's side: which replica gets a call, when it is sent again, and what its caller may
-//! believe.
+//! The client side: where a call is sent, when it is repeated, and which result its caller gets.
 //!
-//! A [`Client`] stands for all callers of one group in one process. It opens a session through the
-//! log, numbers commands in it, sends them to the leader that its own replica knows, sends them
-//! again under the same number when the leader changed or stays silent, and finishes each call at
-//! its deadline at the latest. Queries go to the replica beside it, if there is one, which asks the
-//! leader no more than how far it must have applied, and while no leader is reached to whichever
-//! replica is; but where that has no state, to the leader. It claims [`Outcome::NotApplied`] only
-//! where no attempt can have reached a log.
+//! A [`Client`] serves all callers of one group in one process. It opens a session through the log
+//! and numbers the commands in it. It sends commands to the leader that its own replica knows, and
+//! repeats them under the same number if the leader changes or does not answer. Each call ends at
+//! its deadline at the latest.
+//!
+//! Queries go to the local replica, if there is one. That replica asks the leader only for the
+//! index that it must have applied. If the local replica has no state, queries go to the leader.
+//! While no leader is reachable, they go to any reachable replica.
+//!
+//! The client reports [`Outcome::NotApplied`] only if no attempt can have reached a log.
 
 mod admin;
 mod call;
@@ -28,7 +30,9 @@ pub use call::Ask;
 use call::Call;
 pub use effect::ClientEffect;
 pub use error::CallError;
-pub use leader_discovery::{BACKOFF, FORGET, Lookout, Move, WATCH, Whereabouts};
+pub use leader_discovery::{BACKOFF, ClusterInfo, FORGET, LeaderDiscovery, Move, WATCH};
+#[allow(deprecated, reason = "the former names")]
+pub use leader_discovery::{Lookout, Whereabouts};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
@@ -40,61 +44,63 @@ pub use wire::{Answered, Attempted, Failure, Request, Response};
 use crate::{
     error::{Outcome, SubmitError},
     members::NodeId,
-    mutants::Bugs,
+    mutation::Bugs,
     replica::{Rejection, SESSION_WINDOW, SessionId},
     table::Table,
     time::{Time, WallTime},
 };
 
-/// A call of this client.
+/// The id of a call of this client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CallId(u64);
 
-/// One sending of a call; the answer names it.
+/// The id of one attempt to send a call. The answer repeats it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Attempt(pub u64);
 
-/// How often a call is sent at most.
+/// The maximum number of attempts for a call.
 const ATTEMPTS_MAX: u32 = 1 << 12;
 
-/// How attempts are named: each tells which call it is of, so that no table has to.
+/// The numbering of attempts. The number of an attempt contains that of its call, so no table is
+/// needed.
 #[derive(Clone, Copy, Debug)]
-struct Numbering(u64);
+struct AttemptNumbers(u64);
 
-impl Numbering {
-    /// Names the attempt at a call that was sent so often before.
+impl AttemptNumbers {
+    /// Returns the id of the next attempt for a call that was sent `sent` times before.
     fn attempt(self, CallId(call): CallId, sent: u32) -> Attempt {
         Attempt(self.0 + (call - 1) * u64::from(ATTEMPTS_MAX) + u64::from(sent))
     }
 
-    /// Returns the call that an attempt would be of.
+    /// Returns the call to which an attempt belongs.
     fn call(self, Attempt(attempt): Attempt) -> Option<CallId> {
         Some(CallId(attempt.checked_sub(self.0)? / u64::from(ATTEMPTS_MAX) + 1))
     }
 }
 
-/// How patient a client is.
+/// The client's timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// How long an attempt may stay unanswered before the call is sent again; it doubles with each
-    /// attempt that got no answer.
+    /// How long the client waits for the answer to an attempt before it sends the call again. The
+    /// time doubles with each unanswered attempt.
     pub retry_after: Duration,
-    /// How long a refused call waits before it asks again, unless the leader changes first.
+    /// How long a refused call waits before it is sent again, unless the leader changes first.
     pub pause: Duration,
 }
 
-/// All callers of one group in one process: `W` is what its host knows each by.
+/// Sends the calls of one group for all callers in one process. `W` identifies a caller to the
+/// host.
 #[derive(Clone, Debug)]
 pub struct Client<W = ()> {
     patience: Patience,
     routing: Routing,
     session: Session,
-    /// Requests of the session that have no answer yet.
+    /// The requests of the session that have no answer yet.
     unanswered: Unanswered,
     calls: Table<CallId, Call<W>>,
     call: CallId,
-    numbering: Numbering,
-    /// Calls that wait for nothing but to be sent, and some that have ended since.
+    numbering: AttemptNumbers,
+    /// Calls that can be sent at once. Some may have ended since.
     ready: Vec<CallId>,
     bugs: Bugs<Mutant>,
 }
@@ -107,7 +113,7 @@ enum Session {
 }
 
 impl<W> Client<W> {
-    /// Makes a client that knows no leader yet.
+    /// Creates a client that knows no leader yet.
     pub fn new(patience: Patience) -> Self {
         Self {
             patience,
@@ -116,7 +122,7 @@ impl<W> Client<W> {
             unanswered: Unanswered::default(),
             calls: Table::default(),
             call: CallId(0),
-            numbering: Numbering(1),
+            numbering: AttemptNumbers(1),
             ready: Vec::new(),
             bugs: Bugs::default(),
         }
@@ -130,51 +136,52 @@ impl<W> Client<W> {
         self
     }
 
-    /// Numbers the attempts from `first` on instead of 1.
+    /// Numbers attempts from `first` on instead of 1.
     ///
-    /// Answers name the attempt and nothing else, and may outlive the process that asked: a host
-    /// whose peers know it by the same name across restarts must start each time where no life
-    /// before it has been, for one by drawing `first` at random below 2^62. Else an answer to
-    /// another life's attempt is taken for its own.
+    /// An answer contains only the attempt's number, and may arrive after the process has
+    /// restarted. If peers know the host by the same name across restarts, each start must use
+    /// numbers that no earlier run has used. For example, draw `first` at random below 2^62.
+    /// Otherwise the client may accept an answer to an attempt of an earlier run.
     #[must_use]
     pub fn numbering_from(mut self, first: Attempt) -> Self {
         if !self.bugs.has(Mutant::NumberingRestarts) {
-            self.numbering = Numbering(first.0);
+            self.numbering = AttemptNumbers(first.0);
         }
         self
     }
 
-    /// Lets the replica on `node` answer queries, whichever leads.
+    /// Sends queries to the replica on `node`, even if it does not lead.
     ///
-    /// It must be one that loses no request: either it answers, or the client ends with it. Who has
-    /// none such sends queries to the leader.
+    /// This replica must not lose requests: either it answers, or the client ends together with it.
+    /// Without such a replica queries go to the leader.
     #[must_use]
     pub fn reading_from(mut self, node: NodeId) -> Self {
-        self.routing.home = Some(node);
+        self.routing.local = Some(node);
         self
     }
 
-    /// Tells whether no call is in flight, so that time changes nothing.
+    /// Returns whether no call is in flight. Then [`Client::tick`] has no effect.
     pub fn is_idle(&self) -> bool {
         self.calls.is_empty()
     }
 
-    /// Tells whether no caller waits, though the client may open a session.
+    /// Returns whether no caller waits. The client may still be opening a session.
     pub fn is_quiet(&self) -> bool {
         self.calls.len() <= 1 && self.calls.values().all(|call| call.caller.is_none())
     }
 
-    /// Takes all callers, in the order of their calls: none of them is answered any more.
+    /// Removes all calls and returns their callers, in the order of the calls. They get no answer
+    /// any more.
     pub fn drain(&mut self) -> impl Iterator<Item = W> {
         self.calls.drain().into_iter().filter_map(|(_, call)| call.caller)
     }
 
-    /// Returns the leader that calls go to.
+    /// Returns the leader to which calls are sent.
     pub fn leader(&self) -> Option<NodeId> {
         self.routing.leader
     }
 
-    /// Starts a call of `caller`; it is sent by the next [`Client::flush`].
+    /// Starts a call of `caller`. The next [`Client::flush`] sends it.
     ///
     /// # Errors
     /// [`CallError::Busy`], with the caller, when half as many calls are in flight as the session's
@@ -183,14 +190,14 @@ impl<W> Client<W> {
         &mut self,
         ask: Ask,
         caller: W,
-        born: WallTime,
+        created_at: WallTime,
         deadline: Time,
     ) -> Result<CallId, (CallError, W)> {
         let limit = SESSION_WINDOW as usize / 2;
         if self.calls.len() >= limit {
             return Err((CallError::Busy { limit }, caller));
         }
-        Ok(self.start(Call::new((Some(ask), Some(caller)), born, Some(deadline))))
+        Ok(self.start(Call::new((Some(ask), Some(caller)), created_at, Some(deadline))))
     }
 
     fn start(&mut self, call: Call<W>) -> CallId {
@@ -200,36 +207,37 @@ impl<W> Client<W> {
         self.call
     }
 
-    /// Sends calls to `leader` from now on; those that wait for an answer of another are sent
-    /// again.
+    /// Sends calls to `leader` from now on. Calls that wait for an answer from another node are
+    /// sent again.
     pub fn route(&mut self, leader: Option<NodeId>) {
         self.routing.leader = leader;
         if leader.is_some() {
             let routing = self.routing;
-            // A read at home is answered or refused there: a second one would only crowd it.
+            // The local replica always answers or refuses a query. A second attempt would only add
+            // load.
             let waits = |call: &Call<W>| call.open.is_empty() || !routing.is_local(call);
             self.calls.keys_where(waits).into_iter().for_each(|id| self.make_ready(id));
         }
     }
 
-    /// Sends queries to the replica on `node` from now on, while there is no leader to send them
-    /// to: it answers those whose level it can serve. `None` if it is reached no more.
+    /// Sends queries to the replica on `node` while no leader is known. The replica answers the
+    /// queries whose level it can serve. Pass `None` when the replica is no longer reachable.
     ///
-    /// It may be one that loses requests: those without an answer are sent again.
+    /// This replica may lose requests: queries without an answer are sent again.
     pub fn reach(&mut self, node: Option<NodeId>) {
-        self.routing.reached = node;
+        self.routing.reachable = node;
         if node.is_some() {
             let queries = self.calls.keys_where(Call::is_query);
             queries.into_iter().for_each(|id| self.make_ready(id));
         }
     }
 
-    /// Tells whether somebody still waits for the answer to an attempt.
+    /// Returns whether a call still waits for the answer to an attempt.
     pub fn awaits(&self, attempt: Attempt) -> bool {
         self.call_of(attempt).is_some_and(|call| call.open.awaits(attempt))
     }
 
-    /// Returns the query that an attempt is about, if somebody still waits for its answer.
+    /// Returns the query of an attempt, if its call still waits for the answer.
     pub fn query(&self, attempt: Attempt) -> Option<&Bytes> {
         match self.call_of(attempt) {
             Some(Call { ask: Some(Ask::Query { query, .. }), open, .. }) => {
@@ -239,12 +247,12 @@ impl<W> Client<W> {
         }
     }
 
-    /// Returns the call that an attempt is of, if it has not ended.
+    /// Returns the call to which an attempt belongs, if it has not ended.
     fn call_of(&self, attempt: Attempt) -> Option<&Call<W>> {
         self.calls.get(self.numbering.call(attempt)?)
     }
 
-    /// Takes the answer to an attempt.
+    /// Handles the answer to an attempt.
     pub fn answered(
         &mut self,
         now: Time,
@@ -267,7 +275,7 @@ impl<W> Client<W> {
         if let Session::Opening(opening) = self.session
             && opening == id
         {
-            self.forget(id);
+            self.remove_call(id);
             let bytes: [u8; 8] = answered.reply.as_ref().try_into().unwrap_or_default();
             self.session = Session::Open(SessionId(u64::from_le_bytes(bytes)));
             self.unanswered = Unanswered::default();
@@ -276,7 +284,7 @@ impl<W> Client<W> {
         self.finish(id, Ok(answered), out);
     }
 
-    /// The replica did not take the attempt, or took it and lost the lead.
+    /// Handles a refusal: the replica did not take the attempt, or took it and lost leadership.
     fn on_refused(
         &mut self,
         now: Time,
@@ -287,31 +295,33 @@ impl<W> Client<W> {
     ) {
         let Some(call) = self.calls.get_mut(id) else { return };
         call.due = Some(now + self.patience.pause);
+        call.is_locked = false;
         let closes = self.bugs.has(Mutant::LostLeadClosesAttempt);
         if closes || error.outcome() == Outcome::NotApplied {
             call.open.remove(attempt);
         }
-        // While another attempt may be in a log, only a repeat can tell what came of it.
+        // While another attempt may be in a log, only a repetition shows whether the command was
+        // applied.
         let settled = call.open.is_empty() || self.bugs.has(Mutant::BusyEndsOpenCall);
-        let alone = settled && call.deadline.is_some();
+        let may_end = settled && call.deadline.is_some();
         match error {
-            SubmitError::Busy { limit } if alone => {
+            SubmitError::Busy { limit } if may_end => {
                 self.finish(id, Err(CallError::Busy { limit }), out);
             }
-            SubmitError::StorageFull if alone => {
+            SubmitError::StorageFull if may_end => {
                 self.finish(id, Err(CallError::StorageFull), out);
             }
             SubmitError::Transfer(_) | SubmitError::NoLeases | SubmitError::TooManyKeys { .. }
-                if alone =>
+                if may_end =>
             {
                 self.finish(id, Err(CallError::Refused(error)), out);
             }
-            SubmitError::Change(ref reason) if alone && !reason.is_passing() => {
+            SubmitError::Change(ref reason) if may_end && !reason.is_passing() => {
                 self.finish(id, Err(CallError::Refused(error)), out);
             }
             SubmitError::TooStale { age: Some(age) } => call.proven_at = Some(now - age),
             SubmitError::NoState { .. } => {
-                call.shuns_others = true;
+                call.leader_only = true;
                 self.make_ready(id);
             }
             SubmitError::Busy { .. }
@@ -327,7 +337,7 @@ impl<W> Client<W> {
         }
     }
 
-    /// The replicas decided that there is no reply.
+    /// Handles a rejection: the replicas decided that the call gets no reply.
     fn on_rejected(
         &mut self,
         now: Time,
@@ -338,12 +348,14 @@ impl<W> Client<W> {
     ) {
         let Some(call) = self.calls.get_mut(id) else { return };
         call.open.remove(attempt);
-        // A session is opened until one is open; and what lies beyond the window now may lie in it
-        // later, when an earlier attempt of the same command arrives: only asking again can tell.
-        // So it is where a leader cannot read the command and another one may have taken it.
+        // Some calls are sent again. The client's own call is repeated until a session is open. A
+        // request beyond the session's window may fit later, if an earlier attempt of the same
+        // command arrives. A command that one leader cannot read may have been accepted by another.
         let settled = call.open.is_empty() || self.bugs.has(Mutant::BusyEndsOpenCall);
         let is_doubtful = rejection == Rejection::Malformed && !settled;
-        if call.deadline.is_none() || rejection == Rejection::SessionWindow || is_doubtful {
+        let is_passing = matches!(rejection, Rejection::SessionWindow | Rejection::Locked);
+        call.is_locked = rejection == Rejection::Locked;
+        if call.deadline.is_none() || is_passing || is_doubtful {
             call.due = Some(now + self.patience.pause);
             return;
         }
@@ -358,7 +370,8 @@ impl<W> Client<W> {
             return;
         }
 
-        // The session is gone: a new one serves what was certainly not applied under the old.
+        // The session has expired. A command that was certainly not applied is sent again in a new
+        // one.
         let (identity, retried) = (call.identity, !call.open.is_empty());
         if let (Session::Open(session), Some((of, _))) = (self.session, identity)
             && session == of
@@ -368,12 +381,12 @@ impl<W> Client<W> {
         if retried && !self.bugs.has(Mutant::ExpiredSessionRepeated) {
             self.finish(id, Err(CallError::SessionExpired), out);
         } else if let Some(call) = self.calls.get_mut(id) {
-            call.unseal();
+            call.take_out_of_envelope();
             self.make_ready(id);
         }
     }
 
-    /// Finishes calls whose deadline has passed, and marks those to be sent again.
+    /// Finishes calls whose deadline has passed, and marks calls that must be sent again.
     pub fn tick(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
         let is_over = |call: &Call<W>| call.deadline.is_some_and(|deadline| now >= deadline);
         let is_due = |call: &Call<W>| call.due.is_some_and(|due| now >= due);
@@ -388,7 +401,7 @@ impl<W> Client<W> {
     fn expire(&mut self, now: Time, id: CallId, out: &mut Vec<ClientEffect<W>>) {
         let Some(call) = self.calls.get(id) else { return };
         let denies = self.bugs.has(Mutant::DeadlineDeniesOpenAttempt);
-        let error = call.overdue(now, self.leader(), denies);
+        let error = call.deadline_error(now, self.leader(), denies);
         self.finish(id, Err(error), out);
     }
 
@@ -406,13 +419,13 @@ impl<W> Client<W> {
         result: Result<Answered, CallError>,
         out: &mut Vec<ClientEffect<W>>,
     ) {
-        if let Some(caller) = self.forget(id) {
+        if let Some(caller) = self.remove_call(id) {
             out.push(ClientEffect::Finish { call: id, caller, result });
         }
     }
 
-    /// Forgets a call; returns who made it.
-    fn forget(&mut self, id: CallId) -> Option<W> {
+    /// Removes a call, and returns its caller.
+    fn remove_call(&mut self, id: CallId) -> Option<W> {
         let call = self.calls.remove(id)?;
         if matches!(self.session, Session::Opening(opening) if opening == id) {
             self.session = Session::Closed;

@@ -1,5 +1,4 @@
-//! How calls leave: in the order in which they were made, those of a batch with their envelopes in
-//! one buffer.
+//! Sends calls in the order in which they were made. The envelopes of a batch share one buffer.
 
 use std::ops::Range;
 
@@ -12,28 +11,30 @@ use crate::{
     time::{Time, WallTime},
 };
 
-/// The longest command that shares a buffer with others: one call that lasts long holds it all.
+/// The maximum size of a command that shares a buffer with others. One long call keeps the whole
+/// buffer in memory.
 const SHARED_BYTES_MAX: usize = 4 << 10;
 
-/// What becomes of a call that is ready.
-enum Fate {
-    /// It waits for somebody to take it, for a session, or for room in it.
-    Waits,
-    Leaves(Leaves),
+/// The result for a call that was ready to be sent.
+enum SendDecision {
+    /// It waits for a node that can take it, for a session, or for space in the session's window.
+    Wait,
+    Send(Dispatch),
     Ended,
 }
 
-/// Where a call goes, and where in its batch its envelope is if it is new.
-struct Leaves {
+/// The destination of a call, and the position of a new envelope in the batch.
+struct Dispatch {
     to: NodeId,
     envelope: Option<Range<usize>>,
 }
 
 impl<W> Client<W> {
-    /// Sends whatever is ready: commands to the leader if there is one, queries home.
+    /// Sends all calls that are ready: commands to the leader if there is one, queries to the local
+    /// replica.
     pub fn flush(&mut self, now: Time, wall: WallTime, out: &mut Vec<ClientEffect<W>>) {
-        if !self.routing.lead_anywhere() {
-            // What waits for somebody may end meanwhile.
+        if !self.routing.has_target() {
+            // Waiting calls may have ended.
             if self.ready.len() > 2 * self.calls.len() {
                 self.ready.retain(|id| self.calls.contains(*id));
             }
@@ -42,22 +43,22 @@ impl<W> Client<W> {
         if self.leader().is_some() {
             self.open_session(wall);
         }
-        // In the order of the calls, which is nearly theirs.
+        // Sort by call. The list is almost sorted already.
         let mut ready = std::mem::take(&mut self.ready);
         ready.sort_unstable();
-        let (mut batch, mut leaving) = (Vec::new(), Vec::with_capacity(ready.len()));
+        let (mut batch, mut dispatches) = (Vec::new(), Vec::with_capacity(ready.len()));
         ready.retain(|id| match self.prepare(*id, &mut batch) {
-            Fate::Waits => true,
-            Fate::Leaves(leaves) => {
-                leaving.push((*id, leaves));
+            SendDecision::Wait => true,
+            SendDecision::Send(dispatch) => {
+                dispatches.push((*id, dispatch));
                 false
             }
-            Fate::Ended => false,
+            SendDecision::Ended => false,
         });
         self.ready = ready;
         let batch = Bytes::from(batch);
-        for (id, leaves) in leaving {
-            self.send(id, leaves, now, &batch, out);
+        for (id, dispatch) in dispatches {
+            self.send(id, dispatch, now, &batch, out);
         }
     }
 
@@ -72,59 +73,63 @@ impl<W> Client<W> {
         }
     }
 
-    /// Judges what a call that is ready waits for, and puts its envelope into `batch`.
-    fn prepare(&mut self, id: CallId, batch: &mut Vec<u8>) -> Fate {
-        let Some(call) = self.calls.get_mut(id) else { return Fate::Ended };
-        let Some(to) = self.routing.of(call) else { return Fate::Waits };
+    /// Decides whether a ready call can be sent, and appends its envelope to `batch`.
+    fn prepare(&mut self, id: CallId, batch: &mut Vec<u8>) -> SendDecision {
+        let Some(call) = self.calls.get_mut(id) else { return SendDecision::Ended };
+        let Some(to) = self.routing.target_of(call) else { return SendDecision::Wait };
         if call.sent >= ATTEMPTS_MAX {
-            return self.exhausted(id);
+            return self.on_attempts_exhausted(id);
         }
         if self.bugs.has(Mutant::RetryUnderNewNumber)
             && let Some((_, number)) = call.identity
         {
             self.unanswered.remove(number);
-            call.unseal();
+            call.take_out_of_envelope();
         }
         if call.envelope.is_some() {
-            return Fate::Leaves(Leaves { to, envelope: None });
+            return SendDecision::Send(Dispatch { to, envelope: None });
         }
         let identity = match (self.session, call.needs_session()) {
             (_, false) => None,
             (Session::Open(session), true) => {
-                // Beyond the window it would be refused: wait for the oldest call to end.
+                // The replicas would refuse a number beyond the window. Wait until the oldest call
+                // ends.
                 let oldest = self.unanswered.oldest();
                 if self.unanswered.next().0 - oldest.0 >= SESSION_WINDOW {
-                    return Fate::Waits;
+                    return SendDecision::Wait;
                 }
                 Some((session, self.unanswered.push(), oldest))
             }
-            (Session::Opening(_) | Session::Closed, true) => return Fate::Waits,
+            (Session::Opening(_) | Session::Closed, true) => return SendDecision::Wait,
         };
         if call.size() <= SHARED_BYTES_MAX {
-            return Fate::Leaves(Leaves { to, envelope: call.pack(identity, batch) });
+            return SendDecision::Send(Dispatch {
+                to,
+                envelope: call.encode_envelope(identity, batch),
+            });
         }
         let mut own = Vec::new();
-        if let Some(at) = call.pack(identity, &mut own) {
-            call.seal(&own.into(), at);
+        if let Some(at) = call.encode_envelope(identity, &mut own) {
+            call.set_envelope(&own.into(), at);
         }
-        Fate::Leaves(Leaves { to, envelope: None })
+        SendDecision::Send(Dispatch { to, envelope: None })
     }
 
-    /// Gives up sending a call: it ends at its deadline. The client's own has none, and is begun
-    /// anew.
-    fn exhausted(&mut self, id: CallId) -> Fate {
+    /// Handles a call without attempts left. A caller's call ends at its deadline. The client's own
+    /// call has none: it is removed, and a new one starts.
+    fn on_attempts_exhausted(&mut self, id: CallId) -> SendDecision {
         if self.calls.get(id).is_some_and(|call| call.deadline.is_some()) {
-            return Fate::Waits;
+            return SendDecision::Wait;
         }
-        self.forget(id);
-        Fate::Ended
+        self.remove_call(id);
+        SendDecision::Ended
     }
 
-    /// Sends a call, whose envelope may be in `batch`.
+    /// Sends a call. A new envelope is in `batch`.
     fn send(
         &mut self,
         id: CallId,
-        Leaves { to, envelope }: Leaves,
+        Dispatch { to, envelope }: Dispatch,
         now: Time,
         batch: &Bytes,
         out: &mut Vec<ClientEffect<W>>,
@@ -134,10 +139,10 @@ impl<W> Client<W> {
         let attempt = numbering.attempt(id, call.sent);
         call.is_ready = false;
         if let Some(envelope) = envelope {
-            call.seal(batch, envelope);
+            call.set_envelope(batch, envelope);
         }
         if let Some(Ask::Admin(admin)) = &call.ask
-            && admin.is_met_by(to, call.asked)
+            && admin.is_met_by(to, call.first_target)
         {
             self.finish(id, Ok(Admin::reply(Some(to)).into()), out);
             return;
@@ -145,12 +150,13 @@ impl<W> Client<W> {
         let Some(request) = call.request() else { return };
 
         call.open.insert(attempt);
-        // Not by how often it was sent: a leader that answers, if only to refuse, loses nothing.
+        // Only unanswered attempts extend the wait. A leader that answers, even with a refusal,
+        // loses no requests.
         let lost = call.open.unanswered() - 1;
         let patience = self.patience.retry_after * 2_u32.pow(lost.min(5));
         call.due = Some(now + patience).filter(|_| !routing.is_local(call));
         call.sent += 1;
-        call.asked.get_or_insert(to);
+        call.first_target.get_or_insert(to);
         out.push(ClientEffect::Request { to, attempt, call: id, request });
     }
 }

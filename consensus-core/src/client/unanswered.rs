@@ -4,13 +4,13 @@ use std::collections::VecDeque;
 
 use crate::replica::RequestId;
 
-/// Requests by their numbers, which are given one after the other: from the oldest without an
-/// answer on.
+/// The requests of a session by their consecutive numbers, from the oldest one without an answer
+/// on.
 #[derive(Clone, Debug)]
 pub(super) struct Unanswered {
-    /// The number of the first place.
+    /// The number of the first element.
     oldest: RequestId,
-    /// Whether each has no answer; the first one has none.
+    /// For each request, whether it has no answer. The first one never has one.
     waits: VecDeque<bool>,
 }
 
@@ -26,19 +26,19 @@ impl Unanswered {
         RequestId(self.oldest.0 + self.waits.len() as u64)
     }
 
-    /// Returns the oldest request without an answer; the next one if all have one.
+    /// Returns the oldest request without an answer, or the next number if all have one.
     pub(super) fn oldest(&self) -> RequestId {
         self.oldest
     }
 
-    /// Gives a number to a request.
+    /// Assigns the next number to a new request.
     pub(super) fn push(&mut self) -> RequestId {
         let next = self.next();
         self.waits.push_back(true);
         next
     }
 
-    /// Notes that a request is answered, or given up.
+    /// Notes that a request was answered or given up.
     pub(super) fn remove(&mut self, request: RequestId) {
         let place = request.0.checked_sub(self.oldest.0).and_then(|it| usize::try_from(it).ok());
         if let Some(waits) = place.and_then(|place| self.waits.get_mut(place)) {
@@ -54,9 +54,9 @@ impl Unanswered {
 mod tests {
     use super::*;
 
-    // Goal: the oldest one is that without an answer, in whatever order answers come.
+    // Goal: the oldest request is always one without an answer, in whichever order answers arrive.
     #[test]
-    fn oldest_moves_as_answers_come() {
+    fn oldest_is_the_first_unanswered_request() {
         let mut unanswered = Unanswered::default();
         let numbers: Vec<_> = (0..4).map(|_| unanswered.push().0).collect();
         assert_eq!((numbers, unanswered.oldest()), (vec![1, 2, 3, 4], RequestId(1)));

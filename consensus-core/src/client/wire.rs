@@ -1,4 +1,4 @@
-//! What a client and a replica say to each other.
+//! The messages between a client and a replica.
 
 use bytes::Bytes;
 
@@ -13,24 +13,24 @@ use crate::{
     replica::Rejection,
 };
 
-/// What a client asks of a replica.
+/// A client's request to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Put this envelope into the log, and answer when it is applied.
+    /// Write this envelope to the log, and answer when it is applied.
     Propose(Bytes),
     /// Answer this query.
     Query {
         /// The query in named MessagePack.
         query: Bytes,
-        /// What it is promised.
+        /// The consistency level.
         level: ReadLevel,
     },
-    /// Do this for an operator.
+    /// Carry out an operator's request.
     Admin(Admin),
 }
 
 impl Request {
-    /// Returns how many bytes of a caller's the request carries.
+    /// Returns the size in bytes of the caller's data in the request.
     pub fn size(&self) -> usize {
         match self {
             Self::Propose(bytes) | Self::Query { query: bytes, .. } => bytes.len(),
@@ -39,12 +39,12 @@ impl Request {
     }
 }
 
-/// A request as it travels: under the attempt that names its answer.
+/// A request with the id of its attempt, as it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempted {
     /// The attempt.
     pub attempt: Attempt,
-    /// What to do.
+    /// The request.
     pub request: Request,
 }
 
@@ -53,17 +53,17 @@ pub struct Attempted {
 pub struct Response {
     /// The attempt.
     pub attempt: Attempt,
-    /// The reply, or why there is none.
+    /// The reply, or the reason why there is none.
     pub result: Result<Answered, Failure>,
 }
 
-/// A reply, and the state that it comes from.
+/// A reply, and the index of the state that it is based on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answered {
     /// The reply, encoded.
     pub reply: Bytes,
-    /// An index at or after the entry of a command, or the last one that a query saw; `None` for
-    /// what is not about the state.
+    /// For a command, an index at or after its entry. For a query, the last index that it saw.
+    /// `None` if the reply does not depend on the state.
     pub index: Option<Index>,
 }
 
@@ -73,12 +73,12 @@ impl From<Bytes> for Answered {
     }
 }
 
-/// Why an attempt has no reply.
+/// The reason why an attempt has no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The protocol did not take it, or did not finish it.
+    /// The protocol did not accept the request, or did not complete it.
     Refused(SubmitError),
-    /// It was decided, and there is no reply.
+    /// The request was committed, but there is no reply.
     Rejected(Rejection),
 }
 
@@ -161,7 +161,7 @@ fn take_limit(input: &mut Bytes) -> Result<usize, DecodeError> {
 }
 
 impl Response {
-    /// Returns the same answer in a form that a client of the first release reads.
+    /// Returns the same answer in a form that clients of the first release can decode.
     #[must_use]
     pub fn for_first_release(mut self) -> Self {
         self.result = self.result.map_err(|failure| match failure {
@@ -173,6 +173,18 @@ impl Response {
             }
             other => other,
         });
+        self
+    }
+}
+
+impl Response {
+    /// Returns the same answer in a form that clients of every release can decode. They send the
+    /// call again, as they would for [`Rejection::Locked`].
+    #[must_use]
+    pub fn for_external_client(mut self) -> Self {
+        if self.result == Err(Failure::Rejected(Rejection::Locked)) {
+            self.result = Err(Failure::Rejected(Rejection::SessionWindow));
+        }
         self
     }
 }
@@ -233,6 +245,7 @@ impl Encode for Response {
                 Rejection::KeyReused => 22,
                 Rejection::ReplyTooLarge => 23,
                 Rejection::ReplyDropped => 24,
+                Rejection::Locked => 25,
             }),
         }
     }
@@ -264,6 +277,7 @@ impl Decode for Response {
             22 => rejected(Rejection::KeyReused),
             23 => rejected(Rejection::ReplyTooLarge),
             24 => rejected(Rejection::ReplyDropped),
+            25 => rejected(Rejection::Locked),
             32 => {
                 let index = Some(Index(take_u64(input)?));
                 Ok(Answered { reply: std::mem::take(input), index })

@@ -1,4 +1,4 @@
-//! Whether what was read back is what was written.
+//! Checks that a value that was read back equals the one that was written.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::{EncodeError, Nils, STATE_DEPTH_MAX, error::Reason, serializer::encode};
 
-/// Compares a value with what is `written`, whose `nils` were noted.
+/// Compares a value with the encoding `written`, for which `nils` were recorded.
 ///
 /// # Errors
 /// [`EncodeError`] with the first field that differs.
@@ -15,21 +15,21 @@ pub(crate) fn compare(
     written: &mut impl BufRead,
     nils: &Nils,
 ) -> Result<(), EncodeError> {
-    let expected = Nils::Expected { of: nils.places(), met: 0, next: 0 };
-    let mut same = Same { written, differs: false };
+    let expected = Nils::Expected { of: nils.places(), seen: 0, next: 0 };
+    let mut same = ComparingWriter { written, differs: false };
     let compared = encode(&mut same, value, STATE_DEPTH_MAX, expected);
     match compared {
-        Err(error) if same.differs => Err(error.because(Reason::Other)),
+        Err(error) if same.differs => Err(error.with_reason(Reason::Other)),
         Err(error) => Err(error),
-        Ok(_) if same.is_at_the_end()? => Ok(()),
+        Ok(_) if same.is_at_end()? => Ok(()),
         Ok(_) => Err(EncodeError::new(Reason::Other)),
     }
 }
 
-/// Tells whether a value is what is `written` but for the order, as where a hash table has the
-/// entries: it has as many of each byte.
+/// Tells whether a value seems to differ from `written` only in its order, as the entries of a hash
+/// table may. Then both encodings have the same number of each byte.
 pub(crate) fn is_reordered(value: &impl Serialize, written: &mut impl Read, nils: &Nils) -> bool {
-    let (mut former, mut present) = (Tally::default(), Tally::default());
+    let (mut former, mut present) = (ByteCounts::default(), ByteCounts::default());
     if io::copy(written, &mut former).is_err() {
         return false;
     }
@@ -38,24 +38,25 @@ pub(crate) fn is_reordered(value: &impl Serialize, written: &mut impl Read, nils
     encoded.is_ok_and(same_nils) && former == present
 }
 
-/// Takes what was written before, and fails at the first other byte.
-struct Same<'a, R> {
+/// A writer that compares its input with an earlier encoding, and fails at the first byte that
+/// differs.
+struct ComparingWriter<'a, R> {
     written: &'a mut R,
     differs: bool,
 }
 
-impl<R: BufRead> Same<'_, R> {
-    fn is_at_the_end(&mut self) -> Result<bool, EncodeError> {
+impl<R: BufRead> ComparingWriter<'_, R> {
+    fn is_at_end(&mut self) -> Result<bool, EncodeError> {
         let rest = self.written.fill_buf();
         rest.map(<[u8]>::is_empty).map_err(|error| EncodeError::unreadable(&error))
     }
 }
 
-impl<R: BufRead> Write for Same<'_, R> {
+impl<R: BufRead> Write for ComparingWriter<'_, R> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let former = self.written.fill_buf()?;
         let count = bytes.len().min(former.len());
-        // Where the former ends, this one may go on.
+        // If the buffer ends first, the rest of `bytes` comes with the next call.
         let is_same = count > 0 && former.get(..count) == bytes.get(..count);
         if !is_same && !bytes.is_empty() {
             self.differs = true;
@@ -70,17 +71,17 @@ impl<R: BufRead> Write for Same<'_, R> {
     }
 }
 
-/// How many there are of each byte.
+/// The number of times that each byte occurs.
 #[derive(PartialEq, Eq)]
-struct Tally(Vec<u64>);
+struct ByteCounts(Vec<u64>);
 
-impl Default for Tally {
+impl Default for ByteCounts {
     fn default() -> Self {
         Self(vec![0; 256])
     }
 }
 
-impl Write for Tally {
+impl Write for ByteCounts {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         for byte in bytes {
             if let Some(count) = self.0.get_mut(usize::from(*byte)) {

@@ -1,33 +1,35 @@
-//! Why a value is not written.
+//! The error of a value that cannot be written.
 
 use std::fmt::{self, Display, Write as _};
 
-/// A value cannot be written, or would read back as something else; with the path of its field.
+/// A value cannot be written, or would be read back as something else. The error has the path of
+/// the value.
 #[derive(Debug)]
-pub struct EncodeError(Box<Place>);
+pub struct EncodeError(Box<Details>);
 
-/// The most parts of a path that are shown: one that is nested too deeply has hundreds.
+/// The most parts of a path that are shown. The path of a value that is nested too deeply has
+/// hundreds.
 const PARTS_MAX: usize = 12;
 
 #[derive(Debug)]
-struct Place {
-    /// From the inside out.
-    path: Vec<Part>,
+struct Details {
+    /// The parts of the path, the innermost first.
+    path: Vec<PathPart>,
     reason: Reason,
 }
 
 /// A part of a path.
 #[derive(Debug)]
-pub(super) enum Part {
+pub(super) enum PathPart {
     /// A field, or a variant of an enum.
     Name(&'static str),
     /// An item of a list.
     Item(usize),
-    /// What stands under this key.
+    /// The value under this key of a map.
     Key(String),
 }
 
-/// What is wrong with a value.
+/// The reason why a value is refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Reason {
     #[error(
@@ -45,8 +47,8 @@ pub(super) enum Reason {
     )]
     None,
     #[error(
-        "it reads back as another value; see that what its `Serialize` writes is what its \
-         `Deserialize` reads"
+        "it reads back as another value; check that its `Deserialize` reads what its `Serialize` \
+         writes"
     )]
     Other,
     #[error(
@@ -58,7 +60,7 @@ pub(super) enum Reason {
     TooLong,
     #[error(
         "it cannot be read back: {0}; a field with `skip_serializing_if` needs `default`, and \
-         128-bit numbers do not stand behind `flatten`, `untagged` or `tag`"
+         128-bit numbers cannot be used with `flatten`, `untagged` or `tag`"
     )]
     Unreadable(String),
     #[error(transparent)]
@@ -68,50 +70,51 @@ pub(super) enum Reason {
 impl EncodeError {
     #[cold]
     pub(super) fn new(reason: Reason) -> Self {
-        Self(Box::new(Place { path: Vec::new(), reason }))
+        Self(Box::new(Details { path: Vec::new(), reason }))
     }
 
-    /// Says that nothing can be read back of what was written.
+    /// Makes the error for an encoding that cannot be read back.
     pub(crate) fn unreadable(error: &impl Display) -> Self {
         Self::new(Reason::Unreadable(error.to_string()))
     }
 
-    /// Adds where the value stands that has the error.
+    /// Adds the next outer part of the path.
     #[cold]
-    pub(super) fn within(mut self, part: Part) -> Self {
+    pub(super) fn within(mut self, part: PathPart) -> Self {
         self.0.path.push(part);
         self
     }
 
-    /// Says how many levels there may be, if there were more.
-    pub(super) fn of_depth(mut self, depth: u16) -> Self {
+    /// Sets the limit of levels, if the value has too many.
+    pub(super) fn with_depth_limit(mut self, depth: u16) -> Self {
         if let Reason::TooDeep { limit } = &mut self.0.reason {
             *limit = depth;
         }
         self
     }
 
-    /// Gives another reason at the same place.
-    pub(super) fn because(mut self, reason: Reason) -> Self {
+    /// Replaces the reason, and keeps the path.
+    pub(super) fn with_reason(mut self, reason: Reason) -> Self {
         self.0.reason = reason;
         self
     }
 
-    /// Tells whether the value may be read back all the same, by a type that has its own way.
-    pub(super) fn is_doubtful(&self) -> bool {
+    /// Tells whether a type with its own deserializer may read the value back all the same.
+    pub(super) fn may_read_back(&self) -> bool {
         matches!(self.0.reason, Reason::SomeNone | Reason::SomeUnit)
     }
 
-    /// Returns the path of the value, as in `jobs[3].result`; empty for the whole.
+    /// Returns the path of the value, as in `jobs[3].result`. It is empty if the error is about the
+    /// whole value.
     pub fn path(&self) -> String {
         let mut shown = String::new();
         for part in self.0.path.iter().rev().take(PARTS_MAX) {
             let dot = if shown.is_empty() { "" } else { "." };
-            // A text takes whatever is written to it.
+            // Writing to a `String` cannot fail.
             _ = match part {
-                Part::Name(name) => write!(shown, "{dot}{name}"),
-                Part::Item(place) => write!(shown, "[{place}]"),
-                Part::Key(key) => write!(shown, "{dot}{key}"),
+                PathPart::Name(name) => write!(shown, "{dot}{name}"),
+                PathPart::Item(place) => write!(shown, "[{place}]"),
+                PathPart::Key(key) => write!(shown, "{dot}{key}"),
             };
         }
         if self.0.path.len() > PARTS_MAX {

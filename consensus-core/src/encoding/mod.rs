@@ -1,14 +1,15 @@
-//! Named MessagePack for commands, queries, replies and states, which refuses what reads back as
-//! something else.
+//! Named MessagePack for commands, queries, replies and states. Values that would be read back as
+//! something else are refused.
 //!
-//! The bytes are those of `rmp_serde`, which writes some values that it does not read: `Some(None)`
-//! and `Some(())` become `None`, and its reader stops at a depth. A [`Serialize`] implementation
-//! shows such a value while it is written, so it is refused there, with the path of its field.
+//! The bytes are those of `rmp_serde`. It writes some values that it cannot read: `Some(None)` and
+//! `Some(())` become `None`, and its reader has a limit of depth. A [`Serialize`] implementation
+//! shows such a value while it is written, so the value is refused there, with the path of its
+//! field.
 //!
-//! Whether a type reads `Some(None)` all the same (by a `deserialize_with` of its own) is seen only
-//! by reading it: where the type can be read, that is tried before the value is refused. The same
-//! finds what is never seen while it is written, such as a field that is left out and has no
-//! default: see [`Draft::save`](crate::snapshot::Draft::save).
+//! Some types read `Some(None)` all the same, by a `deserialize_with` of their own. This only shows
+//! when the value is read. So where the type can be read, that is tried before the value is
+//! refused. Reading also finds problems that never show while a value is written, such as a field
+//! that is left out and has no default: see [`Draft::save`](crate::snapshot::Draft::save).
 
 mod comparing;
 mod error;
@@ -27,28 +28,28 @@ pub(crate) use nils::Nils;
 
 use self::serializer::encode;
 
-/// How many levels of lists, maps, structs and enums with data a command, a query or a decision has
-/// at most.
+/// The most levels of lists, maps, structs and enums with data in a command, a query or a decision.
 ///
-/// JSON documents have up to 128. A thread of 2 MiB, which is what replicas and callers run on by
-/// default, reads as many even in a debug build, where a level takes 8 KiB and more.
+/// JSON documents have up to 128. Replicas and callers run on threads of 2 MiB by default. Such a
+/// thread can read this many levels even in a debug build, where a level takes 8 KiB and more.
 pub const COMMAND_DEPTH_MAX: u16 = 160;
 
-/// How many levels a reply has at most: it may have a command's argument within it.
+/// The most levels in a reply. A reply may contain an argument of a command.
 pub const REPLY_DEPTH_MAX: u16 = 192;
 
-/// How many levels a state has at most: its reader takes no more.
+/// The most levels in a state. The reader of states accepts no more.
 ///
 /// It needs a thread with [`STATE_STACK_BYTES`].
 pub const STATE_DEPTH_MAX: u16 = 1023;
 
-/// The stack that a thread needs which writes states or reads them back.
+/// The stack that a thread needs to write states or read them back.
 pub const STATE_STACK_BYTES: usize = 64 << 20;
 
 /// Appends a command, a query or a decision to `out`.
 ///
 /// # Errors
-/// [`EncodeError`] for what reads back as something else; `out` has a part of it then.
+/// [`EncodeError`] for a value that would be read back as something else. Then `out` has a part of
+/// it.
 pub fn write_command<T: Serialize + DeserializeOwned>(
     out: &mut Vec<u8>,
     command: &T,
@@ -56,7 +57,7 @@ pub fn write_command<T: Serialize + DeserializeOwned>(
     let start = out.len();
     match encode(&mut *out, command, COMMAND_DEPTH_MAX, Nils::Refused) {
         Ok(_) => Ok(()),
-        Err(error) if error.is_doubtful() => {
+        Err(error) if error.may_read_back() => {
             out.truncate(start);
             read_back(out, command, COMMAND_DEPTH_MAX).map(drop)
         }
@@ -64,10 +65,11 @@ pub fn write_command<T: Serialize + DeserializeOwned>(
     }
 }
 
-/// Appends a reply to `out`; unless it `is_checked` it is written whatever it reads back as.
+/// Appends a reply to `out`. Unless it `is_checked`, it is written even if it would be read back as
+/// something else.
 ///
 /// # Errors
-/// [`EncodeError`] for what may read back as something else.
+/// [`EncodeError`] for a value that might be read back as something else.
 pub(crate) fn write_reply(
     out: &mut Vec<u8>,
     reply: &impl Serialize,
@@ -80,7 +82,7 @@ pub(crate) fn write_reply(
     encode(out, reply, depth, nils).map(drop)
 }
 
-/// Writes a state; with [`Nils::noted`] it returns what [`compare`] needs.
+/// Writes a state. With [`Nils::noted`], returns what [`compare`] needs.
 pub(crate) fn write_state(
     out: &mut impl Write,
     state: &impl Serialize,
@@ -92,7 +94,7 @@ pub(crate) fn write_state(
 /// Appends `value` to `out`, and reads it back.
 ///
 /// # Errors
-/// [`EncodeError`] when what is read is another value, or nothing can be read.
+/// [`EncodeError`] if another value is read, or none can be read.
 pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
     out: &mut Vec<u8>,
     value: &T,
@@ -109,7 +111,7 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
     }
 }
 
-/// Says where an encoding does not fit its type.
+/// Adds to `error` where the encoding does not fit its type.
 pub(crate) fn locate<T: DeserializeOwned>(
     encoded: impl std::io::Read,
     error: rmp_serde::decode::Error,

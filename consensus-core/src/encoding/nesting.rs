@@ -1,15 +1,16 @@
-//! How deeply an encoding is nested, before anything is read of it: a reader needs stack for each
-//! level, and a thread whose stack is full ends the process.
+//! How deeply an encoding is nested. This is checked before the encoding is read: a reader needs
+//! stack for each level, and a stack overflow ends the process.
 
-/// Tells whether `encoded` has more than `limit` levels of arrays and maps, as far as it is any.
+/// Tells whether `encoded` has more than `limit` levels of arrays and maps. Bytes after the first
+/// invalid item are ignored.
 pub(crate) fn is_deeper(encoded: &[u8], limit: u16) -> bool {
     let limit = usize::from(limit);
-    // A level takes a byte at least.
+    // Each level takes at least one byte.
     if encoded.len() <= limit {
         return false;
     }
     let mut rest = encoded;
-    // How many items are yet to come of each level that is open.
+    // How many items of each open level are still to come.
     let mut open: Vec<u64> = Vec::new();
     while let Some((item, after)) = Item::read(rest) {
         rest = after;
@@ -32,8 +33,8 @@ pub(crate) fn is_deeper(encoded: &[u8], limit: u16) -> bool {
     false
 }
 
-/// Returns the name of an encoded command and those of its arguments, if each argument is a number,
-/// a text or the like, and not a list, a map or a struct.
+/// Returns the name of an encoded command and the names of its arguments. Returns `None` if an
+/// argument is a list, a map or a struct.
 pub(crate) fn single_arguments(encoded: &[u8]) -> Option<(&[u8], impl Iterator<Item = &[u8]>)> {
     let (name, rest) = short_text(encoded.strip_prefix(&[0x81])?)?;
     let (marker @ 0x80..=0x8f, arguments) = rest.split_first()? else { return None };
@@ -58,19 +59,19 @@ fn short_text(encoded: &[u8]) -> Option<(&[u8], &[u8])> {
     rest.split_at_checked(usize::from(marker & 0x1f))
 }
 
-/// What an encoding begins with.
+/// The beginning of an encoding.
 enum Item {
-    /// A number, a text, bytes.
+    /// A number, a text, bytes or the like.
     Single,
-    /// An array or a map, with so many items: keys count as values do.
+    /// An array or a map with this many items. Keys and values of a map are counted separately.
     Items(u64),
 }
 
 impl Item {
-    /// Reads the next item; without what is in it, if that are items.
+    /// Reads the next item. Of an array or a map, only the header is read.
     fn read(encoded: &[u8]) -> Option<(Self, &[u8])> {
         let (marker, rest) = encoded.split_first()?;
-        // The length stands behind the marker, in so many bytes.
+        // The length follows the marker, in this many bytes.
         let length = |bytes: usize| {
             let (length, rest) = rest.split_at_checked(bytes)?;
             Some((length.iter().fold(0, |all, byte| all << 8 | u64::from(*byte)), rest))
@@ -93,7 +94,7 @@ impl Item {
             0xc4 | 0xd9 => sized(1, 0),
             0xc5 | 0xda => sized(2, 0),
             0xc6 | 0xdb => sized(4, 0),
-            // Extensions have a type beside their length.
+            // An extension has a type byte after its length.
             0xc7 => sized(1, 1),
             0xc8 => sized(2, 1),
             0xc9 => sized(4, 1),

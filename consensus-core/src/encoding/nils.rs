@@ -1,8 +1,8 @@
-//! `Some` around what is written as nil: it looks as `None` does.
+//! `Some` around a value that is written as nil. Such an encoding looks like `None`.
 
 use super::error::{EncodeError, Reason};
 
-/// What becomes of a `Some` around what is written as nil.
+/// How to handle a `Some` around a value that is written as nil.
 #[derive(Debug, Default)]
 pub(crate) enum Nils {
     /// It is refused.
@@ -10,28 +10,28 @@ pub(crate) enum Nils {
     Refused,
     /// It is written.
     Ignored,
-    /// It is written, and its place noted.
+    /// It is written, and its place is recorded.
     Noted(Places),
-    /// It must stand where one was noted, and nowhere else.
-    Expected { of: Places, met: u64, next: usize },
+    /// It must be at a place that was recorded. There must be no other, and none may be missing.
+    Expected { of: Places, seen: u64, next: usize },
 }
 
-/// Which nils stand for a `Some`.
+/// The places of the nils that stand for a `Some`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Places {
     /// How many nils there are.
     nils: u64,
-    /// The numbers of those that stand for a `Some`, and what is wrong with each.
+    /// The numbers of the nils that stand for a `Some`, each with the reason why it is a problem.
     some: Vec<(u64, fn() -> Reason)>,
 }
 
 impl Nils {
-    /// Notes where they are.
+    /// Returns the value that makes `encode` record the places.
     pub(crate) fn noted() -> Self {
         Self::Noted(Places::default())
     }
 
-    /// Returns what was noted.
+    /// Returns the recorded places.
     pub(super) fn places(&self) -> Places {
         match self {
             Self::Noted(places) => places.clone(),
@@ -39,9 +39,10 @@ impl Nils {
         }
     }
 
-    /// Meets a nil; `reason` tells what is wrong with one that `is_some`.
+    /// Handles a nil. If it `is_some`, it stands for a `Some`, and `reason` returns why that is a
+    /// problem.
     #[inline]
-    pub(super) fn meet(
+    pub(super) fn on_nil(
         &mut self,
         is_some: bool,
         reason: fn() -> Reason,
@@ -56,10 +57,10 @@ impl Nils {
                 places.nils += 1;
                 Ok(())
             }
-            Self::Expected { of, met, next } => {
-                let former = of.some.get(*next).filter(|(nil, _)| *nil == *met);
+            Self::Expected { of, seen, next } => {
+                let former = of.some.get(*next).filter(|(nil, _)| *nil == *seen);
                 *next += usize::from(former.is_some());
-                *met += 1;
+                *seen += 1;
                 match (former, is_some) {
                     (Some((_, reason)), false) => Err(EncodeError::new(reason())),
                     (None, true) => Err(EncodeError::new(Reason::None)),

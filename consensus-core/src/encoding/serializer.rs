@@ -1,4 +1,5 @@
-//! The serializer: that of `rmp_serde` with names, which knows where it is.
+//! The serializer. It writes what `rmp_serde` writes with field names, and knows the path of each
+//! value.
 
 mod compound;
 
@@ -10,13 +11,13 @@ use std::{
 use serde::{Serialize, Serializer as _};
 
 use super::{
-    error::{EncodeError, Part, Reason},
+    error::{EncodeError, PathPart, Reason},
     nils::Nils,
 };
 
 type Written = Result<(), EncodeError>;
 
-/// Writes `value`, of at most `depth` levels; returns what has become of `nils`.
+/// Writes `value`, which may have up to `depth` levels. Returns `nils` with what was recorded.
 pub(super) fn encode<W: Write>(
     out: W,
     value: &(impl Serialize + ?Sized),
@@ -26,11 +27,11 @@ pub(super) fn encode<W: Write>(
     let mut output = Output { inner: rmp_serde::Serializer::new(out), nils };
     match value.serialize(Encoder { out: &mut output, depth, in_some: false }) {
         Ok(()) => Ok(output.nils),
-        Err(error) => Err(error.of_depth(depth)),
+        Err(error) => Err(error.with_depth_limit(depth)),
     }
 }
 
-/// What is written to.
+/// The output of the serializer.
 struct Output<W: Write> {
     inner: rmp_serde::Serializer<W>,
     nils: Nils,
@@ -61,7 +62,7 @@ impl<W: Write> Output<W> {
     }
 }
 
-/// Looks whether a length can be written: longer ones would be cut off without a word.
+/// Checks that a length can be written. A longer one would be truncated without an error.
 #[inline]
 fn check_length(length: usize) -> Written {
     match u32::try_from(length) {
@@ -73,14 +74,14 @@ fn check_length(length: usize) -> Written {
 /// Serializes one value.
 struct Encoder<'a, W: Write> {
     out: &'a mut Output<W>,
-    /// How many levels it may have.
+    /// How many levels the value may have.
     depth: u16,
-    /// Whether it is what a `Some` is around.
+    /// Whether the value is directly inside a `Some`.
     in_some: bool,
 }
 
 impl<W: Write> Encoder<'_, W> {
-    /// Returns how many levels what is in this one may have.
+    /// Returns how many levels the parts of this value may have.
     #[inline]
     fn deeper(&self, levels: u16) -> Result<u16, EncodeError> {
         match self.depth.checked_sub(levels) {
@@ -90,7 +91,7 @@ impl<W: Write> Encoder<'_, W> {
     }
 }
 
-/// Forwards what has no parts.
+/// Forwards values without parts.
 macro_rules! single {
     ($($method:ident: $kind:ty),+ $(,)?) => {
         $(
@@ -148,19 +149,19 @@ impl<'a, W: Write> serde::Serializer for Encoder<'a, W> {
 
     #[inline]
     fn serialize_none(self) -> Written {
-        self.out.nils.meet(self.in_some, || Reason::SomeNone)?;
+        self.out.nils.on_nil(self.in_some, || Reason::SomeNone)?;
         Ok(self.out.inner.serialize_none()?)
     }
 
     #[inline]
     fn serialize_unit(self) -> Written {
-        self.out.nils.meet(self.in_some, || Reason::SomeUnit)?;
+        self.out.nils.on_nil(self.in_some, || Reason::SomeUnit)?;
         Ok(self.out.inner.serialize_unit()?)
     }
 
     #[inline]
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
-        // One in another leaves nothing in the encoding, but takes stack.
+        // A `Some` inside another is not in the encoding, but takes stack.
         let depth = self.deeper(u16::from(self.in_some))?;
         value.serialize(Encoder { depth, in_some: true, ..self })
     }
@@ -198,7 +199,7 @@ impl<'a, W: Write> serde::Serializer for Encoder<'a, W> {
         let depth = self.deeper(1)?;
         self.out.variant(variant)?;
         let written = value.serialize(Encoder { out: self.out, depth, in_some: false });
-        written.map_err(|error| error.within(Part::Name(variant)))
+        written.map_err(|error| error.within(PathPart::Name(variant)))
     }
 
     #[inline]
@@ -282,13 +283,13 @@ struct Unsized {
 }
 
 impl Unsized {
-    /// Begins with the nils that were met so far.
+    /// Takes over the nils that were handled so far.
     fn of<W: Write>(out: &mut Output<W>) -> Self {
         let (inner, nils) = (rmp_serde::Serializer::new(Vec::new()), std::mem::take(&mut out.nils));
         Self { out: Output { inner, nils }, count: 0 }
     }
 
-    /// Writes them behind what `begin` makes of their number.
+    /// Writes the items to `out`, after the header that `begin` writes for their number.
     fn finish<W: Write>(
         self,
         out: &mut Output<W>,
@@ -311,7 +312,7 @@ struct Items<'a, W: Write> {
 }
 
 impl<W: Write> Items<'_, W> {
-    /// Writes a value that belongs to the next place.
+    /// Writes the next value, without a part of a path.
     #[inline]
     fn write<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         let depth = self.depth;
@@ -328,7 +329,7 @@ impl<W: Write> Items<'_, W> {
     fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         let place = self.count;
         self.count += 1;
-        self.write(value).map_err(|error| error.within(Part::Item(place)))
+        self.write(value).map_err(|error| error.within(PathPart::Item(place)))
     }
 
     #[inline]
@@ -355,7 +356,7 @@ impl<W: Write> Fields<'_, W> {
         self.out.inner.serialize_str(name)?;
         let written =
             value.serialize(Encoder { out: &mut *self.out, depth: self.depth, in_some: false });
-        written.map_err(|error| error.within(Part::Name(name)))
+        written.map_err(|error| error.within(PathPart::Name(name)))
     }
 }
 
@@ -365,7 +366,7 @@ struct Variant<D> {
     data: D,
 }
 
-/// A key, as it is shown; one that is no text, number or the like is left out.
+/// A key, as it is shown in a path. A key that is not a text, a number or the like is shown as `?`.
 struct Key<'a, K: ?Sized>(&'a K);
 
 impl<K: Serialize + ?Sized> Display for Key<'_, K> {

@@ -1,10 +1,10 @@
-//! Whether a node that greets another is the node that it was, on the disk that it had.
+//! Checks that a node that connects to another is still the same node, with the same disk.
 //!
-//! Votes and entries that a node acknowledged are on its disk, and others rely on them. A node with
-//! an older copy of its disk has forgotten some of them, and two processes with copies of one disk
-//! vote twice. So each node remembers of each other one which process of it was heard last, and how
-//! far its journal was then: a [`Record`]. A node says both when it greets, and its journal with
-//! each frame:
+//! Votes and entries that a node has acknowledged are on its disk, and other nodes rely on them. A
+//! node with an older copy of its disk has lost some of them, and two processes with copies of one
+//! disk vote twice. So each node keeps a [`Record`] of every other node: which of its processes
+//! connected last, and how long its journal was then. A node reports both when it connects, and the
+//! length of its journal with each frame:
 //!
 //! ```
 //! use consensus_core::identity::{Greeting, Impostor, Process, Record};
@@ -21,51 +21,56 @@
 //! # Ok::<(), Impostor>(())
 //! ```
 //!
-//! What a node of an earlier incarnation had promised is another question, which its incarnation
-//! answers. An old copy is not noticed where no peer is up that has heard of the newer disk.
+//! The promises of an earlier incarnation of a node are not checked here: the number of the
+//! incarnation tells them apart. An old copy is not detected if no running peer knows of the newer
+//! disk.
 
 mod mutant;
 
-use crate::mutants::Bugs;
+use crate::mutation::Bugs;
 
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
 
-/// A process of a node, from its start to its end: a number that it draws when it starts.
+/// A process of a node, from its start to its end. The process draws the number when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Process(pub u64);
 
-/// What a node says when it greets another.
+/// What a node reports when it connects to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// Its process.
+    /// The node's process.
     pub process: Process,
-    /// How many batches of its journal were durable when that process began, as
-    /// [`Journal::durable_batches`](crate::journal::Journal::durable_batches) tells.
+    /// How many batches of its journal were durable when that process began, as returned by
+    /// [`Journal::durable_batches`](crate::journal::Journal::durable_batches).
     pub began: u64,
 }
 
-/// Why a node is not the one that it says it is.
+/// The reason why a node is not the one that it claims to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Impostor {
-    /// Its disk is an older copy: what it acknowledged since that was made is gone.
-    #[error("its journal had {had} batches, and began with {has} now")]
+    /// Its disk is an older copy. What the node has acknowledged since the copy was made is lost.
+    #[error(
+        "its disk is an old copy: its journal had {had} batches before, and only {has} when it \
+         started"
+    )]
     OldDisk {
-        /// How many batches of its journal were durable, as it said itself.
+        /// How many batches of its journal were durable, by its own earlier report.
         had: u64,
-        /// How many there were when the present process began.
+        /// How many were durable when the present process began.
         has: u64,
     },
-    /// Another process of it is live: one of both runs on a copy of the disk.
-    #[error("another process of it is running")]
+    /// Another process of the node is live, so one of the two runs on a copy of the disk.
+    #[error("another process of this node is running")]
     Copy,
 }
 
-/// What a node remembers of another.
+/// What a node remembers of another node.
 ///
-/// It is worth keeping across restarts: what is forgotten is not noticed.
+/// Keep it across restarts if possible. An old disk or a copy is only detected by a node that has
+/// this record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     process: Option<Process>,
@@ -74,8 +79,8 @@ pub struct Record {
 }
 
 impl Record {
-    /// Makes the record that was kept: the process that greeted last, and how many batches of its
-    /// journal were durable.
+    /// Makes the record that was kept across a restart, from the process that connected last and
+    /// the number of durable batches in its journal.
     pub fn kept(process: Option<Process>, batches: u64) -> Self {
         Self { process, batches, bugs: Bugs::default() }
     }
@@ -88,31 +93,32 @@ impl Record {
         self
     }
 
-    /// Returns the process that greeted last.
+    /// Returns the process that connected last.
     pub fn process(&self) -> Option<Process> {
         self.process
     }
 
-    /// Returns how many batches of the node's journal are durable, of what was heard.
+    /// Returns how many batches of the node's journal are durable, by its latest report.
     pub fn batches(&self) -> u64 {
         self.batches
     }
 
-    /// Judges a greeting, and remembers it unless it is refused.
+    /// Checks a greeting, and records it unless it is refused.
     ///
-    /// `is_live` tells whether the process that greeted last is still heard: by a connection that
-    /// stands, within the time after which a silent peer counts as gone.
+    /// `is_live` tells whether the process that connected last is still live: it has an open
+    /// connection, and was heard from within the time after which a silent peer counts as gone.
     ///
     /// # Errors
-    /// [`Impostor`]; the node must not take part then. One with an old disk never may again.
+    /// [`Impostor`]. The node must not take part in the group then. A node with an old disk never
+    /// may again.
     pub fn greet(&mut self, greeting: Greeting, is_live: bool) -> Result<(), Impostor> {
         let Greeting { process, began } = greeting;
         if self.process != Some(process) {
             if is_live && self.process.is_some() && !self.bugs.has(Mutant::CopyAccepted) {
                 return Err(Impostor::Copy);
             }
-            // By the count at its beginning: a process on an old disk that took part with others
-            // meanwhile has written as many batches again, and other ones.
+            // The count at the start of the process is compared. A process on an old disk may since
+            // have written as many batches as the newer disk had, but different ones.
             if began < self.batches && !self.bugs.has(Mutant::OldDiskAccepted) {
                 return Err(Impostor::OldDisk { had: self.batches, has: began });
             }
@@ -122,7 +128,7 @@ impl Record {
         Ok(())
     }
 
-    /// Remembers how many batches of the node's journal are durable, as it says.
+    /// Records how many batches of the node's journal are durable, as the node has reported.
     pub fn hear(&mut self, batches: u64) {
         self.batches = self.batches.max(batches);
     }

@@ -1,4 +1,4 @@
-//! Batches: what one commit writes at once, and what one checksum protects.
+//! Batches. One commit writes one batch, protected by one checksum.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -15,19 +15,19 @@ use crate::{
 pub(super) const HEADER_BYTES: usize = 64;
 /// Batches start and end at multiples of this, so that no header lies in two sectors.
 const ALIGNMENT: usize = HEADER_BYTES;
-/// What a batch takes besides its records.
+/// The bytes of a batch besides its records.
 pub(super) const OVERHEAD_BYTES: usize = HEADER_BYTES + SUM_BYTES;
-/// What a record takes besides its payload.
+/// The bytes of a record besides its payload.
 pub(super) const RECORD_BYTES: usize = 20;
-/// What a batch starts with.
+/// The first bytes of each batch.
 const MAGIC: [u8; 8] = *b"rj-batch";
 
 /// A batch's place in the chain of all batches of a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Link {
-    /// From 1, without gaps.
+    /// The number of the batch: from 1, without gaps.
     pub(super) number: u64,
-    /// The sum of the batch before it.
+    /// The sum of the previous batch.
     pub(super) previous: u64,
 }
 
@@ -35,13 +35,14 @@ impl Link {
     /// The first batch of a journal.
     pub(super) const FIRST: Self = Self { number: 1, previous: 0 };
 
-    /// Returns the place after the batch that is here and has that sum.
+    /// Returns the link of the next batch, where `sum` is the sum of this one.
     pub(super) fn after(self, sum: u64) -> Self {
         Self { number: self.number.saturating_add(1), previous: sum }
     }
 }
 
-/// Returns how long the batch of `records_bytes` is, from its header to its sum.
+/// Returns the length of a batch with `records_bytes` of records, from its header to the end of its
+/// sum.
 pub(super) fn extent(records_bytes: usize) -> usize {
     (OVERHEAD_BYTES + records_bytes).next_multiple_of(ALIGNMENT)
 }
@@ -62,8 +63,8 @@ pub(super) fn take_record(records: &mut Bytes) -> Result<(GroupId, Token, Bytes)
 
 /// Writes header and sum around the records in `extent`; returns the batch's sum.
 ///
-/// Between the header's place and the sum's, both zero so far, stand the records and zeros up to
-/// the sum.
+/// The places of the header and of the sum must be zero. The records are between them, followed by
+/// zeros up to the sum.
 pub(super) fn seal(extent: &mut [u8], place: Place, link: Link, records: u32) -> u64 {
     assert!(extent.len().is_multiple_of(ALIGNMENT), "an extent ends where the next may start");
     assert!(extent.len() > OVERHEAD_BYTES, "a batch has records");
@@ -78,33 +79,34 @@ pub(super) fn seal(extent: &mut [u8], place: Place, link: Link, records: u32) ->
     body_sum
 }
 
-/// What stands where a batch may start.
+/// The result of reading the place where a batch may start.
 #[derive(Debug)]
 pub(super) enum Found {
-    /// A batch as it was sealed.
+    /// A valid batch.
     Batch {
         link: Link,
-        /// How many records are in it.
+        /// The number of its records.
         count: u32,
         /// The records, and zeros up to the sum.
         records: Bytes,
         /// The batch's sum.
         sum: u64,
-        /// Where the batch ends.
+        /// The offset at which the batch ends.
         end: usize,
     },
-    /// What changed after it was sealed.
+    /// A batch that was changed after it was sealed, with the reason.
     Changed(&'static str),
-    /// No header, or the start of one: no batch was written here, or its first sector was not.
+    /// No header, or only the start of one: either no batch was written here, or its first sector
+    /// was not written.
     Nothing,
-    /// A batch of which a part was never written.
+    /// A batch of which some part was never written.
     Torn {
-        /// Where it would end.
+        /// The offset at which the whole batch would end.
         end: usize,
     },
 }
 
-/// Judges what stands at `place` in the segment that is `image`.
+/// Reads the segment `image` at `place`, where a batch may start.
 pub(super) fn examine(image: &Bytes, place: Place) -> Found {
     let rest = image.get(place.offset..).unwrap_or_default();
     let Some(bytes) = rest.first_chunk() else {
@@ -127,8 +129,8 @@ pub(super) fn examine(image: &Bytes, place: Place) -> Found {
         return Found::Batch { link: header.link, count: header.records, records, sum, end };
     }
 
-    // Either the write ended early, or it left out sectors, which then read as zeros more than were
-    // sealed.
+    // Either the end of the batch was not written, or some of its sectors were not. These sectors
+    // read as zeros, so there are more zero sectors than the header counts.
     let extent = rest.get(..header.length).unwrap_or_default();
     if extent.last() == Some(&0) || blank_sectors(extent, place.offset) > header.blank {
         Found::Torn { end }
@@ -137,7 +139,8 @@ pub(super) fn examine(image: &Bytes, place: Place) -> Found {
     }
 }
 
-/// Tells whether a header stands at `place` or further on; what it heads is not looked at.
+/// Returns whether there is a valid header at `place` or after it. The rest of the batch is not
+/// checked.
 pub(super) fn has_header(image: &[u8], place: Place) -> bool {
     let rest = image.get(place.offset..).unwrap_or_default();
     let chunks = rest.as_chunks::<HEADER_BYTES>().0.iter();
@@ -145,8 +148,9 @@ pub(super) fn has_header(image: &[u8], place: Place) -> bool {
     chunks.zip(&mut places).any(|(bytes, place)| Header::decode(bytes, place).is_some())
 }
 
-/// Tells whether a header that was sealed for `place` stands further on: its write missed.
-pub(super) fn has_gone_astray(image: &[u8], place: Place) -> bool {
+/// Returns whether a header that was sealed for `place` is found after it: the disk wrote it to the
+/// wrong place.
+pub(super) fn is_misdirected(image: &[u8], place: Place) -> bool {
     let beyond = image.get(place.offset + ALIGNMENT..).unwrap_or_default();
     let mut chunks = beyond.as_chunks::<HEADER_BYTES>().0.iter();
     chunks.any(|bytes| Header::decode(bytes, place).is_some())
@@ -155,10 +159,10 @@ pub(super) fn has_gone_astray(image: &[u8], place: Place) -> bool {
 #[derive(Clone, Copy, Debug)]
 struct Header {
     link: Link,
-    /// From the header to the end of the sum.
+    /// The length of the batch, from its header to the end of its sum.
     length: usize,
     records: u32,
-    /// How many sectors within it are zero though they were written.
+    /// The number of sectors of the batch that were already zero when it was sealed.
     blank: u32,
 }
 
@@ -199,9 +203,9 @@ impl Header {
     }
 }
 
-/// Counts the sectors in `extent`, which starts at `offset`, that hold nothing but zeros.
+/// Counts the sectors in `extent`, which starts at `offset`, that hold only zeros.
 ///
-/// The ones that hold a part of the header or of the sum are never among them.
+/// Sectors with a part of the header or of the sum are never counted.
 fn blank_sectors(extent: &[u8], offset: usize) -> u32 {
     let until_sector = offset.next_multiple_of(SECTOR_BYTES) - offset;
     let within = extent.get(until_sector..extent.len() - SUM_BYTES).unwrap_or_default();
@@ -231,27 +235,27 @@ mod tests {
         (image, end)
     }
 
-    fn judge(image: &[u8]) -> Found {
+    fn examine_image(image: &[u8]) -> Found {
         examine(&Bytes::copy_from_slice(image), PLACE)
     }
 
-    // Goal: sectors that are zero on purpose are no hole, so that a change beside them is not taken
-    // for a tear.
+    // Goal: sectors that are zero on purpose do not count as missing, so a change next to them is
+    // not mistaken for a torn batch.
     // Method: flip every bit of a batch with such sectors.
     #[test]
-    fn a_change_beside_zeros_is_no_tear() {
+    fn changed_bit_next_to_zeros_is_no_torn_batch() {
         let (mut image, end) = sealed();
-        assert!(matches!(judge(&image), Found::Batch { .. }));
+        assert!(matches!(examine_image(&image), Found::Batch { .. }));
         for bit in PLACE.offset * 8..end * 8 {
             image[bit / 8] ^= 1 << (bit % 8);
-            assert!(matches!(judge(&image), Found::Changed(_)), "bit {bit}");
+            assert!(matches!(examine_image(&image), Found::Changed(_)), "bit {bit}");
             image[bit / 8] ^= 1 << (bit % 8);
         }
     }
 
     // Goal: a batch is valid at its own place only.
-    // Method: look at the same bytes as if they stood in another journal or segment, and move them
-    // within theirs.
+    // Method: read the same bytes as part of another journal or segment, and at other offsets of
+    // their own segment.
     #[test]
     fn a_batch_is_valid_at_its_own_place_only() {
         let (image, end) = sealed();
@@ -268,10 +272,10 @@ mod tests {
         }
     }
 
-    // Goal: a batch of which any sectors were not written is torn, unless they are zero anyway.
-    // Method: every set of its sectors.
+    // Goal: a batch with missing sectors counts as torn, unless these sectors are zero anyway.
+    // Method: remove every possible set of its sectors.
     #[test]
-    fn every_set_of_missing_sectors_is_a_tear() {
+    fn batch_with_missing_sectors_is_torn() {
         let (image, end) = sealed();
         let first = PLACE.offset / SECTOR_BYTES;
         let sectors = end.div_ceil(SECTOR_BYTES) - first;
@@ -281,7 +285,7 @@ mod tests {
                 let start = (first + sector) * SECTOR_BYTES;
                 torn[start..start + SECTOR_BYTES].fill(0);
             }
-            let found = judge(&torn);
+            let found = examine_image(&torn);
             match found {
                 Found::Batch { .. } => assert_eq!(torn, image),
                 Found::Nothing => assert_eq!(missing & 1, 1, "the header is missing"),

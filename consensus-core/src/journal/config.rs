@@ -1,15 +1,15 @@
-//! What a journal is built from, and the bounds it keeps.
+//! The configuration of a journal, and its limits.
 
 use super::{batch, segment};
-use crate::{identity::Mutant, mutants::Bugs};
+use crate::{identity::Mutant, mutation::Bugs};
 
-/// The shortest segment: one that is shorter would be mostly headers.
+/// The minimum length of a segment. A shorter one would consist mostly of headers.
 const SEGMENT_BYTES_MIN: usize = 4 << 10;
-/// The longest segment: recovery holds whole segments in memory, and lengths within one take four
-/// bytes.
+/// The maximum length of a segment. Recovery holds whole segments in memory, and lengths within a
+/// segment are stored in four bytes.
 pub(super) const SEGMENT_BYTES_MAX: usize = 1 << 30;
 
-/// The configuration of a journal. One that exists is valid.
+/// The configuration of a journal. It is always valid: [`Builder::build`] checks it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     segment_bytes: usize,
@@ -22,12 +22,13 @@ impl Config {
         Builder { config: Self::default() }
     }
 
-    /// Returns the length of a segment created from now on.
+    /// Returns the length of new segments.
     pub fn segment_bytes(&self) -> usize {
         self.segment_bytes
     }
 
-    /// Returns the length of the longest payload: with its headers it fills a segment of its own.
+    /// Returns the maximum length of a payload. With its headers, such a payload fills a whole
+    /// segment.
     pub fn payload_bytes_max(&self) -> usize {
         self.batch_bytes_max() - batch::OVERHEAD_BYTES - batch::RECORD_BYTES
     }
@@ -36,7 +37,7 @@ impl Config {
         self.bugs
     }
 
-    /// Returns the length of the longest batch: it fills a segment of its own.
+    /// Returns the maximum length of a batch, which fills a whole segment.
     pub(super) fn batch_bytes_max(&self) -> usize {
         self.segment_bytes - segment::HEADER_BYTES
     }
@@ -44,7 +45,8 @@ impl Config {
 
 impl Default for Config {
     fn default() -> Self {
-        // A new segment is rare at this length, and recovery still reads little that was released.
+        // With this length, new segments are rare, and recovery does not read many released
+        // records.
         Self { segment_bytes: 16 << 20, bugs: Bugs::default() }
     }
 }
@@ -56,16 +58,16 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Sets the length of segments created from now on. Default 16 MiB.
+    /// Sets the length of new segments. Default 16 MiB.
     ///
-    /// It bounds the longest record, and it is the grain in which space is given back.
+    /// It limits the length of a record. Disk space is freed in units of this length.
     #[must_use]
     pub fn segment_bytes(mut self, bytes: usize) -> Self {
         self.config.segment_bytes = bytes;
         self
     }
 
-    /// Puts a known bug back, for tests that must find it.
+    /// Enables a known bug again, for tests that must detect it.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn mutant(mut self, mutant: Mutant) -> Self {
@@ -73,7 +75,7 @@ impl Builder {
         self
     }
 
-    /// Finishes the configuration.
+    /// Builds the configuration.
     ///
     /// # Errors
     /// [`ConfigError`] with the rule that the values break.
@@ -89,20 +91,20 @@ impl Builder {
     }
 }
 
-/// Why values make no configuration.
+/// The reason why a configuration is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The segment does not end with a sector.
+    /// The length of a segment is not a multiple of the sector size.
     #[error("a segment of {bytes} bytes ends within a sector; set a multiple of 512")]
     BrokenSector {
-        /// As configured.
+        /// The configured length.
         bytes: usize,
     },
     /// The segment is too short or too long.
     #[error("a segment of {bytes} bytes is out of range; set 4 KiB to 1 GiB, 16 MiB is usual")]
     SegmentLength {
-        /// As configured.
+        /// The configured length.
         bytes: usize,
     },
 }

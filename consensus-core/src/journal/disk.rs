@@ -1,26 +1,27 @@
-//! What the journal and snapshots ask of a disk: a directory of named files, and nothing else in
-//! it.
+//! The disk operations that the journal and snapshots need: a directory of named files that holds
+//! no other files.
 
 use std::fmt;
 
 use bytes::Bytes;
 
-/// A directory of files, each of a length that is fixed when it is created, unless it is
+/// A directory of files. The length of a file is fixed when it is created, unless it is
 /// [appended](Disk::append) to.
 ///
-/// The journal relies on three promises. A sync that succeeds makes every earlier write to that
-/// file durable. A sector of 512 bytes holds, after a crash, either what stood in it before a write
-/// or what was written. And a file that was never written to reads as zeros.
+/// The journal relies on three guarantees. A successful sync makes every earlier write to that file
+/// durable. After a crash, each sector of 512 bytes holds either its old content or its new
+/// content. A file that was never written to reads as zeros.
 pub trait Disk {
-    /// Returns the names of all files, in any order; each survives a crash from then on.
+    /// Returns the names of all files, in any order. After this call, each of these names survives
+    /// a crash.
     ///
-    /// A name may still be on its way to the disk when its node was stopped and started again.
+    /// If only the process was restarted, a file name may not be durable yet before this call.
     ///
     /// # Errors
     /// [`DiskError::Failed`].
     fn list(&mut self) -> Result<Vec<String>, DiskError>;
 
-    /// Returns the whole of `file`.
+    /// Returns the whole content of `file`.
     ///
     /// # Errors
     /// [`DiskError::Failed`].
@@ -29,14 +30,14 @@ pub trait Disk {
     /// Returns `length` bytes of `file` from `offset` on.
     ///
     /// # Errors
-    /// [`DiskError::Failed`], also where the file ends before.
+    /// [`DiskError::Failed`], also when the file ends before.
     fn read_at(&mut self, file: &str, offset: u64, length: usize) -> Result<Bytes, DiskError>;
 
-    /// Creates `file` with `length` zeros in place of whatever had that name; durable when it
+    /// Creates `file` with `length` zeros; replaces a file of that name. It is durable when this
     /// returns.
     ///
-    /// The space is allocated, not promised: no later write to it finds the disk full, but on file
-    /// systems that copy what is written.
+    /// The space is allocated now, so no later write within the file finds the disk full, except on
+    /// copy-on-write file systems.
     ///
     /// # Errors
     /// [`DiskError::Full`] when there is no room for it, [`DiskError::Failed`] otherwise.
@@ -46,26 +47,26 @@ pub trait Disk {
     /// [`Disk::sync`].
     ///
     /// # Errors
-    /// [`DiskError::Full`] when there is no room, and then part of it may be there all the same;
+    /// [`DiskError::Full`] when there is no room; part of `bytes` may have been written.
     /// [`DiskError::Failed`] otherwise.
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
     /// Writes `bytes` at the end of `file`, which grows; durable after the next [`Disk::sync`].
     ///
     /// # Errors
-    /// [`DiskError::Full`] when there is no room, and then part of it may be there all the same;
+    /// [`DiskError::Full`] when there is no room; part of `bytes` may have been written.
     /// [`DiskError::Failed`] otherwise.
     fn append(&mut self, file: &str, bytes: &[u8]) -> Result<(), DiskError>;
 
     /// Makes every write to `file` durable.
     ///
     /// # Errors
-    /// [`DiskError::Full`] and [`DiskError::Failed`]; what was written since the last sync is then
-    /// lost or not, and cannot be told.
+    /// [`DiskError::Full`] and [`DiskError::Failed`]. The writes since the last sync may or may not
+    /// be lost then.
     fn sync(&mut self, file: &str) -> Result<(), DiskError>;
 
-    /// Gives `from` the name `to` in place of whatever had it, at once or not at all; durable when
-    /// it returns.
+    /// Renames `from` to `to` atomically; replaces a file of that name. It is durable when this
+    /// returns.
     ///
     /// # Errors
     /// [`DiskError::Failed`].
@@ -78,7 +79,7 @@ pub trait Disk {
     fn remove(&mut self, file: &str) -> Result<(), DiskError>;
 }
 
-/// Lets what points to a disk be one.
+/// Implements [`Disk`] for pointers to a disk.
 macro_rules! forward {
     ($($pointer:ty),+) => {
         $(impl<D: Disk + ?Sized> Disk for $pointer {
@@ -128,7 +129,7 @@ macro_rules! forward {
 
 forward!(&mut D, Box<D>);
 
-/// Which operation of a [`Disk`].
+/// An operation of a [`Disk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Operation {
     /// [`Disk::create`].
@@ -148,7 +149,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Tells whether the disk is another one afterwards.
+    /// Returns whether the operation can change the disk.
     pub(super) fn changes_something(self) -> bool {
         match self {
             Self::Create | Self::Remove | Self::Rename | Self::Sync | Self::Write => true,
@@ -171,21 +172,21 @@ impl fmt::Display for Operation {
     }
 }
 
-/// Why a disk did not do what it was asked.
+/// The reason why a disk operation failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DiskError {
-    /// There is no room for another file; nothing has changed.
+    /// The disk has no room for another file; nothing has changed.
     #[error("the disk is full")]
     Full,
-    /// The operating system refused, and what is on the disk is not known any more.
+    /// The operating system reported an error; the state of the disk is unknown.
     #[error("cannot {operation} {file}: {reason}")]
     Failed {
-        /// What was asked.
+        /// The operation that failed.
         operation: Operation,
-        /// The file it was asked for; the directory itself for [`Operation::List`].
+        /// The file of the operation; the directory itself for [`Operation::List`].
         file: String,
-        /// What the operating system said.
+        /// The error message of the operating system.
         reason: String,
     },
 }

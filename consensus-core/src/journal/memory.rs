@@ -1,5 +1,5 @@
 //! A disk in memory that can crash, fill up and fail: for tests, the simulator, and journals that
-//! need not last.
+//! need not survive the process.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,75 +7,76 @@ use bytes::Bytes;
 
 use super::{Disk, DiskError, Operation, segment::SECTOR_BYTES};
 
-/// Files in memory, of which only what was synced survives a [`crash`](Self::crash).
+/// Files in memory. Only synced writes survive a [`crash`](Self::crash).
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
     files: BTreeMap<String, File>,
     capacity: Option<u64>,
     failing: BTreeSet<Operation>,
-    /// The operation on existing files for which there is no room.
+    /// The operation that reports a full disk on existing files.
     full: Option<Operation>,
-    /// How many operations have changed something.
+    /// The number of operations that changed the disk.
     changes: u64,
-    /// The count of changes at which the node stops.
+    /// The value of `changes` at which all further changes fail, as if the node had stopped.
     stop: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
 struct File {
-    /// What a crash leaves.
+    /// The content after a crash.
     durable: Vec<u8>,
-    /// What is read.
+    /// The content that a read returns.
     current: Vec<u8>,
-    /// The sectors in which the two may differ, and which the next sync makes durable.
+    /// The sectors in which the two may differ. The next sync makes them durable.
     unsynced: BTreeSet<usize>,
 }
 
 impl MemoryDisk {
-    /// Makes an empty disk without a bound.
+    /// Creates an empty disk without a size limit.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Bounds the lengths of all files together; `None` for no bound. Files that are there stay.
+    /// Limits the total length of all files; `None` removes the limit. Existing files stay.
     pub fn set_capacity(&mut self, bytes: Option<u64>) {
         self.capacity = bytes;
     }
 
-    /// Leaves no room for writes or syncs of existing files, as on a file system that copies what is
-    /// written; `None` ends that. A write stores half of its bytes.
+    /// Makes writes or syncs of existing files report a full disk, as on a copy-on-write file
+    /// system; `None` ends this. Such a write stores half of its bytes.
     pub fn run_out_in(&mut self, operation: Option<Operation>) {
         self.full = operation;
     }
 
     /// Makes the next `operation` fail.
     ///
-    /// A sync that fails forgets what it had to write, as operating systems do: the next one
-    /// succeeds without it.
+    /// A failed sync forgets the writes that it should have made durable, as operating systems do:
+    /// the next sync succeeds without them.
     pub fn fail_next(&mut self, operation: Operation) {
         self.failing.insert(operation);
     }
 
-    /// Lets `changes` more operations change something, and fails those after them as if the node
-    /// had stopped.
+    /// Allows `changes` more operations that change the disk. Later ones fail, as if the node had
+    /// stopped.
     pub fn stop_after(&mut self, changes: u64) {
         self.stop = Some(self.changes.saturating_add(changes));
     }
 
-    /// Returns how many operations have changed something: all but lists and reads.
+    /// Returns the number of operations that changed the disk: all but lists and reads.
     pub fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Loses everything that was not synced.
+    /// Loses all writes that were not synced.
     pub fn crash(&mut self) {
         self.crash_keeping(|_, _| 0);
     }
 
-    /// Loses what was not synced but for what `kept` says; what was to fail or stop works again.
+    /// Loses writes that were not synced, except for the parts that `kept` selects. Ends the faults
+    /// set by [`fail_next`](Self::fail_next) and [`stop_after`](Self::stop_after).
     ///
-    /// It is asked for each unsynced sector, by file and offset, how many of the sector's 512 bytes
-    /// reached the disk.
+    /// `kept` is called for each unsynced sector, with its file and offset. It returns how many of
+    /// the sector's 512 bytes reached the disk.
     pub fn crash_keeping(&mut self, mut kept: impl FnMut(&str, u64) -> usize) {
         for (name, file) in &mut self.files {
             for sector in std::mem::take(&mut file.unsynced) {
@@ -86,33 +87,33 @@ impl MemoryDisk {
         self.restart();
     }
 
-    /// Loses nothing: the node was stopped and started, and the machine was not. What was to fail
-    /// works again.
+    /// Simulates a restart of the node without a crash of the machine: no write is lost. Ends the
+    /// faults set by [`fail_next`](Self::fail_next) and [`stop_after`](Self::stop_after).
     pub fn restart(&mut self) {
         self.failing.clear();
         self.stop = None;
     }
 
-    /// Returns what a read of `file` would.
+    /// Returns the content that a read of `file` would return.
     pub fn contents(&self, file: &str) -> Option<&[u8]> {
         self.files.get(file).map(|file| file.current.as_slice())
     }
 
-    /// Replaces or adds `file`, at once and durably: what bit rot, a lost write, or an operator
-    /// does.
+    /// Replaces or adds `file`, at once and durably. Simulates bit rot, a lost write, or a change
+    /// by an operator.
     pub fn replace(&mut self, file: &str, contents: Vec<u8>) {
         let unsynced = BTreeSet::new();
         let durable = contents.clone();
         self.files.insert(file.to_owned(), File { durable, current: contents, unsynced });
     }
 
-    /// Fails if `operation` is to fail, or `file` is not there.
+    /// Returns an error if `operation` is set to fail, or `file` does not exist.
     fn open(&mut self, operation: Operation, file: &str) -> Result<&mut File, DiskError> {
         self.start(operation, file)?;
         self.files.get_mut(file).ok_or_else(|| failed(operation, file, "there is no such file"))
     }
 
-    /// Fails if files of `bytes` altogether do not fit.
+    /// Returns an error if the disk is too small for `bytes` bytes in total.
     fn check_room(&self, bytes: u64) -> Result<(), DiskError> {
         let is_full = self.capacity.is_some_and(|capacity| bytes > capacity);
         if is_full { Err(DiskError::Full) } else { Ok(()) }
@@ -193,7 +194,7 @@ impl Disk for MemoryDisk {
     }
 
     fn append(&mut self, file: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        // An append is a write to those who count and fail them.
+        // Injected faults and the count of changes treat an append as a write.
         self.open(Operation::Write, file)?;
         let used: u64 = self.files.values().map(|file| file.current.len() as u64).sum();
         self.check_room(used + bytes.len() as u64)?;
@@ -250,9 +251,9 @@ mod tests {
         disk
     }
 
-    // Goal: a crash loses what was not synced, whole or in part, and nothing else.
+    // Goal: a crash loses only writes that were not synced, whole or in part.
     #[test]
-    fn a_crash_loses_what_was_not_synced() {
+    fn crash_loses_unsynced_writes() {
         let mut disk = disk();
         disk.write("file", 0, &[1; 600]).expect("it is there");
         disk.sync("file").expect("it is there");
@@ -263,10 +264,9 @@ mod tests {
         assert_eq!(disk.contents("file"), Some(&expected[..]));
     }
 
-    // Goal: a sync that failed takes with it what it had to write, and the next one does not bring
-    // it back.
+    // Goal: a failed sync loses its writes, and the next sync does not restore them.
     #[test]
-    fn a_failed_sync_forgets() {
+    fn failed_sync_loses_its_writes() {
         let mut disk = disk();
         disk.write("file", 0, &[1]).expect("it is there");
         disk.fail_next(Operation::Sync);
@@ -276,9 +276,9 @@ mod tests {
         assert_eq!(disk.contents("file"), Some(&[0; 1_024][..]));
     }
 
-    // Goal: a file that does not fit is not created, and one in its own place does.
+    // Goal: a file that does not fit is not created. The space of a replaced file is not counted.
     #[test]
-    fn capacity_bounds_all_files_together() {
+    fn capacity_limits_the_total_length_of_files() {
         let mut disk = disk();
         disk.set_capacity(Some(1_500));
         assert_eq!(disk.create("other", 1_000), Err(DiskError::Full));

@@ -1,16 +1,16 @@
 //! The node's one write-ahead journal, for all groups and protocols, over a [`Disk`].
 //!
-//! Records are staged by [`append`](Journal::append) and become durable together at
-//! [`commit`](Journal::commit), as one batch: one write, one sync, whatever groups they belong to.
-//! The journal never interprets a record, never changes one, and reads them only when it is
-//! [opened](Journal::open). Space is given back by the segment, once every record in it was
+//! [`append`](Journal::append) stages records. [`commit`](Journal::commit) makes all staged records
+//! durable as one batch, with one write and one sync, whichever groups they belong to. The journal
+//! never interprets or changes a record. It reads records only when it is [opened](Journal::open).
+//! It frees disk space by whole segments: a segment is removed when all its records were
 //! [released](Journal::release).
 //!
 //! # Layout
 //!
-//! The journal is a row of segments: files with consecutive numbers as names, each of a length that
-//! is fixed when it is created. A segment is a header and then batches; what was never written to
-//! reads as zeros. Integers are little-endian.
+//! The journal is a sequence of segments: files with consecutive numbers as names. The length of a
+//! segment is fixed when it is created. A segment is a header followed by batches; space that was
+//! never written reads as zeros. Integers are little-endian.
 //!
 //! ```text
 //! segment    0  header
@@ -41,35 +41,36 @@
 //!           20  payload
 //! ```
 //!
-//! A batch is never continued in another segment, and its header lies in one sector. Its sums hold
-//! in its journal, at its place, and after the batch that it was written after: one that was
-//! written elsewhere, or stood here once, is not valid. The last byte of a sum is never zero, not
-//! even with a bit flipped.
+//! A batch never spans two segments, and its header never spans two sectors. The checksums ("sums")
+//! of a batch are valid only in its journal, at its offset, and after the batch that it was written
+//! after. So a batch that was written to another place, or that an older write left behind, is not
+//! valid. The last byte of a sum is never zero, not even with one bit flipped.
 //!
 //! # Torn or changed
 //!
-//! What a crash cut short was never confirmed, and is cut. What changed after it was written may
-//! have been confirmed, and a quorum may count on it: a node that dropped it would forget its vote
-//! or an entry, and committed commands could be lost. Both fail their checksum. Three rules tell
-//! them apart:
+//! A batch that a crash cut short ("torn") was never confirmed, and recovery removes it. A batch
+//! that changed after it was written may have been confirmed, and a quorum may rely on it: if the
+//! node dropped it, the node would forget its vote or an entry, and committed commands could be
+//! lost. In both cases the checksum does not match. These rules tell the two cases apart:
 //!
-//! * A batch is written when the one before it is durable, and a segment is begun when the one
-//!   before it is. So only the very last batch can be torn: what does not match and is followed by
-//!   a header, was changed.
-//! * Space is zero before it is written to. So a torn batch has a hole of zeros: its end, where the
-//!   last byte of its sum is zero, or a sector within it. Sectors that were zero when the batch was
-//!   sealed are counted in its header as blank; a hole makes them more.
-//! * A header that was sealed for the place where the last batch ought to be, and stands further
-//!   on, was written there by a disk that missed: [`JournalError::Corrupt`].
-//! * A last batch without a hole that does not match was changed: [`JournalError::Corrupt`].
+//! * A batch is written only after the previous batch is durable, and a segment is created only
+//!   after the previous segment is durable. So only the very last batch can be torn. If a batch
+//!   does not match its sum and another header follows, the batch was changed.
+//! * Space is zero before it is written. So a torn batch has a hole of zeros: either its end, where
+//!   the last byte of its sum is zero, or a sector within it. The header counts the sectors that
+//!   were already zero when the batch was sealed ("blank sectors"); a hole increases that number.
+//! * If a header that was sealed for the offset of the next batch is found at a later offset, the
+//!   disk wrote it to the wrong place: [`JournalError::Corrupt`].
+//! * If the last batch does not match its sum and has no hole, it was changed:
+//!   [`JournalError::Corrupt`].
 //!
-//! * A segment gets its name when its length and its header are durable. A last one that lacks
-//!   either was shortened: [`JournalError::Shortened`].
+//! * A segment gets its name only after its length and its header are durable. If the last segment
+//!   lacks either, it was shortened: [`JournalError::Shortened`].
 //!
-//! Two kinds of damage look like a tear and cannot be told from one: a sector of the very last
-//! batch that turned to zeros, and a last segment that was removed. Peers notice the latter, since
-//! they know how far the journal was ([`identity`](crate::identity)); and a node that notes that
-//! there is a first segment notices that all are gone.
+//! Two kinds of damage cannot be told from a torn batch: a sector of the very last batch that
+//! turned to zeros, and a last segment that was removed. Peers detect the removed segment, because
+//! they know how many batches the journal had ([`identity`](crate::identity)). A node that
+//! remembers that its first segment was created can detect that all segments were removed.
 
 mod batch;
 mod config;
@@ -100,8 +101,8 @@ use self::{
 };
 use crate::process::{GroupId, Token};
 
-/// Which journal it is: the incarnation of its node, so that no other node's segments, nor an old
-/// self's, pass.
+/// The identity of a journal, which is the incarnation of its node. It prevents a journal from
+/// accepting segments of another node, or of an earlier incarnation of the same node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JournalId(pub u128);
 
@@ -117,16 +118,16 @@ impl fmt::Debug for JournalId {
     }
 }
 
-/// What a journal tells operators.
+/// Statistics of a journal, for operators.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// How many segments there are.
+    /// The number of segments.
     pub segments: usize,
-    /// How many batches were made durable since the journal was opened.
+    /// The number of batches made durable since the journal was opened.
     pub batches: u64,
-    /// How many bytes they have.
+    /// The number of bytes in these batches.
     pub bytes: u64,
-    /// How many records were in them.
+    /// The number of records in these batches.
     pub records: u64,
 }
 
@@ -153,23 +154,23 @@ pub struct Journal<D> {
     config: Config,
     staging: Staging,
     retention: Retention,
-    /// The segment that batches go to; `None` until the first commit of all.
+    /// The segment to which batches are written; `None` until the first commit of the journal.
     tail: Option<Tail>,
     next_segment: u64,
     link: Link,
     stats: Stats,
-    /// Why nothing is written any more.
+    /// The disk error after which the journal refuses all further writes.
     failure: Option<DiskError>,
 }
 
 impl<D: Disk> Journal<D> {
-    /// Opens the journal `id` on `disk`, and returns what it holds.
+    /// Opens the journal `id` on `disk`, and returns its records.
     ///
-    /// All of it is read and verified. An end that was never finished is cut; nothing else is ever
+    /// The whole journal is read and verified. A torn batch at its end is removed; nothing else is
     /// changed.
     ///
     /// # Errors
-    /// [`JournalError`], when `disk` holds anything but what this journal wrote, or fails.
+    /// [`JournalError`], when `disk` fails, or holds anything that this journal did not write.
     pub fn open(
         mut disk: D,
         id: JournalId,
@@ -187,7 +188,8 @@ impl<D: Disk> Journal<D> {
 
     /// Stages a record, to become durable at the next [`commit`](Self::commit).
     ///
-    /// Staging has no bound of its own: whoever appends must stop after [`JournalError::Full`].
+    /// The journal does not limit the number of staged records: the caller must stop appending
+    /// after [`JournalError::Full`].
     ///
     /// # Errors
     /// [`JournalError::TooLarge`], or [`JournalError::Failed`] if the disk failed before; nothing
@@ -219,20 +221,21 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Makes everything staged durable; when it returns, all of it is.
+    /// Makes all staged records durable before it returns.
     ///
-    /// That takes one write and one sync, and the same again for each segment that has to be begun.
-    /// With nothing staged it does nothing. Segments whose records were all released are removed.
+    /// This takes one write and one sync, and again one of each for every segment that must be
+    /// created. With nothing staged it does nothing. Segments whose records were all released are
+    /// removed.
     ///
     /// # Errors
-    /// [`JournalError::Full`] when there is no room, mostly for a segment that has to be begun:
-    /// everything stays staged, and a later commit makes it durable in the same order.
-    /// [`JournalError::Failed`] when the disk failed: what was staged is durable or not, nobody can
-    /// tell, and the journal takes nothing more.
+    /// [`JournalError::Full`] when the disk has no room, usually for a new segment: all records
+    /// stay staged, and a later commit makes them durable in the same order.
+    /// [`JournalError::Failed`] when the disk failed: the staged records may or may not be durable,
+    /// and the journal refuses all further calls.
     pub fn commit(&mut self) -> Result<(), JournalError> {
         self.check()?;
         while let Some(batch) = self.staging.first() {
-            if batch.fresh {
+            if batch.starts_segment {
                 self.begin_segment()?;
             }
             self.write(batch)?;
@@ -240,11 +243,11 @@ impl<D: Disk> Journal<D> {
         self.remove_released()
     }
 
-    /// Lets the records of `group` before `before` go.
+    /// Releases the records of `group` before `before`: the journal may remove them.
     ///
-    /// Where the record `before` is only staged, as one that replaces the older ones may be, it
-    /// takes effect once that is durable. It is forgotten when the journal is closed: records that
-    /// are still there come back at the next [`open`](Self::open), and are to be released again.
+    /// If the record `before` exists but is only staged, the release takes effect once that record
+    /// is durable, because it may replace the older ones. Releases are not stored: records that are
+    /// still on the disk are returned by the next [`open`](Self::open), and must be released again.
     ///
     /// # Errors
     /// [`JournalError::Failed`].
@@ -254,9 +257,9 @@ impl<D: Disk> Journal<D> {
         self.remove_released()
     }
 
-    /// Returns the oldest segment and the groups that need it, if there are more than
-    /// `segments_max` that are complete: a group that is asked for little may hold up the space of
-    /// all others.
+    /// Returns the oldest complete segment and the groups that still need it, if there are more
+    /// than `segments_max` complete segments. A group with few requests may prevent the removal of
+    /// segments that all other groups have released.
     pub fn holders(&self, segments_max: usize) -> Option<(u64, Vec<GroupId>)> {
         if self.retention.closed() <= segments_max {
             return None;
@@ -264,46 +267,47 @@ impl<D: Disk> Journal<D> {
         self.retention.holders()
     }
 
-    /// Tells how many records are staged.
+    /// Returns the number of staged records.
     pub fn staged(&self) -> usize {
         self.staging.len()
     }
 
-    /// Tells how many bytes are staged.
+    /// Returns the number of staged bytes.
     pub fn staged_bytes(&self) -> usize {
         self.staging.bytes()
     }
 
-    /// Returns how many batches are durable of all that were ever written, before this journal was
-    /// opened too.
+    /// Returns the number of durable batches since the journal was first created, including those
+    /// from before this [`open`](Self::open).
     ///
-    /// It never decreases on one disk, so a disk that shows fewer than before is an older copy.
+    /// The number never decreases on one disk. A disk with a lower number than before is an older
+    /// copy.
     pub fn durable_batches(&self) -> u64 {
         self.link.number - 1
     }
 
-    /// Returns what operators want to know.
+    /// Returns statistics for operators.
     pub fn stats(&self) -> Stats {
         let segments = self.retention.closed() + usize::from(self.tail.is_some());
         Stats { segments, ..self.stats }
     }
 
-    /// Returns the disk; whoever changes the journal's files through it breaks the journal.
+    /// Returns the disk. A caller that changes the journal's files through it damages the journal.
     pub fn disk_mut(&mut self) -> &mut D {
         &mut self.disk
     }
 
-    /// Closes the journal; what is staged is lost.
+    /// Closes the journal and returns its disk. Staged records are lost.
     pub fn into_disk(self) -> D {
         self.disk
     }
 
-    /// Begins the next segment, after which the present one is complete.
+    /// Creates the next segment; the current one is then complete.
     fn begin_segment(&mut self) -> Result<(), JournalError> {
         let (number, length) = (self.next_segment, self.config.segment_bytes());
         let header = Header { journal: self.id, number, length, first: self.link };
         let installed = segment::install(&mut self.disk, number, length, &header.encode());
-        installed.map_err(|error| self.judge(error))?;
+        installed.map_err(|error| self.on_disk_error(error))?;
 
         let file = segment::name(number);
         let tail = Tail { number, file, length, offset: segment::HEADER_BYTES };
@@ -314,21 +318,21 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Writes the first staged batch, which is `batch`, to the present segment.
+    /// Writes the first staged batch, which is `batch`, to the current segment.
     fn write(&mut self, batch: Planned) -> Result<(), JournalError> {
-        // The first batch of a journal is fresh, and a fresh one begins a segment.
-        let tail = self.tail.as_mut().expect("a batch is written to a segment that was begun");
+        // The first batch of a journal starts a segment, which is created before.
+        let tail = self.tail.as_mut().expect("a segment exists before a batch is written");
         let extent = self.staging.first_extent();
-        assert!(extent.len() <= tail.room(), "a batch is staged for the segment it fits in");
+        assert!(extent.len() <= tail.room(), "a staged batch fits into its segment");
 
         let place = Place { journal: self.id, segment: tail.number, offset: tail.offset };
         let sum = batch::seal(extent, place, self.link, batch.records);
         let bytes = extent.len();
         let written = self.disk.write(&tail.file, tail.offset as u64, extent);
         if let Err(error) = written.and_then(|()| self.disk.sync(&tail.file)) {
-            // Where a file system copies what is written, preallocated space can run out, too. The
-            // same bytes are written again, so that what is there by then is whole or torn.
-            return Err(self.judge(error));
+            // On copy-on-write file systems, even preallocated space can run out. The next commit
+            // writes the same bytes again, so that the batch on the disk is always whole or torn.
+            return Err(self.on_disk_error(error));
         }
 
         tail.offset += bytes;
@@ -343,27 +347,28 @@ impl<D: Disk> Journal<D> {
     }
 
     fn remove_released(&mut self) -> Result<(), JournalError> {
-        // Removed, not used again: old batches then never stand where new ones are looked for.
+        // Segments are removed and never reused, so that no old batch is found where a new one is
+        // expected.
         while let Some(number) = self.retention.pop_released() {
             self.disk.remove(&segment::name(number)).map_err(|error| self.fail(error))?;
         }
         Ok(())
     }
 
-    /// Fails if the disk did.
+    /// Returns the disk error if the disk has failed.
     fn check(&self) -> Result<(), JournalError> {
         self.failure.clone().map_or(Ok(()), |failure| Err(JournalError::Failed(failure)))
     }
 
-    /// Takes note of `error` unless the operation can be repeated.
-    fn judge(&mut self, error: DiskError) -> JournalError {
+    /// Records `error` as final, unless the disk was only full: then the operation can be repeated.
+    fn on_disk_error(&mut self, error: DiskError) -> JournalError {
         match error {
             DiskError::Full => JournalError::Full,
             DiskError::Failed { .. } => self.fail(error),
         }
     }
 
-    /// Takes note that the disk failed: nothing is written after that.
+    /// Records that the disk failed: the journal writes nothing after that.
     fn fail(&mut self, error: DiskError) -> JournalError {
         self.failure = Some(error.clone());
         JournalError::Failed(error)

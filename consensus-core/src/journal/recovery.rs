@@ -1,4 +1,5 @@
-//! Reading a journal back: what is verified, what is refused, and what is cut.
+//! Recovery of a journal when it is opened: verifies it, refuses changed data, and removes a torn
+//! batch.
 
 use std::collections::BTreeMap;
 
@@ -13,30 +14,31 @@ use super::{
 };
 use crate::{
     identity::Mutant,
-    mutants::Bugs,
+    mutation::Bugs,
     process::{GroupId, Token},
 };
 
-/// What a journal held when it was opened.
+/// The records of a journal when it was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// The records of each group, oldest first, with consecutive tokens. Each is a slice of its
     /// segment.
     pub records: BTreeMap<GroupId, Vec<(Token, Bytes)>>,
-    /// What was removed because it was never finished.
+    /// The torn batch that was removed, if there was one.
     pub cut: Option<Cut>,
 }
 
-/// The end of the journal that belonged to no whole batch: a commit that was never confirmed.
+/// The removed end of the journal: a batch that was not whole, and so belonged to a commit that was
+/// never confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     /// The segment.
     pub file: String,
-    /// From where on it was emptied.
+    /// The offset from which on the segment was filled with zeros.
     pub offset: u64,
 }
 
-/// The segment that the next batch goes to if it has room.
+/// The newest segment. The next batch is written to it if it has room.
 #[derive(Clone, Debug)]
 pub(super) struct Tail {
     pub(super) number: u64,
@@ -47,24 +49,24 @@ pub(super) struct Tail {
 }
 
 impl Tail {
-    /// Returns how long a batch may be.
+    /// Returns the maximum length of the next batch.
     pub(super) fn room(&self) -> usize {
         self.length - self.offset
     }
 }
 
-/// All that a journal knows besides its disk.
+/// The state of a journal after recovery.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) retention: Retention,
     pub(super) tail: Option<Tail>,
-    /// The next segment to be created.
+    /// The number of the next segment to be created.
     pub(super) next_segment: u64,
-    /// The next batch.
+    /// The link of the next batch.
     pub(super) link: Link,
 }
 
-/// Verifies all that is on `disk`, cuts what was never finished, and returns the rest.
+/// Verifies the whole journal on `disk`, removes a torn batch at its end, and returns the rest.
 pub(super) fn recover<D: Disk>(
     disk: &mut D,
     journal: JournalId,
@@ -77,14 +79,14 @@ pub(super) fn recover<D: Disk>(
         reader.read(*number, bytes, Some(number) == numbers.last())?;
     }
 
-    // Nothing is changed before all is verified.
+    // The disk is changed only after everything is verified.
     for file in &leftovers {
         disk.remove(file)?;
     }
     let mut cut = None;
     if let Some(last) = &reader.last {
-        confirm(disk, last)?;
-        if clear(disk, last)? {
+        rewrite_last_batch(disk, last)?;
+        if clear_after_last_batch(disk, last)? {
             cut = Some(Cut { file: last.file.clone(), offset: last.end as u64 });
         }
     }
@@ -99,7 +101,8 @@ pub(super) fn recover<D: Disk>(
     Ok((state, Recovered { records: reader.records, cut }))
 }
 
-/// Returns the numbers of the segments in order, and the files that never became segments.
+/// Returns the numbers of the segments in order, and the files of segments that were never
+/// finished.
 fn list<D: Disk>(disk: &mut D) -> Result<(Vec<u64>, Vec<String>), JournalError> {
     let files = disk.list()?;
     let mut numbers: Vec<u64> = files.iter().filter_map(|file| segment::number(file)).collect();
@@ -118,9 +121,9 @@ struct Segment {
     number: u64,
     file: String,
     bytes: Bytes,
-    /// Where its last whole batch starts; its end if it has none.
+    /// The offset at which its last whole batch starts; the end of the header if it has no batch.
     last_batch: usize,
-    /// Where its last whole batch ends.
+    /// The offset at which its last whole batch ends.
     end: usize,
 }
 
@@ -140,9 +143,9 @@ struct Reader {
     journal: JournalId,
     records: BTreeMap<GroupId, Vec<(Token, Bytes)>>,
     retention: Retention,
-    /// The segment that was read last.
+    /// The previous segment.
     last: Option<Segment>,
-    /// The batch that must come next.
+    /// The expected link of the next batch.
     link: Link,
     bugs: Bugs<Mutant>,
 }
@@ -159,10 +162,10 @@ impl Reader {
         }
     }
 
-    /// Reads the segment that follows; only the last of all may have an end that was never written.
+    /// Reads the next segment. Only the last segment may end with a torn batch.
     ///
-    /// Each has its length and its header before it gets its name: whatever lacks them was
-    /// shortened.
+    /// A segment gets its name after its length and its header are durable. So a segment that lacks
+    /// either was shortened.
     fn read(&mut self, number: u64, bytes: Bytes, is_last: bool) -> Result<(), JournalError> {
         let file = segment::name(number);
         let corrupt = |offset: usize, reason| {
@@ -205,7 +208,7 @@ impl Reader {
             match batch::examine(&segment.bytes, place) {
                 Found::Batch { link, count, records, sum, end } => {
                     if link != self.link {
-                        return Err(segment.corrupt("a batch is not the one that comes next"));
+                        return Err(segment.corrupt("a batch does not follow the previous one"));
                     }
                     self.read_records(segment, records, count)?;
                     self.link = link.after(sum);
@@ -216,7 +219,7 @@ impl Reader {
                 Found::Changed(reason) => return Err(segment.corrupt(reason)),
                 Found::Torn { end } => {
                     let beyond = segment.bytes.get(end..).unwrap_or_default();
-                    if !is_last || !segment::written(beyond).is_empty() {
+                    if !is_last || !segment::without_trailing_zeros(beyond).is_empty() {
                         return Err(segment.corrupt("a batch has gaps, and others follow"));
                     }
                     return Ok(());
@@ -225,13 +228,13 @@ impl Reader {
             }
         }
 
-        // What was sealed for this place and stands elsewhere was written, and may have been
-        // confirmed.
-        if batch::has_gone_astray(&segment.bytes, place) {
+        // A batch that was sealed for this place but is found elsewhere was written, and may have
+        // been confirmed.
+        if batch::is_misdirected(&segment.bytes, place) {
             return Err(segment.corrupt("the batch that belongs here was written elsewhere"));
         }
-        // A batch is written when the one before it is durable: one that follows proves that
-        // something was here.
+        // A batch is written only after the previous one is durable. So a later batch proves that
+        // there was one here.
         place.offset += batch::HEADER_BYTES;
         if batch::has_header(&segment.bytes, place) {
             return Err(segment.corrupt("a batch is missing, and others follow"));
@@ -276,13 +279,13 @@ fn not_consecutive(
     }
 }
 
-/// Makes the last whole batch durable, which it need not be if its node was stopped between write
+/// Makes the last whole batch durable. It may not be durable if the node was stopped between write
 /// and sync.
 ///
-/// It may have been read from the operating system's cache, and after a failed sync it may never
-/// leave it. So it is written again; a write that repeats what is there can tear nothing. The
-/// batches before it were synced.
-fn confirm<D: Disk>(disk: &mut D, segment: &Segment) -> Result<(), DiskError> {
+/// The batch may have been read from the operating system's cache, and after a failed sync the
+/// cache may never be written to the disk. So the batch is written again. This cannot tear it,
+/// because the same bytes are written. Earlier batches were synced.
+fn rewrite_last_batch<D: Disk>(disk: &mut D, segment: &Segment) -> Result<(), DiskError> {
     let batch = segment.bytes.get(segment.last_batch..segment.end).unwrap_or_default();
     if batch.is_empty() {
         return Ok(());
@@ -291,25 +294,25 @@ fn confirm<D: Disk>(disk: &mut D, segment: &Segment) -> Result<(), DiskError> {
     disk.sync(&segment.file)
 }
 
-/// Makes everything after the last whole batch zero; returns whether it was not.
+/// Fills the space after the last whole batch with zeros; returns whether it held anything else.
 ///
-/// A crash at any point leaves what will be cleared again.
-fn clear<D: Disk>(disk: &mut D, segment: &Segment) -> Result<bool, DiskError> {
+/// After a crash during this function, the next recovery clears the space again.
+fn clear_after_last_batch<D: Disk>(disk: &mut D, segment: &Segment) -> Result<bool, DiskError> {
     let (_, beyond) = segment.bytes.split_at(segment.end);
-    let dirt = segment::written(beyond).len();
-    if dirt == 0 {
+    let length = segment::without_trailing_zeros(beyond).len();
+    if length == 0 {
         return Ok(false);
     }
 
-    // The end of a header goes first: without it the batch stays unfinished, whatever part of it
-    // goes next.
+    // The end of a header is cleared first. Without it the batch counts as torn, whichever other
+    // parts of it a crash leaves.
     if let Some((header, _)) = beyond.split_first_chunk::<{ batch::HEADER_BYTES }>()
         && header.last() != Some(&0)
     {
         disk.write(&segment.file, (segment.end + header.len() - 1) as u64, &[0])?;
         disk.sync(&segment.file)?;
     }
-    disk.write(&segment.file, segment.end as u64, &vec![0; dirt])?;
+    disk.write(&segment.file, segment.end as u64, &vec![0; length])?;
     disk.sync(&segment.file)?;
     Ok(true)
 }

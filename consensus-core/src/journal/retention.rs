@@ -1,84 +1,89 @@
-//! Which records are still needed, and so which segments are.
+//! Tracks which records are still needed, and so which segments can be removed.
 //!
-//! Segments go from the oldest on, so that what is left is always an unbroken end of what was
-//! written: each group's records stay consecutive, whichever of them are gone.
+//! Segments are removed in order, oldest first. So the remaining records of each group are always
+//! consecutive.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::process::{GroupId, Token};
 
-/// How far a group has come; all tokens are those of the first record beyond.
+/// The progress of a group. Each token is that of the first record that has not reached the state.
 #[derive(Clone, Copy, Debug)]
 struct Progress {
-    /// Appended, durable or not.
+    /// Records before this one were appended; they may be only staged.
     appended: Token,
     durable: Token,
-    /// Released in so far as it may be acted upon.
+    /// Records before this one were released, and their segments may be removed.
     released: Token,
-    /// Released by a record that may not be durable yet.
-    asked: Token,
+    /// Records before this one were released by the caller, but the record that replaces them may
+    /// not be durable yet.
+    release_requested: Token,
 }
 
 impl Progress {
-    /// Lets a release take effect unless the record that it names, which replaces the older ones,
-    /// may yet be lost.
-    fn settle(&mut self) -> bool {
-        let named_is_staged = self.durable <= self.asked && self.asked < self.appended;
-        let settles = !named_is_staged && self.released < self.asked;
-        if settles {
-            self.released = self.asked;
+    /// Lets a release take effect, unless the record that it names is only staged: that record
+    /// replaces the older ones, and may still be lost. Returns whether it took effect.
+    fn apply_release(&mut self) -> bool {
+        let named_is_staged =
+            self.durable <= self.release_requested && self.release_requested < self.appended;
+        let applies = !named_is_staged && self.released < self.release_requested;
+        if applies {
+            self.released = self.release_requested;
         }
-        settles
+        applies
     }
 }
 
-/// A segment that nothing is written to any more.
+/// A segment to which no batch is written any more.
 #[derive(Debug)]
 struct Closed {
     number: u64,
-    /// How far each group had come when it was closed.
+    /// For each group, the first record after this segment.
     ends: Vec<(GroupId, Token)>,
 }
 
-/// The progress of all groups, and the segments before the present one.
+/// The progress of all groups, and the segments before the current one.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     groups: BTreeMap<GroupId, Progress>,
     closed: VecDeque<Closed>,
-    /// Whether a release took effect since the segments were last looked at.
+    /// Whether a release took effect since the last search for segments to remove.
     changed: bool,
 }
 
 impl Retention {
-    /// Returns the token that the next record of `group` must have; `None` if any will do.
+    /// Returns the token that the next record of `group` must have; `None` if any token is allowed.
     pub(super) fn expected(&self, group: GroupId) -> Option<Token> {
         self.groups.get(&group).map(|progress| progress.appended)
     }
 
-    /// Notes that a record is staged.
+    /// Records that a record is staged.
     pub(super) fn append(&mut self, group: GroupId, token: Token) {
         let next = after(token);
-        let fresh = Progress { appended: next, durable: token, released: token, asked: token };
+        let fresh =
+            Progress { appended: next, durable: token, released: token, release_requested: token };
         self.groups.entry(group).or_insert(fresh).appended = next;
     }
 
-    /// Notes that a record is durable.
+    /// Records that a record is durable.
     pub(super) fn persist(&mut self, group: GroupId, token: Token) {
         if let Some(progress) = self.groups.get_mut(&group) {
             progress.durable = after(token);
-            self.changed |= progress.settle();
+            self.changed |= progress.apply_release();
         }
     }
 
-    /// Notes that the records of `group` before `before` are not needed any more.
+    /// Records that the records of `group` before `before` are not needed any more.
     pub(super) fn release(&mut self, group: GroupId, before: Token) {
         if let Some(progress) = self.groups.get_mut(&group) {
-            progress.asked = progress.asked.max(before.min(progress.appended));
-            self.changed |= progress.settle();
+            progress.release_requested =
+                progress.release_requested.max(before.min(progress.appended));
+            self.changed |= progress.apply_release();
         }
     }
 
-    /// Notes that segment `number` is complete, and holds nothing beyond what is durable now.
+    /// Records that segment `number` is complete: it holds no records after those that are durable
+    /// at this time.
     pub(super) fn close(&mut self, number: u64) {
         let ends = self.groups.iter().map(|(group, progress)| (*group, progress.durable)).collect();
         self.closed.push_back(Closed { number, ends });
@@ -112,13 +117,13 @@ impl Retention {
         Some((oldest.number, holders.collect()))
     }
 
-    /// Returns how many segments there are besides the present one.
+    /// Returns the number of segments besides the current one.
     pub(super) fn closed(&self) -> usize {
         self.closed.len()
     }
 }
 
-/// Returns the token after `token`, which saturates: damaged bytes may name any token.
+/// Returns the token after `token`. It saturates, because damaged bytes may contain any token.
 fn after(token: Token) -> Token {
     Token(token.0.saturating_add(1))
 }

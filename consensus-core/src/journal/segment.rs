@@ -9,14 +9,14 @@ use super::{
     sum::{Place, SUM_BYTES},
 };
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes either wholly or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
 /// The header has a sector of its own, which is never written again.
 pub(super) const HEADER_BYTES: usize = SECTOR_BYTES;
-/// What a segment starts with; without a zero, so that its start is never taken for space not
-/// written to.
+/// The first bytes of a segment. None of them is zero, so that the start of a header is never
+/// mistaken for unwritten space.
 const MAGIC: [u8; 8] = *b"rjournal";
-/// The version of the format. Magic, version and sum keep their places in every version.
+/// The version of the format. Magic, version and sum have the same offsets in every version.
 const VERSION: u32 = 1;
 
 const SUFFIX: &str = ".journal";
@@ -27,27 +27,28 @@ pub(super) fn name(number: u64) -> String {
     format!("{number:016x}{SUFFIX}")
 }
 
-/// Returns the name under which segment `number` is written before it gets its own.
+/// Returns the name of segment `number` while it is being created.
 pub(super) fn unfinished_name(number: u64) -> String {
     format!("{number:016x}{UNFINISHED_SUFFIX}")
 }
 
-/// Tells whether `file` is a segment that was being written when its node stopped.
+/// Returns whether `file` is a segment whose creation was not finished.
 pub(super) fn is_unfinished_name(file: &str) -> bool {
     file.ends_with(UNFINISHED_SUFFIX)
 }
 
-/// Returns the number of the segment called `file`; `None` if no segment is called that.
+/// Returns the number of the segment with the name `file`; `None` if that is not the name of a
+/// segment.
 pub(super) fn number(file: &str) -> Option<u64> {
     let number = u64::from_str_radix(file.strip_suffix(SUFFIX)?, 16).ok()?;
     (name(number) == file).then_some(number)
 }
 
-/// Puts a segment of `length` bytes that starts with `content` in the place of segment `number`, if
-/// there is one.
+/// Creates segment `number` with `length` bytes that start with `content`; replaces an existing
+/// one.
 ///
-/// It gets its name last, when all of it is durable: no crash leaves half a segment under that
-/// name, or none.
+/// The file gets its name last, when all of it is durable. So after a crash, a file with that name
+/// is always a whole segment.
 pub(super) fn install<D: Disk>(
     disk: &mut D,
     number: u64,
@@ -61,19 +62,19 @@ pub(super) fn install<D: Disk>(
     disk.rename(&unfinished, &name(number))
 }
 
-/// What a segment says of itself.
+/// The header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) journal: JournalId,
     pub(super) number: u64,
     /// The length of the file.
     pub(super) length: usize,
-    /// The number of the segment's first batch, and the sum of the one before it.
+    /// The link of the segment's first batch: its number, and the sum of the batch before it.
     pub(super) first: Link,
 }
 
 impl Header {
-    /// Returns the sector that the segment starts with.
+    /// Returns the first sector of the segment.
     pub(super) fn encode(self) -> Vec<u8> {
         self.encode_as(VERSION)
     }
@@ -94,13 +95,13 @@ impl Header {
         bytes
     }
 
-    /// Reads the header of segment `number` of `journal` from the bytes of `file`.
+    /// Reads the header of segment `number` of `journal` from `bytes`, the content of `file`.
     ///
-    /// `None` when the file ends, or only zeros follow, before the header does: no batch was
-    /// written to it.
+    /// Returns `None` if the file ends within the header, or the end of the header is missing and
+    /// only zeros follow. No batch was written to such a file.
     ///
     /// # Errors
-    /// Whatever else it is but this segment's header.
+    /// [`JournalError`], if `bytes` start with anything else than the header of this segment.
     pub(super) fn read(
         bytes: &[u8],
         file: &str,
@@ -108,12 +109,12 @@ impl Header {
         journal: JournalId,
     ) -> Result<Option<Self>, JournalError> {
         let corrupt = |reason| JournalError::Corrupt { file: file.to_owned(), offset: 0, reason };
-        let magic_is_ours = |magic: &[u8]| MAGIC.starts_with(magic);
+        let is_magic = |magic: &[u8]| MAGIC.starts_with(magic);
 
         let header = bytes.get(..HEADER_BYTES).filter(|header| header.last() != Some(&0));
         let Some(header) = header else {
-            let written = written(bytes);
-            if !magic_is_ours(written.get(..MAGIC.len()).unwrap_or(written)) {
+            let written = without_trailing_zeros(bytes);
+            if !is_magic(written.get(..MAGIC.len()).unwrap_or(written)) {
                 return Err(JournalError::UnknownFormat { file: file.to_owned() });
             }
             if written.len() > HEADER_BYTES {
@@ -124,7 +125,7 @@ impl Header {
 
         let (fields, mut sum) = header.split_at(HEADER_BYTES - SUM_BYTES);
         let mut input = fields;
-        if !magic_is_ours(&input.copy_to_bytes(MAGIC.len())) {
+        if !is_magic(&input.copy_to_bytes(MAGIC.len())) {
             return Err(JournalError::UnknownFormat { file: file.to_owned() });
         }
         let version = input.get_u32_le();
@@ -156,7 +157,7 @@ impl Header {
             return Err(JournalError::Misnamed { file: file.to_owned(), number: header.number });
         }
         if header.length > SEGMENT_BYTES_MAX || header.length < bytes.len() {
-            return Err(corrupt("it does not have the length that it was made with"));
+            return Err(corrupt("its length differs from the length in its header"));
         }
         Ok(Some(header))
     }
@@ -167,8 +168,8 @@ impl Header {
 }
 
 /// Returns `bytes` up to the last one that is not zero.
-pub(super) fn written(bytes: &[u8]) -> &[u8] {
-    // Most of a segment is zeros when a node starts: they are compared in pieces.
+pub(super) fn without_trailing_zeros(bytes: &[u8]) -> &[u8] {
+    // When a node starts, most of a segment is zeros. Comparing them in blocks is faster.
     const ZEROS: &[u8] = &[0; 4_096];
     let mut bytes = bytes;
     while let Some(rest) = bytes.strip_suffix(ZEROS) {
@@ -182,9 +183,10 @@ pub(super) fn written(bytes: &[u8]) -> &[u8] {
 mod tests {
     use super::*;
 
-    // Goal: a segment of another version is refused by its version, not as damage.
+    // Goal: a segment with another format version is refused because of its version, not as
+    // damaged.
     #[test]
-    fn another_version_is_refused_by_name() {
+    fn other_format_version_is_refused() {
         let journal = JournalId(9);
         let header = Header { journal, number: 3, length: 8_192, first: Link::FIRST };
         let read = |bytes: &[u8]| Header::read(bytes, "file", 3, journal);
@@ -194,8 +196,7 @@ mod tests {
         assert_eq!(read(&header.encode_as(2)), Err(refused));
     }
 
-    // Goal: a name stands for one number and a number for one name, so that no segment is read
-    // twice.
+    // Goal: each name belongs to exactly one number, so that no segment is read twice.
     #[test]
     fn names_and_numbers_match() {
         for expected in [0, 1, 0xabc, u64::MAX] {

@@ -1,35 +1,37 @@
-//! What is to be written: batches in the order and in the segments in which they will stand.
+//! The staged records, in batches as they will be written.
 
 use std::collections::VecDeque;
 
 use super::batch;
 use crate::process::{GroupId, Token};
 
-/// One buffer for all that was appended and not committed, laid out as it will be on the disk.
+/// One buffer for all records that were appended but not committed, with the same layout as on the
+/// disk.
 ///
-/// A batch ends only where its segment does. So only the first one can go to the segment that is
-/// there; each of the others starts a segment.
+/// A new batch starts only when the previous one is full or was already written once. Only the
+/// first batch can go to the current segment; each later one starts a new segment.
 #[derive(Debug)]
 pub(super) struct Staging {
     bytes: Vec<u8>,
     batches: VecDeque<Planned>,
     records: Vec<(GroupId, Token)>,
-    /// The longest batch: it fills a segment of its own.
+    /// The maximum length of a batch, which fills a whole segment.
     batch_bytes_max: usize,
 }
 
-/// A batch to be written.
+/// A batch that will be written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Planned {
-    /// Whether it is the first one of a segment that is to be created.
-    pub(super) fresh: bool,
-    /// How many records are in it.
+    /// Whether it is the first batch of a segment that must be created.
+    pub(super) starts_segment: bool,
+    /// The number of its records.
     pub(super) records: u32,
-    /// How long they are.
+    /// The length of its records.
     records_bytes: usize,
-    /// How long the batch may become.
+    /// The maximum length of the batch.
     room: usize,
-    /// Whether it ends here: it was written once, and a full disk may have kept a part.
+    /// Whether no more records may be added. This is so after the first attempt to write the batch,
+    /// because a full disk may have stored a part of it.
     is_finished: bool,
 }
 
@@ -38,7 +40,7 @@ impl Staging {
         Self { bytes: Vec::new(), batches: VecDeque::new(), records: Vec::new(), batch_bytes_max }
     }
 
-    /// Adds a record, `room` being what the present segment has left for the first batch.
+    /// Adds a record. `room` is the free space of the current segment, for the first batch.
     pub(super) fn push(&mut self, group: GroupId, token: Token, payload: &[u8], room: usize) {
         let record_bytes = batch::RECORD_BYTES + payload.len();
         assert!(batch::extent(record_bytes) <= self.batch_bytes_max, "a record fits a segment");
@@ -48,9 +50,10 @@ impl Staging {
         };
         if !self.batches.back().is_some_and(fits) {
             self.finish_last();
-            let fresh = !self.batches.is_empty() || batch::extent(record_bytes) > room;
-            let room = if fresh { self.batch_bytes_max } else { room };
-            let planned = Planned { fresh, records: 0, records_bytes: 0, room, is_finished: false };
+            let starts_segment = !self.batches.is_empty() || batch::extent(record_bytes) > room;
+            let room = if starts_segment { self.batch_bytes_max } else { room };
+            let planned =
+                Planned { starts_segment, records: 0, records_bytes: 0, room, is_finished: false };
             self.batches.push_back(planned);
             self.bytes.resize(self.bytes.len() + batch::HEADER_BYTES, 0);
         }
@@ -62,13 +65,13 @@ impl Staging {
         self.records.push((group, token));
     }
 
-    /// Returns the batch to be written first.
+    /// Returns the batch that is written next.
     pub(super) fn first(&self) -> Option<Planned> {
         self.batches.front().copied()
     }
 
-    /// Returns the bytes of the batch to be written first, up to and with the place of its sum. It
-    /// takes no more records: when it is written again, it must be the same.
+    /// Returns the bytes of the batch that is written next, including the place of its sum. No more
+    /// records are added to it: if it must be written again, the bytes must be the same.
     pub(super) fn first_extent(&mut self) -> &mut [u8] {
         if self.batches.len() == 1 {
             self.finish_last();
@@ -77,27 +80,28 @@ impl Staging {
         self.bytes.get_mut(..length).unwrap_or_default()
     }
 
-    /// Removes the batch that was written; returns which records are in it, in order.
+    /// Removes the batch that was written; returns its records in order.
     pub(super) fn remove_first(&mut self) -> std::vec::Drain<'_, (GroupId, Token)> {
         let Some(first) = self.batches.pop_front() else {
             return self.records.drain(..0);
         };
-        // Nothing moves where the batch is the only one, as it nearly always is.
+        // Usually there is only one batch, and then no bytes are moved.
         self.bytes.drain(..batch::extent(first.records_bytes));
         self.records.drain(..first.records as usize)
     }
 
-    /// Returns how many records are staged.
+    /// Returns the number of staged records.
     pub(super) fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Returns how many bytes are staged.
+    /// Returns the number of staged bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Fills the last batch with zeros to its end; no record is added to it after that.
+    /// Pads the last batch with zeros to its full length; no more records are added to it after
+    /// that.
     fn finish_last(&mut self) {
         if let Some(last) = self.batches.back_mut().filter(|last| !last.is_finished) {
             last.is_finished = true;

@@ -1,4 +1,4 @@
-//! Checksums that hold at one place only.
+//! Checksums ("sums") that are valid at one place only.
 
 use bytes::BufMut;
 use twox_hash::XxHash3_64;
@@ -8,13 +8,14 @@ use super::JournalId;
 /// The length of a sum.
 pub(super) const SUM_BYTES: usize = 8;
 
-/// Set in every sum, in the byte that is written last: it is never zero, not even with one bit
+/// Bits that are set in the last byte of every sum, so that it is never zero, not even with one bit
 /// flipped.
 ///
-/// So a zero there means that the end of what the sum protects was not written.
+/// That byte is written last. If it is zero, the end of the batch or header was not written.
 const ENDED: u64 = 0x81 << 56;
 
-/// Where something stands: its sum is seeded with it, and is wrong anywhere else.
+/// The place of a header or a batch. The sum is seeded with it, so it does not match at any other
+/// place.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place {
     pub(super) journal: JournalId,
@@ -43,7 +44,8 @@ pub(super) fn sum(seed: u64, bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    // Goal: no bit that flips makes the last byte of a sum look as if it had not been written.
+    // Goal: a single flipped bit never makes the last byte of a sum zero, which would mean that it
+    // was not written.
     #[test]
     fn the_last_byte_is_not_zero_even_with_a_bit_flipped() {
         for seed in 0..2_000 {

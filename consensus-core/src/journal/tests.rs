@@ -1,4 +1,4 @@
-//! The journal's writing side: commits, space, and what the disk may refuse.
+//! Tests of writing to the journal: commits, disk space, and disk errors.
 
 use std::{
     collections::BTreeMap,
@@ -23,12 +23,12 @@ fn open<D: Disk>(disk: D) -> Result<(Journal<D>, Recovered), JournalError> {
     Journal::open(disk, ID, config())
 }
 
-/// Returns `length` bytes, most of them not zero, which tell `seed`.
+/// Returns `length` bytes, most of them not zero, which depend on `seed`.
 fn filled(seed: u64, length: usize) -> Vec<u8> {
     (0..length as u64).map(|position| (seed * 31 + position * 7) as u8).collect()
 }
 
-/// Appends the record that follows the last one of `group` in `records` to both.
+/// Appends the next record of `group` to both `journal` and `records`.
 fn append<D: Disk>(
     journal: &mut Journal<D>,
     records: &mut Records,
@@ -41,8 +41,8 @@ fn append<D: Disk>(
     list.push((token, bytes.into()));
 }
 
-// Goal: everything staged, of whatever groups, becomes durable by one write and one sync; without a
-// commit none does.
+// Goal: one write and one sync make all staged records of all groups durable. Without a commit,
+// none is durable.
 // Method: count the disk's operations; crash before and after the commit.
 #[test]
 fn a_commit_is_one_write_and_one_sync() {
@@ -71,9 +71,10 @@ fn a_commit_is_one_write_and_one_sync() {
     assert_eq!(open(disk).expect("the journal is sound").1.records, records);
 }
 
-// Goal: segments whose records were all released go, oldest first, and what is left is a journal.
-// Method: a group that keeps its first record holds every segment; once it lets go, a restart finds
-// the rest.
+// Goal: segments whose records were all released are removed, oldest first. The remaining segments
+// are a valid journal.
+// Method: keep the first record of one group, which keeps every segment. Then release it, reopen
+// the journal, and compare.
 #[test]
 fn released_segments_are_removed() {
     let [keeper, busy, _] = GROUPS;
@@ -103,7 +104,7 @@ fn released_segments_are_removed() {
     let kept = &recovered.records[&busy];
     assert!(kept.len() >= 3 && records[&busy].ends_with(kept), "an unbroken end is left");
 
-    // A release is not remembered, and works again; the present segment stays.
+    // Releases are not stored, so they must be repeated. The current segment stays.
     let (mut journal, _) = open(all).expect("the journal is sound");
     assert_eq!(journal.stats().segments, segments);
     for group in GROUPS {
@@ -112,12 +113,13 @@ fn released_segments_are_removed() {
     assert_eq!(journal.stats().segments, 1);
 }
 
-// Goal: a segment that was being made when its node stopped is begun again. One that has its name
-// was whole before that, and may have held what was confirmed: it is refused, and left as it is.
-// Method: shorten and zero the second segment, under either name, open, and append more than the
-// first one has room for.
+// Goal: a segment that was being created when its node stopped is created again. A segment with its
+// final name was complete before, and may have held confirmed records: if it is damaged, it is
+// refused and left unchanged.
+// Method: shorten and zero the second segment, under either name; open the journal, and append more
+// than the first segment has room for.
 #[test]
-fn an_empty_segment_is_begun_again_if_it_has_no_name() {
+fn unfinished_segment_is_created_again() {
     for length in [0, 300, SEGMENT_BYTES] {
         let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
         let mut records = Records::new();
@@ -140,10 +142,10 @@ fn an_empty_segment_is_begun_again_if_it_has_no_name() {
     }
 }
 
-// Goal: a recovery that is stopped while it cuts a torn batch can be repeated.
+// Goal: a recovery that is stopped while it removes a torn batch can be repeated.
 // Method: stop it after every change, with every number of bytes of the unsynced sector kept.
 #[test]
-fn a_cut_that_was_stopped_is_made_again() {
+fn interrupted_recovery_can_be_repeated() {
     let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
     let mut records = Records::new();
     append(&mut journal, &mut records, GROUPS[0], filled(1, 50));
@@ -167,11 +169,12 @@ fn a_cut_that_was_stopped_is_made_again() {
     }
 }
 
-// Goal: a full disk loses and reorders nothing: commits succeed again once there is room, or
-// something was released.
-// Method: fill a disk of two segments, append while it is full, then enlarge it, or release.
+// Goal: a full disk neither loses nor reorders records. Commits succeed again once there is room,
+// or records were released.
+// Method: fill a disk of two segments, and append while it is full. Then enlarge it, or release
+// records.
 #[test]
-fn a_full_disk_keeps_what_is_staged() {
+fn full_disk_keeps_staged_records() {
     for enlarge in [false, true] {
         let mut disk = MemoryDisk::new();
         disk.set_capacity(Some(2 * SEGMENT_BYTES as u64));
@@ -209,12 +212,13 @@ fn a_full_disk_keeps_what_is_staged() {
     }
 }
 
-// Goal: a disk that is full though the space was allocated loses nothing either, whatever it has
-// kept of what it refused; what comes meanwhile is written behind it.
-// Method: refuse writes or syncs, while more is appended; crash with each sector kept or lost; then
-// go on where there was no crash.
+// Goal: no record is lost if a copy-on-write disk is full although the space was allocated,
+// whichever part of the failed write is stored. Records that are appended meanwhile are written
+// after it.
+// Method: refuse writes or syncs while more is appended. Crash with each sector kept or lost;
+// without a crash, continue.
 #[test]
-fn a_disk_that_copies_can_be_full_anywhere() {
+fn full_copy_on_write_disk_loses_no_record() {
     for full in [Operation::Write, Operation::Sync] {
         let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
         let mut records = Records::new();
@@ -250,12 +254,12 @@ fn a_disk_that_copies_can_be_full_anywhere() {
     }
 }
 
-// Goal: F1, the first failure of the disk is final: nothing is confirmed, staged or tried again
-// after it.
-// Method: fail each operation once; then reopen from the operating system's cache, and again after
+// Goal: F1, the first failure of the disk is final: after it, nothing is confirmed, staged or
+// retried.
+// Method: fail each operation once. Then reopen from the operating system's cache, and again after
 // a power loss.
 #[test]
-fn a_failure_of_the_disk_is_final() {
+fn first_disk_failure_is_final() {
     use Operation::{Create, Remove, Rename, Sync, Write};
     for operation in [Create, Remove, Rename, Sync, Write] {
         let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
@@ -283,8 +287,8 @@ fn a_failure_of_the_disk_is_final() {
     }
 }
 
-// Goal: a record that fits in no segment is refused before anything is staged; the longest one that
-// fits is taken.
+// Goal: a record that fits in no segment is refused before anything is staged. The longest record
+// that fits is accepted.
 #[test]
 fn a_record_larger_than_a_segment_is_refused() {
     let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
@@ -299,11 +303,11 @@ fn a_record_larger_than_a_segment_is_refused() {
     assert_eq!(open(journal.into_disk()).expect("the journal is sound").1.records, records);
 }
 
-// Goal: a token that does not follow is a mistake of ours that stops the node, before it spoils its
-// journal.
-// Method: append a gap and a repetition; what was staged before stays.
+// Goal: a token that does not follow the last one is a bug of the caller. It causes a panic before
+// it can damage the journal.
+// Method: append a gap and a repetition; records that were staged before stay.
 #[test]
-fn a_token_that_does_not_follow_is_never_staged() {
+fn token_with_gap_or_repetition_panics() {
     let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
     journal.append(GROUPS[0], Token(5), b"any may be the first").expect("the disk is empty");
     for token in [Token(4), Token(5), Token(7)] {
@@ -313,8 +317,8 @@ fn a_token_that_does_not_follow_is_never_staged() {
     }
 }
 
-// Goal: S13, a gap in a group's records is refused, and so is a record that is there twice.
-// Method: seal batches that the journal itself never would.
+// Goal: S13, a gap in a group's records is refused, and so is a repeated record.
+// Method: seal batches that the journal itself would never write.
 #[test]
 fn records_that_are_not_consecutive_are_refused() {
     let [group, other, _] = GROUPS;
@@ -350,9 +354,9 @@ fn sealed(records: &[(GroupId, Token)]) -> MemoryDisk {
     disk
 }
 
-// Goal: a configuration that exists is valid.
+// Goal: an invalid configuration cannot be built.
 #[test]
-fn invalid_configurations_do_not_exist() {
+fn invalid_configuration_cannot_be_built() {
     let build = |bytes| Config::builder().segment_bytes(bytes).build().map(|_| ());
     for bytes in [0, 4_095, (1 << 30) + 512, usize::MAX] {
         assert_eq!(build(bytes), Err(ConfigError::SegmentLength { bytes }));
@@ -361,10 +365,10 @@ fn invalid_configurations_do_not_exist() {
     assert_eq!(build(16 << 20), Ok(()));
 }
 
-// Goal: a group that is asked for little is told apart as the one for which segments are kept, once
-// there are many, and no more when it has written anew what it rests on.
+// Goal: with many segments, `holders` returns the group whose records keep the oldest one, and no
+// longer returns it after that group has replaced its records.
 #[test]
-fn whoever_holds_up_space_is_known() {
+fn groups_that_keep_old_segments_are_listed() {
     let (mut journal, _) = open(MemoryDisk::new()).expect("the disk is empty");
     let mut records = Records::new();
     let [quiet, busy, _] = GROUPS;

@@ -1,4 +1,5 @@
-//! Ballots: the numbers under which a leader proposes, each in the era of a configuration.
+//! Ballots: the numbers under which a leader proposes. Each belongs to the era of one
+//! configuration.
 
 use std::fmt;
 
@@ -11,29 +12,30 @@ use crate::{
     paxos::{self, Round},
 };
 
-/// The slots that there may be; see [`super::message`].
+/// The largest valid slot; see [`super::message`].
 const ERA_MAX: Index = Index(u64::MAX >> 1);
 
-/// The number of a tenure: an era, and in it a ballot of Paxos ("Paxos Made Simple", 2.2, 2.5).
+/// A ballot of Paxos ("Paxos Made Simple", 2.2, 2.5) within an era.
 ///
-/// Ballots of a later era are later than all of an earlier one, so that whoever takes part in one
-/// is done with configurations that hold no more. Within an era rounds order them, then nodes.
+/// All ballots of a later era are later than those of an earlier era. So an acceptor that promises
+/// a ballot of an era rejects proposals under older configurations. Within an era ballots are
+/// ordered by round, then by node.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ballot {
-    /// The slot of the configuration under which the ballot proposes, in slots behind it only; zero
-    /// for the one that a group begins with.
+    /// The slot of the configuration under which the ballot proposes. The ballot proposes only in
+    /// later slots. Zero for the group's initial configuration.
     pub era: Index,
     /// The round.
     pub round: Round,
-    /// Whose it is.
+    /// The node whose proposer uses the ballot.
     pub node: NodeId,
 }
 
 impl Ballot {
-    /// How many bytes it takes in messages and records.
+    /// The encoded size in bytes.
     pub(super) const BYTES: usize = 24;
 
-    /// Tells whether a proposer could have come this far.
+    /// Returns whether a real proposer could have reached this ballot.
     pub(super) fn is_plausible(self) -> bool {
         let Self { era, round, node } = self;
         paxos::Ballot { round, node }.is_plausible() && era <= ERA_MAX

@@ -1,31 +1,31 @@
-//! What the roles of a node are built from, and the bounds they keep.
+//! The configuration of a node's roles, and its limits.
 
 use std::time::Duration;
 
 use super::{ACCEPTOR, LEARNER, PROPOSER, mutant::Mutant};
 use crate::{
+    leadership::{self, PRIORITY_DEFAULT, check_lease, check_timing},
     members::NodeId,
     membership::Membership,
-    mutants::Bugs,
+    mutation::Bugs,
     paxos::{self, Quorums},
-    process::{Address, GroupId, Seat},
-    raft::{self, PRIORITY_DEFAULT, check_lease, check_timing},
-    snapshot::Due,
+    process::{Address, GroupId, RoleId},
+    snapshot::SnapshotThresholds,
 };
 
-/// Why values make no configuration.
+/// The reason why values are no valid configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// A rule that any leader of a log keeps.
+    /// A rule for leaders of any log protocol.
     #[error(transparent)]
-    Leader(#[from] raft::ConfigError),
-    /// A rule of quorums.
+    Leader(#[from] leadership::ConfigError),
+    /// A rule for quorums.
     #[error(transparent)]
     Quorum(#[from] paxos::ConfigError),
 }
 
-/// The configuration of one node's roles, the same for all three. One that exists is valid.
+/// The configuration of one node's roles, the same for all three. It is always valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     id: NodeId,
@@ -55,10 +55,11 @@ pub struct Config {
 }
 
 impl Config {
-    /// Starts the configuration of the roles that node `id` has in `group`.
+    /// Starts the configuration of the roles of node `id` in `group`.
     ///
-    /// The voters of `membership` accept, and all of its members learn. It is that which the group
-    /// begins with, the same on all nodes of then; who joins later begins with nobody.
+    /// The voters of `membership` are acceptors, and all its members are learners. `membership` is
+    /// the group's initial membership, the same on all initial nodes. A node that joins later
+    /// starts with an empty one.
     pub fn builder(id: NodeId, group: GroupId, membership: impl Into<Membership>) -> Builder {
         let membership = membership.into();
         Builder {
@@ -101,37 +102,37 @@ impl Config {
         self.group
     }
 
-    /// Returns who takes part.
+    /// Returns the membership.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// Returns who accepts.
+    /// Returns the acceptors.
     pub fn acceptors(&self) -> impl ExactSizeIterator<Item = NodeId> + '_ {
         self.membership.voters().voters()
     }
 
-    /// Tells whether `node` accepts.
+    /// Returns whether `node` is an acceptor.
     pub fn is_acceptor(&self, node: NodeId) -> bool {
         self.membership.is_voter(node)
     }
 
-    /// Goes by another membership from now on.
+    /// Replaces the membership.
     pub(super) fn reconfigure(&mut self, membership: Membership) {
         self.membership = membership;
     }
 
-    /// Returns how many acceptors make each phase.
+    /// Returns how many acceptors each phase needs.
     pub fn quorums(&self) -> Quorums {
         let majorities = Quorums::majorities(self.membership.voters());
-        // No membership is chosen in which they do not meet.
+        // A membership for which these sizes are invalid is never chosen.
         self.quorums_of(&self.membership).unwrap_or(majorities)
     }
 
-    /// Returns how many acceptors would make each phase under `membership`.
+    /// Returns how many acceptors each phase would need under `membership`.
     ///
     /// # Errors
-    /// As [`Quorums::new`]: the sizes that were set do not fit so many acceptors.
+    /// As [`Quorums::new`]: the configured sizes do not fit this number of acceptors.
     pub(super) fn quorums_of(
         &self,
         membership: &Membership,
@@ -140,48 +141,48 @@ impl Config {
         Quorums::new(membership.voters(), prepare, accept)
     }
 
-    /// Returns the sizes of both phases under `membership`, whether or not they fit.
+    /// Returns the sizes of both quorums under `membership`, even if they are invalid for it.
     pub(super) fn quorum_sizes(&self, membership: &Membership) -> (usize, usize) {
         let majority = membership.voters().majority();
         (self.prepare.unwrap_or(majority), self.accept.unwrap_or(majority))
     }
 
-    /// Returns how many slots a learner may lack for it to be let vote.
+    /// Returns how many slots a learner may lack and still become a voter.
     pub fn catch_up_slack(&self) -> u64 {
         self.catch_up_slack
     }
 
-    /// Returns the shortest time without a leader's word after which a proposer campaigns.
+    /// Returns the shortest time without a message from a leader after which a proposer campaigns.
     pub fn election_timeout(&self) -> Duration {
         self.election_timeout
     }
 
-    /// Returns how often a leader lets others hear of it.
+    /// Returns the interval between a leader's heartbeats.
     pub fn heartbeat(&self) -> Duration {
         self.heartbeat
     }
 
-    /// Tells whether the node takes part in leases.
+    /// Returns whether the node uses leases.
     pub fn lease(&self) -> bool {
         self.lease
     }
 
-    /// Returns by how many hundredths, at most, the clocks of two members differ in rate.
+    /// Returns the largest difference in rate between the clocks of two members, in percent.
     pub fn clock_drift(&self) -> u8 {
         self.clock_drift
     }
 
-    /// Returns how much this node is to be preferred as the leader.
+    /// Returns this node's priority as a leader.
     pub fn priority(&self) -> u8 {
         self.priority
     }
 
-    /// Returns what timeouts are drawn from.
+    /// Returns the seed of the random election timeouts.
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// Returns the id that the requests for read indices of this life come after.
+    /// Returns the id after which this start of the process numbers its requests for read indices.
     pub fn reads_from(&self) -> u64 {
         self.reads_from
     }
@@ -191,12 +192,13 @@ impl Config {
         self.accept_bytes_max
     }
 
-    /// Returns how many Accepts an acceptor may owe an answer to.
+    /// Returns how many Accepts to one acceptor may be unanswered.
     pub fn accept_window(&self) -> usize {
         self.accept_window
     }
 
-    /// Returns the bytes of commands to which an acceptor may owe an answer.
+    /// Returns how many bytes of commands in unanswered Accepts stop the leader from sending more
+    /// to one acceptor.
     pub fn accept_window_bytes(&self) -> usize {
         self.accept_window_bytes
     }
@@ -221,12 +223,13 @@ impl Config {
         self.snapshot_bytes
     }
 
-    /// Returns after how much a snapshot is taken.
-    pub(super) fn snapshot_due(&self) -> Due {
-        Due { entries: self.snapshot_entries, bytes: self.snapshot_bytes, node: self.id }
+    /// Returns how many slots or bytes of commands make a snapshot due.
+    pub(super) fn snapshot_thresholds(&self) -> SnapshotThresholds {
+        let (entries, bytes) = (self.snapshot_entries, self.snapshot_bytes);
+        SnapshotThresholds { entries, bytes, node: self.id }
     }
 
-    /// Returns how many parts of a snapshot may be on their way.
+    /// Returns how many parts of a snapshot may be in flight.
     pub fn snapshot_window(&self) -> u32 {
         self.snapshot_window
     }
@@ -236,23 +239,23 @@ impl Config {
         self.tail_entries
     }
 
-    /// Returns after how many bytes of commands there are enough of them.
+    /// Returns the limit in bytes for the commands in these slots.
     pub fn tail_bytes(&self) -> usize {
         self.tail_bytes
     }
 
-    /// Returns the known bug that was put back, for a leaf.
+    /// Returns the known bug that was put back, for modules that do not have the configuration.
     pub(super) fn bugs(&self) -> Bugs<Mutant> {
         self.bugs
     }
 
-    /// Returns how many acceptors choose, for a leader.
+    /// Returns how many acceptors must accept a value before the leader treats it as chosen.
     pub(super) fn needed_to_choose(&self) -> usize {
         let short_by = usize::from(self.has_bug(Mutant::AcceptQuorumOffByOne));
         (self.quorums().accept() - short_by).max(1)
     }
 
-    /// Tells whether this known bug was put back.
+    /// Returns whether this known bug was put back.
     pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
         self.bugs.has(mutant)
     }
@@ -272,7 +275,7 @@ impl Config {
         self.at(node, LEARNER)
     }
 
-    fn at(&self, node: NodeId, seat: Seat) -> Address {
+    fn at(&self, node: NodeId, seat: RoleId) -> Address {
         Address { node, seat }
     }
 }
@@ -284,30 +287,30 @@ pub struct Builder {
 }
 
 impl Builder {
-    /// Sets how many acceptors make each phase, the same on all nodes, whoever takes part.
-    /// Default majorities.
+    /// Sets how many acceptors each phase needs. The sizes are the same on all nodes and do not
+    /// change with the membership. Default: majorities.
     #[must_use]
     pub fn quorums(self, quorums: Quorums) -> Self {
         self.quorum_sizes(Some(quorums.prepare()), Some(quorums.accept()))
     }
 
-    /// Sets how many acceptors make the first phase, the second, or either; where that is not said
-    /// a majority does, of whoever votes at the time.
+    /// Sets how many acceptors the first and the second phase need. `None` stands for a majority of
+    /// the current voters.
     #[must_use]
     pub fn quorum_sizes(mut self, prepare: Option<usize>, accept: Option<usize>) -> Self {
         (self.config.prepare, self.config.accept) = (prepare, accept);
         self
     }
 
-    /// Sets how many slots a learner may lack for it to be let vote. Default 1,000.
+    /// Sets how many slots a learner may lack and still become a voter. Default 1,000.
     #[must_use]
     pub fn catch_up_slack(mut self, catch_up_slack: u64) -> Self {
         self.config.catch_up_slack = catch_up_slack;
         self
     }
 
-    /// Sets the shortest time without the leader's word after which another campaigns; each is
-    /// drawn from T to 2T. Default 1 s.
+    /// Sets the shortest time T without a message from the leader after which a proposer campaigns.
+    /// Each timeout is drawn from T to 2T. Default 1 s.
     #[must_use]
     pub fn election_timeout(mut self, election_timeout: Duration) -> Self {
         self.config.election_timeout = election_timeout;
@@ -321,41 +324,44 @@ impl Builder {
         self
     }
 
-    /// Sets whether the acceptor lets a leader rely on its loyalty, and the proposer as the leader
-    /// answers reads under such a lease. Default false.
+    /// Sets whether the node uses leases. Its acceptor then promises the leader to refuse other
+    /// ballots for a while, and its proposer answers reads under such a lease when it leads.
+    /// Default false.
     ///
-    /// All members should have the same; who has not is not relied on.
+    /// All members should have the same setting. A leader does not count acceptors without leases
+    /// for its lease.
     #[must_use]
     pub fn lease(mut self, lease: bool) -> Self {
         self.config.lease = lease;
         self
     }
 
-    /// Sets by how many hundredths, at most, the clocks of two members differ in rate: from 1 to
-    /// 50. Default 10.
+    /// Sets the largest difference in rate between the clocks of two members, in percent (1 to 50).
+    /// Default 10.
     #[must_use]
     pub fn clock_drift(mut self, clock_drift: u8) -> Self {
         self.config.clock_drift = clock_drift;
         self
     }
 
-    /// Sets how much this node is to be preferred as the leader, from 0 to 255, by when it
-    /// campaigns. Default 100.
+    /// Sets this node's priority as a leader, from 0 to 255. A node of higher priority tends to
+    /// campaign earlier. Default 100.
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
         self.config.priority = priority;
         self
     }
 
-    /// Sets what timeouts are drawn from, another number on each node. Default from node and group.
+    /// Sets the seed of the random election timeouts. It should differ between nodes. Default:
+    /// derived from node and group.
     #[must_use]
     pub fn seed(mut self, seed: u64) -> Self {
         self.config.seed = seed;
         self
     }
 
-    /// Sets the id that this life numbers its requests for read indices from: where no life of the
-    /// node has been. Default 0.
+    /// Sets the id after which this start of the process numbers its requests for read indices. No
+    /// earlier run of the node's process may have used the ids that follow. Default 0.
     #[must_use]
     pub fn reads_from(mut self, reads_from: u64) -> Self {
         self.config.reads_from = reads_from;
@@ -369,15 +375,15 @@ impl Builder {
         self
     }
 
-    /// Sets how many Accepts an acceptor may owe an answer to. Default 64.
+    /// Sets how many Accepts to one acceptor may be unanswered. Default 64.
     #[must_use]
     pub fn accept_window(mut self, accept_window: usize) -> Self {
         self.config.accept_window = accept_window;
         self
     }
 
-    /// Sets the bytes of commands from which on an acceptor owes an answer before it gets more.
-    /// Default 16 MiB.
+    /// Sets how many bytes of commands in unanswered Accepts stop the leader from sending more to
+    /// one acceptor. Default 16 MiB.
     #[must_use]
     pub fn accept_window_bytes(mut self, accept_window_bytes: usize) -> Self {
         self.config.accept_window_bytes = accept_window_bytes;
@@ -412,22 +418,22 @@ impl Builder {
         self
     }
 
-    /// Sets how many parts of a snapshot a learner may have asked for. Default 4.
+    /// Sets how many parts of a snapshot a learner may request at a time. Default 4.
     #[must_use]
     pub fn snapshot_window(mut self, snapshot_window: u32) -> Self {
         self.config.snapshot_window = snapshot_window;
         self
     }
 
-    /// Sets how many slots that a snapshot covers stay in memory, so that a learner that is a
-    /// little behind needs no snapshot. Default 5,000.
+    /// Sets how many slots that a snapshot covers stay in memory, so that a learner that is
+    /// slightly behind needs no snapshot. Default 5,000.
     #[must_use]
     pub fn tail_entries(mut self, tail_entries: u64) -> Self {
         self.config.tail_entries = tail_entries;
         self
     }
 
-    /// Sets after how many bytes of commands there are enough of them. Default 16 MiB.
+    /// Sets the limit in bytes for the commands in these slots. Default 16 MiB.
     #[must_use]
     pub fn tail_bytes(mut self, tail_bytes: usize) -> Self {
         self.config.tail_bytes = tail_bytes;
@@ -448,10 +454,10 @@ impl Builder {
     /// [`ConfigError`] with the rule that the values break.
     pub fn build(self) -> Result<Config, ConfigError> {
         let config = self.config;
-        // Who joins later knows nobody at first.
+        // A node that joins later starts with an empty membership.
         if !config.membership.is_empty() {
             if !config.membership.is_member(config.id) {
-                return Err(raft::ConfigError::NotAMember { id: config.id }.into());
+                return Err(leadership::ConfigError::NotAMember { id: config.id }.into());
             }
             config.quorums_of(&config.membership)?;
         }
@@ -468,7 +474,7 @@ impl Builder {
             config.snapshot_window as usize,
         ];
         if bounds.contains(&0) {
-            return Err(raft::ConfigError::ZeroBound.into());
+            return Err(leadership::ConfigError::ZeroBound.into());
         }
         Ok(config)
     }

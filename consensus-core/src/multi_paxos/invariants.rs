@@ -1,22 +1,21 @@
-//! Multi-Paxos's safety properties, checked after every step of every test.
+//! The safety properties of Multi-Paxos, checked after every step of every test.
 //!
-//! The observer counts votes itself, from what acceptors have made durable: what is chosen does not
-//! depend on what any leader or learner thinks.
+//! The observer counts durable votes of acceptors itself. So its result for chosen values does not
+//! depend on the state of any leader or learner.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub use super::violation::Violation;
 use super::{
-    LEARNER, PROPOSER,
+    LEARNER, PROPOSER, Role,
     ballot::Ballot,
     config::Config,
     message::{Message, Value},
     record::Record,
-    role::Role,
 };
 use crate::{
     codec::Encode,
-    ensemble::{Addressed, Ensemble, Entry},
+    colocated_roles::{Addressed, ColocatedRoles, Entry},
     log::{Decided, Index},
     members::NodeId,
     membership::Membership,
@@ -27,41 +26,41 @@ use crate::{
     time::Time,
 };
 
-/// What acceptors have made durable of one value in one slot under one ballot.
+/// A value that was proposed in one slot under one ballot, and the acceptors that hold it durably.
 #[derive(Clone, Debug)]
 struct Decree {
     value: u64,
-    /// The configuration, if it is one.
+    /// The membership, if the value is one.
     membership: Option<Membership>,
     holders: BTreeSet<NodeId>,
 }
 
-/// What was seen of a node.
+/// The observed state of a node.
 #[derive(Clone, Debug, Default)]
 struct Mirror {
-    /// Records that are not durable.
+    /// Records that are not durable yet.
     waiting: VecDeque<(Token, Record)>,
-    /// What is.
+    /// Contents of the durable records.
     round: Round,
     promised: Option<Ballot>,
-    /// Slots up to here the acceptor may have let go.
+    /// The acceptor may have discarded slots up to here.
     base: Index,
     applied: Index,
     leads: Option<Ballot>,
     lease: Option<(Ballot, Time)>,
 }
 
-/// What has been seen of a group so far; it judges each new sight against it.
+/// The observed history of a group. Each new observation is checked against it.
 #[derive(Clone, Debug, Default)]
 pub struct Observer {
-    /// The configurations that were chosen, by their slots; the first is that of the founders.
+    /// The chosen configurations by slot. The first is the initial one.
     configurations: BTreeMap<Index, Membership>,
-    /// What says how many make a quorum.
+    /// The configuration of some node, for the sizes of quorums.
     config: Option<Config>,
-    /// The configurations that ballots have proposed.
+    /// The slot of the configuration that a ballot has proposed, if any.
     stops: BTreeMap<Ballot, Index>,
     decrees: BTreeMap<(Index, Ballot), Decree>,
-    /// What is chosen, and the first ballot that chose it.
+    /// The digest of the chosen value of each slot, and the first ballot that chose it.
     chosen: BTreeMap<Index, (Ballot, u64)>,
     mirrors: BTreeMap<NodeId, Mirror>,
 }
@@ -78,11 +77,8 @@ impl Decree {
 }
 
 impl Observer {
-    /// Looks at a node that was rebuilt from its disk.
-    ///
-    /// # Errors
-    /// The first [`Violation`] found.
-    pub fn recovered(&mut self, process: &Ensemble<Role>) -> Result<(), Violation> {
+    /// Checks a node that was restored from its disk.
+    pub fn recovered(&mut self, process: &ColocatedRoles<Role>) -> Result<(), Violation> {
         let node = process.node();
         if let Some(Role::Proposer(proposer)) = process.role(PROPOSER)
             && self.config.is_none()
@@ -91,7 +87,7 @@ impl Observer {
             self.configurations.insert(Index::ZERO, founders);
             self.config = Some(proposer.config().clone());
         }
-        // Records that were on their way may have reached the disk, from the oldest on.
+        // Unconfirmed records may have reached the disk before the crash, from the oldest on.
         self.durable(node, process.last())?;
         let mirror = self.mirrors.entry(node).or_default();
         mirror.waiting.clear();
@@ -100,35 +96,32 @@ impl Observer {
             Some(Role::Learner(learner)) => learner.snapshot().map_or(Index::ZERO, |it| it.index),
             Some(_) | None => Index::ZERO,
         };
-        self.remembers(process)
+        self.check_nothing_forgotten(process)
     }
 
-    /// What was durable is not forgotten.
-    fn remembers(&self, process: &Ensemble<Role>) -> Result<(), Violation> {
+    /// Checks that a node has not forgotten durable facts.
+    fn check_nothing_forgotten(&self, process: &ColocatedRoles<Role>) -> Result<(), Violation> {
         let node = process.node();
         let fail = |what| Err(Violation::Promise { node, what });
         let Some(mirror) = self.mirrors.get(&node) else { return Ok(()) };
         let Some(Role::Acceptor(acceptor)) = process.role(super::ACCEPTOR) else { return Ok(()) };
         if acceptor.promised() < mirror.promised {
-            return fail("has forgotten what it promised");
+            return fail("lost a promise that was durable");
         }
         let held = self.decrees.iter().filter(|(_, decree)| decree.holders.contains(&node));
         for ((slot, ballot), _) in held.filter(|((slot, _), _)| *slot > mirror.base) {
             if acceptor.accepted(*slot).is_none_or(|vote| vote < *ballot) {
-                return fail("has forgotten what it accepted");
+                return fail("lost an accepted value that was durable");
             }
         }
         Ok(())
     }
 
-    /// Looks at a node after a step that asked for `effects`.
-    ///
-    /// # Errors
-    /// The first [`Violation`] found.
+    /// Checks a node after a step that had these `effects`.
     pub fn observe(
         &mut self,
-        process: &Ensemble<Role>,
-        effects: &[Effect<Ensemble<Role>>],
+        process: &ColocatedRoles<Role>,
+        effects: &[Effect<ColocatedRoles<Role>>],
     ) -> Result<(), Violation> {
         let node = process.node();
         for effect in effects {
@@ -151,7 +144,7 @@ impl Observer {
                 Effect::Snapshot(Order::Restore(snapshot)) => {
                     let mirror = self.mirrors.entry(node).or_default();
                     let (slot, after) = (snapshot.index, mirror.applied);
-                    // One that has lost its state may be given the same again.
+                    // A node that has lost its state may install the same snapshot again.
                     if slot < after {
                         return Err(Violation::Order { node, slot, after });
                     }
@@ -181,8 +174,8 @@ impl Observer {
         }
     }
 
-    /// Tells whether a quorum of the configuration that a ballot proposes under has promised it,
-    /// durably.
+    /// Returns whether a quorum of the configuration under which a ballot proposes has durably
+    /// promised it.
     fn is_promised(&self, ballot: Ballot) -> bool {
         let promised = |node: &NodeId| {
             self.mirrors.get(node).is_some_and(|mirror| mirror.promised >= Some(ballot))
@@ -193,7 +186,8 @@ impl Observer {
         })
     }
 
-    /// Tells whether a quorum of the configuration that a ballot proposes under is among `holders`.
+    /// Returns whether `holders` contain a quorum of the configuration under which a ballot
+    /// proposes.
     fn is_chosen(&self, ballot: Ballot, holders: &BTreeSet<NodeId>) -> bool {
         self.configurations.get(&ballot.era).is_some_and(|membership| {
             let accepted = holders.iter().filter(|node| membership.voters().is_voter(**node));
@@ -207,7 +201,7 @@ impl Observer {
         config.and_then(|config| config.quorums_of(membership).ok()).unwrap_or(majorities)
     }
 
-    /// Notes that values are proposed.
+    /// Notes proposed values.
     fn proposed(
         &mut self,
         ballot: Ballot,
@@ -266,7 +260,7 @@ impl Observer {
             match record {
                 Record::Round(round) => {
                     if round < mirror.round {
-                        let what = "goes back to a round that it used before";
+                        let what = "uses an earlier round than before";
                         return Err(Violation::Promise { node, what });
                     }
                     mirror.round = round;
@@ -285,7 +279,7 @@ impl Observer {
         }
     }
 
-    /// Counts votes that are durable.
+    /// Counts durable votes.
     fn voted(
         &mut self,
         node: NodeId,
@@ -311,7 +305,7 @@ impl Observer {
                 Some(_) | None => drop(self.chosen.insert(slot, (ballot, value))),
             }
             self.configured(slot, ballot, membership)?;
-            // What later ballots have proposed already.
+            // Check the values that later ballots have already proposed.
             let later = self.decrees.range((slot, ballot)..(slot.next(), ballot));
             for ((at, later), decree) in later {
                 if *at == slot && decree.value != value {
@@ -322,7 +316,7 @@ impl Observer {
         Ok(())
     }
 
-    /// Judges a choice by the configurations that were chosen before and behind it.
+    /// Checks a chosen value against the configurations that were chosen before and after it.
     fn configured(
         &mut self,
         slot: Index,
@@ -344,21 +338,18 @@ impl Observer {
         }
     }
 
-    /// Looks at a message at the moment it leaves: what it promises must be durable.
-    ///
-    /// # Errors
-    /// [`Violation::Promise`].
+    /// Checks a message when it is sent: what it promises must be durable.
     pub fn sent(&mut self, node: NodeId, message: &Message) -> Result<(), Violation> {
         let Some(mirror) = self.mirrors.get(&node) else { return Ok(()) };
         let fail = |what| Err(Violation::Promise { node, what });
         match message {
             Message::Prepare { ballot, .. } if ballot.round > mirror.round => {
-                fail("begins a round that is not durable")
+                fail("sends a round that is not durable")
             }
             Message::Promise { ballot, .. } | Message::HeartbeatReply { ballot, .. }
                 if mirror.promised < Some(*ballot) =>
             {
-                fail("promises what is not durable")
+                fail("sends a promise that is not durable")
             }
             Message::Accepted { ballot, first, last } => {
                 let lacks = |slot: &Index| {
@@ -367,7 +358,7 @@ impl Observer {
                 };
                 let beyond = first.0.max(mirror.base.0 + 1)..=last.0;
                 if mirror.promised < Some(*ballot) || beyond.map(Index).any(|slot| lacks(&slot)) {
-                    return fail("has not accepted durably what it says it has");
+                    return fail("reports accepted values that are not durable");
                 }
                 Ok(())
             }
@@ -375,10 +366,8 @@ impl Observer {
         }
     }
 
-    /// Notes until when, in true time, a node answers reads under a lease, if it does.
-    ///
-    /// # Errors
-    /// [`Violation::LeaseOverlap`].
+    /// Notes until when, in true time, a node answers reads under a lease; `None` if it has no
+    /// lease.
     pub fn leased(
         &mut self,
         node: NodeId,
@@ -396,14 +385,15 @@ impl Observer {
         Ok(())
     }
 
-    /// Returns who takes part, by the latest configuration that is chosen.
+    /// Returns the latest chosen membership.
     pub(super) fn membership(&self) -> &Membership {
         let latest = self.configurations.last_key_value();
-        latest.map(|(_, membership)| membership).expect("groups are founded before anything else")
+        latest.map(|(_, membership)| membership).expect("the initial configuration is always known")
     }
 
-    /// Returns who may come to take part, as somebody has proposed so; and who took part before,
-    /// where those of the present have not yet on their disks what was decided with them.
+    /// Returns memberships that were proposed but are not chosen yet. It also returns earlier
+    /// memberships that are still needed, since a quorum of the next one does not yet have their
+    /// slots in durable snapshots.
     pub(super) fn pending(&self) -> Vec<Membership> {
         let latest = self.configurations.last_key_value().map_or(Index::ZERO, |(slot, _)| *slot);
         let stops = self.stops.iter().filter(|(_, slot)| **slot > latest);
@@ -412,7 +402,7 @@ impl Observer {
         let mut needed = Vec::new();
         let mut later = None;
         for (era, membership) in self.configurations.iter().rev() {
-            if later.is_some_and(|later| self.is_kept(later)) {
+            if later.is_some_and(|later| self.has_durable_quorum(later)) {
                 break;
             }
             needed.extend(later.map(|_| membership.clone()));
@@ -421,8 +411,8 @@ impl Observer {
         proposed.chain(needed).collect()
     }
 
-    /// Tells whether a quorum of a configuration has in durable snapshots what was chosen up to it.
-    fn is_kept(&self, era: Index) -> bool {
+    /// Returns whether a quorum of a configuration has all slots up to it in durable snapshots.
+    fn has_durable_quorum(&self, era: Index) -> bool {
         let keeps = |node: &NodeId| self.mirrors.get(node).is_some_and(|it| it.base >= era);
         self.configurations.get(&era).is_some_and(|membership| {
             let kept = membership.voters().voters().filter(keeps).count();
@@ -430,7 +420,7 @@ impl Observer {
         })
     }
 
-    /// Tells what does not hold, and what acceptors have at the place where it shows.
+    /// Describes a violation, with the durable votes for the slot in question.
     pub(super) fn broken(&self, violation: &Violation) -> Broken {
         let slot = match violation {
             Violation::OneValue { slot, .. }
@@ -459,7 +449,7 @@ impl Observer {
 impl Mirror {
     fn promise(&mut self, node: NodeId, promised: Option<Ballot>) -> Result<(), Violation> {
         if promised < self.promised {
-            let what = "takes part in a ballot before one that it promised";
+            let what = "promises or accepts an earlier ballot than it promised";
             return Err(Violation::Promise { node, what });
         }
         self.promised = promised;

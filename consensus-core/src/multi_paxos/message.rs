@@ -1,4 +1,4 @@
-//! What proposers, acceptors and learners say to each other, on other nodes and on their own.
+//! Messages between proposers, acceptors and learners, of one node or of different nodes.
 
 use std::time::Duration;
 
@@ -9,26 +9,27 @@ use crate::{
     log::Index,
     members::NodeId,
     membership::Membership,
-    process::{Seat, Ticket},
+    process::{RoleId, Ticket},
     snapshot::SnapshotId,
 };
 
-/// What a slot may hold.
+/// The value of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Value {
-    /// Nothing: it fills a gap that an earlier leader left, and begins a tenure.
+    /// No operation. It fills a gap that an earlier leader left, and is the first value that a new
+    /// leader proposes itself.
     NoOp,
     /// A client's command, opaque to the protocol.
     Command(Bytes),
-    /// Who takes part from the slot behind this one on, until the next such value.
+    /// The membership for all later slots, until the next such value.
     Membership(Membership),
 }
 
 impl Value {
-    /// About how many bytes a value takes in a message besides its command.
+    /// The approximate size in bytes of a value in a message, without its command.
     pub(super) const BESIDES_COMMAND: usize = 5;
 
-    /// Returns who takes part, if it says so.
+    /// Returns the membership, if the value is one.
     pub(super) fn membership(&self) -> Option<&Membership> {
         match self {
             Self::Membership(membership) => Some(membership),
@@ -36,18 +37,18 @@ impl Value {
         }
     }
 
-    /// Returns about how many bytes it holds.
+    /// Returns the approximate size in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::NoOp => 0,
             Self::Command(command) => command.len(),
-            // About so much: they are few.
+            // An estimate is enough: memberships are rare.
             Self::Membership(membership) => 24 * membership.members().count(),
         }
     }
 }
 
-/// What an acceptor has accepted last in a slot.
+/// The value that an acceptor has accepted last in a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Vote {
     /// The slot.
@@ -58,28 +59,30 @@ pub struct Vote {
     pub value: Value,
 }
 
-/// Beyond it slots are nonsense: nobody counts that far, and below it the next one always exists.
+/// The largest valid slot. No real log reaches it, and every slot below has a next one.
 const SLOT_MAX: Index = Index(u64::MAX >> 1);
 
-/// A message between roles. Each kind has one role that it is for: [`Message::seat`].
+/// A message between roles. Each kind has one receiving role: [`Message::seat`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
     // To acceptors.
-    /// Asks whether the receiver would promise this ballot, before anything is made durable for it:
-    /// who cannot win disturbs nobody.
+    /// Asks whether the acceptor would promise this ballot (pre-vote). Nothing is made durable for
+    /// it, so a proposer that cannot win does not disturb the group.
     Canvass {
-        /// The ballot that the sender would begin next.
+        /// The ballot that the sender would use next.
         ballot: Ballot,
     },
-    /// Asks to take part in no ballot before this one, in any slot, and what was accepted from slot
-    /// `first` on (phase 1a).
+    /// Asks the acceptor to reject all earlier ballots in all slots, and to report what it has
+    /// accepted from slot `first` on (phase 1a).
     Prepare {
         /// The sender's ballot.
         ballot: Ballot,
-        /// The first slot that the sender does not know to be chosen, or that it asks for next.
+        /// The first slot that the sender does not know to be chosen, or the first slot of the next
+        /// part that it requests.
         first: Index,
-        /// The leader of this ballot told the sender to take over, so that loyalty to it is no
-        /// reason to refuse. Loyalty to a later one is.
+        /// The ballot of the leader that told the sender to take over. The acceptor then answers
+        /// even if it still refuses other ballots for this leader or an earlier one, but not if it
+        /// does so for a later leader.
         transfer: Option<Ballot>,
     },
     /// Asks to accept values for the slots from `first` on (phase 2a).
@@ -90,65 +93,69 @@ pub enum Message {
         first: Index,
         /// The values.
         values: Values,
-        /// Under this ballot all slots up to here are chosen.
+        /// All slots up to here are chosen under this ballot.
         chosen: Index,
     },
-    /// The leader of a ballot is there.
+    /// The leader of a ballot is alive.
     Heartbeat {
         /// Its ballot.
         ballot: Ballot,
-        /// The round that answers name.
+        /// The round of heartbeats. Answers repeat it.
         round: u64,
-        /// Under this ballot all slots up to here are chosen.
+        /// All slots up to here are chosen under this ballot.
         chosen: Index,
     },
-    /// The learner of the node starts and asks for what its acceptor has from `first` on.
+    /// The node's learner requests the values that its acceptor has accepted from `first` on: after
+    /// a start, or after it had to drop some.
     Recall {
-        /// The first slot that it does not know.
+        /// The first slot that the learner does not know.
         first: Index,
     },
-    /// The learner of the node knows everything up to `upto`.
+    /// The node's learner knows the chosen values of all slots up to `upto`.
     Abreast {
-        /// The last slot that it knows.
+        /// The last slot that the learner knows.
         upto: Index,
     },
-    /// The learner of the node has everything up to `upto` in a durable snapshot.
+    /// The node's learner has a durable snapshot of all slots up to `upto`, so the acceptor may
+    /// discard them.
     Forget {
-        /// The last slot that need not be kept.
+        /// The last slot that the acceptor may discard.
         upto: Index,
     },
 
     // To proposers.
     /// Answers [`Message::Canvass`]: the sender would promise.
     Support {
-        /// The ballot that it answers.
+        /// The ballot of the request.
         ballot: Ballot,
-        /// Up to where the sender's node knows slots to be chosen.
+        /// The sender's node knows that all slots up to here are chosen.
         chosen: Index,
     },
-    /// Answers [`Message::Prepare`]: the sender keeps out of earlier ballots (phase 1b).
+    /// Answers [`Message::Prepare`]: the sender rejects earlier ballots from now on (phase 1b).
     ///
-    /// It speaks of the slots from `first` to `upto`. A slot in that range without a vote is one in
-    /// which nothing was accepted; where slots were let go, it says so by `base`.
+    /// It covers the slots from `first` to `upto`. If a slot in that range has no vote, the sender
+    /// has accepted nothing in it. The exception are slots up to `base`, which the sender has
+    /// discarded.
     Promise {
-        /// The ballot that it answers.
+        /// The ballot of the request.
         ballot: Ballot,
-        /// As in the Prepare.
+        /// The first slot covered, as in the Prepare.
         first: Index,
-        /// What was accepted in these slots, by ascending slot.
+        /// The accepted values in these slots, by ascending slot.
         votes: Vec<Vote>,
-        /// The last slot that this speaks of.
+        /// The last slot covered.
         upto: Index,
-        /// The last slot in which the sender has accepted anything; beyond `upto` if not all fit.
+        /// The last slot in which the sender has accepted anything. It is greater than `upto` if
+        /// not all votes fit into the message.
         last: Index,
-        /// Slots up to here were chosen and let go: nothing is said of them.
+        /// Slots up to here were chosen and discarded: the message does not contain their votes.
         base: Index,
     },
-    /// Refuses to take part in a ballot, since a later one was promised.
+    /// Refuses a ballot, since the sender has promised a later one.
     Nack {
-        /// The ballot that is refused.
+        /// The refused ballot.
         ballot: Ballot,
-        /// The later one.
+        /// The later ballot.
         promised: Ballot,
     },
     /// The sender has accepted the values of `first` to `last` in this ballot, durably (phase 2b).
@@ -162,63 +169,63 @@ pub enum Message {
     },
     /// Answers [`Message::Heartbeat`]: the sender has promised no later ballot.
     HeartbeatReply {
-        /// The ballot that it answers.
+        /// The ballot of the heartbeat.
         ballot: Ballot,
-        /// The round that it answers.
+        /// The round of the heartbeat.
         round: u64,
-        /// For how long the sender takes part in no other ballot, from when it heard; `None` if it
-        /// keeps no leases.
+        /// For how long the sender refuses other ballots, from when it received the heartbeat;
+        /// `None` if it does not use leases.
         promise: Option<Duration>,
-        /// Up to where the sender's node knows what is chosen.
+        /// The sender's node knows the chosen values of all slots up to here.
         known: Index,
-        /// Up to where it has that in a durable snapshot.
+        /// The sender's node has a durable snapshot of all slots up to here.
         base: Index,
     },
-    /// The node's acceptor has heard of the leader of this ballot.
+    /// The node's acceptor has received a message from the leader of this ballot.
     Heard {
         /// The ballot.
         ballot: Ballot,
     },
-    /// The node's acceptor has promised this ballot: whoever began it is given time to lead.
+    /// The node's acceptor has promised this ballot. The proposer then waits before it campaigns,
+    /// to give the ballot's proposer time to become the leader.
     Promised {
         /// The ballot.
         ballot: Ballot,
     },
-    /// The node's learner knows all slots up to `chosen`, and those up to `base` are in a durable
-    /// snapshot.
+    /// The node's learner knows all slots up to `chosen`, and has a durable snapshot of those up to
+    /// `base`.
     Known {
-        /// The last slot of the prefix that it knows.
+        /// The last slot up to which the learner knows all chosen values.
         chosen: Index,
         /// The last slot that its snapshot covers.
         base: Index,
-        /// The slot of the configuration that holds behind `chosen`.
+        /// The slot of the configuration that applies after `chosen`.
         era: Index,
         /// That configuration.
         membership: Membership,
     },
-    /// A proposer that does not lead asks how far its reads must see.
+    /// A proposer that does not lead asks the leader up to which index its reads must see the log.
     ReadIndex {
-        /// What the answer names.
+        /// The id of the request. The answer repeats it.
         id: u64,
-        /// Whether the answer may rest on a lease.
+        /// Whether the leader may answer under its lease, without a round of heartbeats.
         lease: bool,
     },
     /// Answers [`Message::ReadIndex`].
     ReadIndexReply {
-        /// The request.
+        /// The id of the request.
         id: u64,
-        /// What the reads must see.
+        /// The reads must see all slots up to here.
         index: Index,
     },
-    /// The leader tells this proposer to campaign at once.
+    /// The leader tells this proposer to campaign at once, in order to hand over leadership.
     TakeOver {
         /// The leader's ballot.
         ballot: Ballot,
     },
 
     // To learners.
-    /// The node's acceptor has been asked to accept these values, and does: whether they are chosen
-    /// is another matter.
+    /// The node's acceptor accepts these values. They are not necessarily chosen.
     Voted {
         /// The ballot.
         ballot: Ballot,
@@ -226,48 +233,51 @@ pub enum Message {
         first: Index,
         /// The values.
         values: Values,
-        /// Under this ballot all slots up to here are chosen.
+        /// All slots up to here are chosen under this ballot.
         chosen: Index,
     },
-    /// Under this ballot all slots up to here are chosen.
+    /// All slots up to `upto` are chosen under this ballot: values that were accepted in it are the
+    /// chosen ones.
     Chosen {
-        /// The ballot: of what was accepted in another it says nothing (MPX-P01).
+        /// The ballot. The message says nothing about values that were accepted in other ballots
+        /// (MPX-P01).
         ballot: Ballot,
         /// The last slot.
         upto: Index,
     },
-    /// The node's proposer leads, and under its ballot all slots up to `upto` are chosen.
+    /// The node's proposer leads, and all slots up to `upto` are chosen under its ballot.
     Settled {
         /// Its ballot.
         ballot: Ballot,
         /// The last slot.
         upto: Index,
-        /// The submissions that slots answer, by ascending slot.
+        /// The tickets of the submitted commands, each with the command's slot, by ascending slot.
         tickets: Vec<(Index, Ticket)>,
     },
-    /// A learner asks another what is chosen from `first` on.
+    /// Requests the chosen values from `first` on from another learner.
     Learn {
-        /// The first slot that it does not know.
+        /// The first slot that the sender does not know.
         first: Index,
-        /// Whether it has lost its state to its disk: it needs a snapshot, whatever values there
-        /// are.
+        /// Whether the sender has lost its state to a damaged snapshot. It then needs a snapshot,
+        /// even if the values are still available.
         state: bool,
     },
-    /// Answers [`Message::Learn`]: these are chosen.
+    /// Answers [`Message::Learn`] with chosen values.
     Learned {
         /// The slot of the first value.
         first: Index,
         /// The values.
         values: Values,
-        /// Up to where the sender knows slots to be chosen.
+        /// The sender knows that all slots up to here are chosen.
         chosen: Index,
     },
-    /// Answers [`Message::Learn`] where that slot was let go: a snapshot covers it.
+    /// Answers [`Message::Learn`] with a snapshot, if the requested slot was discarded or the other
+    /// learner has lost its state.
     Offer {
         /// The snapshot.
         snapshot: SnapshotId,
     },
-    /// Asks for a part of a snapshot.
+    /// Requests a part of a snapshot.
     Fetch {
         /// The snapshot.
         snapshot: SnapshotId,
@@ -280,14 +290,14 @@ pub enum Message {
         snapshot: SnapshotId,
         /// The part.
         part: u32,
-        /// Its bytes; `None` where the sender has it no more.
+        /// Its bytes; `None` if the sender no longer has the snapshot.
         bytes: Option<Bytes>,
     },
 }
 
 impl Message {
-    /// Returns the seat of the role that the message is for.
-    pub fn seat(&self) -> Seat {
+    /// Returns the role that receives the message.
+    pub fn seat(&self) -> RoleId {
         match self {
             Self::Canvass { .. }
             | Self::Prepare { .. }
@@ -318,7 +328,7 @@ impl Message {
         }
     }
 
-    /// Tells whether roles of one node alone say this to each other.
+    /// Returns whether this message is only sent between roles of one node.
     pub fn is_local(&self) -> bool {
         match self {
             Self::Recall { .. }
@@ -350,8 +360,8 @@ impl Message {
         }
     }
 
-    /// Tells whether `from` could have sent this to `to` if it follows the protocol; what it says
-    /// may still be untrue.
+    /// Returns whether `from` could have sent this to `to` under the protocol. The content may
+    /// still be wrong.
     pub(super) fn is_plausible(&self, from: NodeId, to: NodeId) -> bool {
         let sound = |value: &Value| value.membership().is_none_or(|it| !it.voters().is_empty());
         let fits = |first: &Index, values: &Values| {
@@ -363,7 +373,7 @@ impl Message {
             return false;
         }
         match self {
-            // Nobody speaks for the proposer of another node.
+            // Only the proposer of a ballot sends these.
             Self::Canvass { ballot }
             | Self::Heartbeat { ballot, .. }
             | Self::TakeOver { ballot } => own(ballot),
@@ -371,7 +381,7 @@ impl Message {
                 let over = transfer.is_none_or(|told| told.is_plausible() && told < *ballot);
                 own(ballot) && *first > ballot.era && over
             }
-            // What stands behind a configuration is proposed in its era.
+            // A ballot proposes only after the configuration of its era.
             Self::Accept { ballot, first, values, .. } => {
                 own(ballot) && fits(first, values) && *first > ballot.era
             }

@@ -1,4 +1,4 @@
-//! What the roles make durable, as it stands in the journal.
+//! The records that the roles write to the journal.
 
 use bytes::Bytes;
 
@@ -19,13 +19,13 @@ use crate::{
 /// One durable fact of a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// A proposer uses this round: it is durable before a Prepare leaves, so that none is used
-    /// twice.
+    /// A proposer uses this round. The record is durable before the Prepare is sent, so that no
+    /// round is used twice.
     Round(Round),
-    /// An acceptor takes part in no earlier ballot, in any slot.
+    /// An acceptor rejects ballots before this one, in all slots.
     Promised(Ballot),
-    /// An acceptor has accepted values, and takes part in no earlier ballot: in one, so that no
-    /// crash can come between.
+    /// An acceptor has accepted values, and rejects earlier ballots. One record holds both, so that
+    /// a crash cannot separate them.
     Accepted {
         /// The ballot.
         ballot: Ballot,
@@ -33,20 +33,21 @@ pub enum Record {
         first: Index,
         /// The values.
         values: Values,
-        /// Under this ballot all slots up to here are chosen. A restart need not ask for them.
+        /// All slots up to here are chosen under this ballot. So the node need not ask for them
+        /// after a restart.
         chosen: Index,
     },
-    /// An acceptor has let go of all slots up to `upto`, which its node has in a snapshot. It
-    /// stands for what was said before of what it promised.
+    /// An acceptor has discarded all slots up to `upto`, which a snapshot of its node covers. This
+    /// record replaces earlier records of its promise.
     Forgotten {
         /// The last slot.
         upto: Index,
-        /// The latest ballot that was promised.
+        /// The latest ballot that the acceptor has promised.
         promised: Option<Ballot>,
-        /// Under these ballots all slots up to here are chosen.
+        /// Pairs of a ballot and a slot: all slots up to this one are chosen under the ballot.
         chosen: Vec<(Ballot, Index)>,
     },
-    /// A learner rests on a durable snapshot of all slots up to this point.
+    /// A learner's log starts after this point. A durable snapshot covers everything before.
     Snapshot(Cut),
 }
 

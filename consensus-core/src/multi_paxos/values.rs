@@ -1,4 +1,4 @@
-//! The values of slots that follow each other.
+//! The values of consecutive slots.
 
 use std::{
     fmt,
@@ -9,15 +9,15 @@ use std::{
 
 use super::message::Value;
 
-/// The values of slots that follow each other, shared by all who are sent them.
+/// The values of consecutive slots. Clones share memory.
 ///
-/// One alone, as there is in each batch of a lone caller, has no memory of its own: the command
-/// that it may be is shared anyway.
+/// A single value is stored inline, without an allocation: its command is shared anyway. Batches
+/// have a single value when a client sends one command at a time.
 #[derive(Clone)]
-pub struct Values(Kept);
+pub struct Values(Storage);
 
 #[derive(Clone)]
-enum Kept {
+enum Storage {
     One(Value),
     Many(Arc<[Value]>),
 }
@@ -27,15 +27,15 @@ impl Deref for Values {
 
     fn deref(&self) -> &[Value] {
         match &self.0 {
-            Kept::One(value) => std::slice::from_ref(value),
-            Kept::Many(values) => values,
+            Storage::One(value) => std::slice::from_ref(value),
+            Storage::Many(values) => values,
         }
     }
 }
 
 impl From<Value> for Values {
     fn from(value: Value) -> Self {
-        Self(Kept::One(value))
+        Self(Storage::One(value))
     }
 }
 
@@ -45,7 +45,7 @@ impl From<Vec<Value>> for Values {
             Some(value) if values.is_empty() => value.into(),
             last => {
                 values.extend(last);
-                Self(Kept::Many(values.into()))
+                Self(Storage::Many(values.into()))
             }
         }
     }
@@ -55,7 +55,7 @@ impl From<&[Value]> for Values {
     fn from(values: &[Value]) -> Self {
         match values {
             [value] => value.clone().into(),
-            _ => Self(Kept::Many(values.into())),
+            _ => Self(Storage::Many(values.into())),
         }
     }
 }
@@ -90,10 +90,10 @@ impl fmt::Debug for Values {
 mod tests {
     use super::*;
 
-    // Goal: values are what they were made of, one alone or several, however they were made, and
-    // are compared as such.
+    // Goal: values equal the list that they were made from, whether it has one value or several,
+    // and whichever constructor was used.
     #[test]
-    fn values_are_what_they_were_made_of() {
+    fn values_equal_their_source() {
         let command = |text: &'static str| Value::Command(text.into());
         for made_of in [vec![], vec![command("a")], vec![command("a"), Value::NoOp, command("b")]] {
             let values = Values::from(made_of.clone());

@@ -1,93 +1,95 @@
-//! What may be found not to hold.
+//! The safety properties that the observer checks.
 
 use super::ballot::Ballot;
 use crate::{log::Index, members::NodeId};
 
-/// A property that does not hold.
+/// A safety property that was violated. Each variant describes the property.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Violation {
     /// A ballot has one value in a slot.
-    #[error("one value: {ballot} has two in slot {slot}")]
+    #[error("one value: {ballot} has two values in slot {slot}")]
     OneValue {
         /// The ballot.
         ballot: Ballot,
         /// The slot.
         slot: Index,
     },
-    /// A slot has one value, whichever ballots choose it.
-    #[error("agreement: slot {slot} is chosen twice, and {ballot} chooses another value")]
+    /// A slot has one value, in all ballots that choose one.
+    #[error("agreement: {ballot} chooses a second value in slot {slot}")]
     Agreement {
         /// The slot.
         slot: Index,
         /// The ballot that chooses another value.
         ballot: Ballot,
     },
-    /// No ballot proposes another value where an earlier one has chosen (P2b).
-    #[error("safe at: {ballot} proposes another value in slot {slot} than was chosen before it")]
+    /// If an earlier ballot has chosen a value in a slot, later ballots propose no other value
+    /// there (P2b).
+    #[error("safe at: {ballot} proposes another value than the chosen one in slot {slot}")]
     SafeAt {
         /// The slot.
         slot: Index,
         /// The ballot.
         ballot: Ballot,
     },
-    /// In a slot those decide that the configuration before it names.
+    /// A slot is decided by the voters of the last configuration before it.
     #[error(
-        "one configuration a slot: {ballot} decides slot {slot}, behind the one of slot {configured}"
+        "configuration: {ballot} decides slot {slot}, which the later configuration of slot \
+         {configured} must decide"
     )]
     Era {
         /// The slot.
         slot: Index,
         /// The ballot.
         ballot: Ballot,
-        /// Where the configuration is that should decide.
+        /// The slot of the configuration that should decide.
         configured: Index,
     },
-    /// A ballot proposes nothing behind a configuration that it proposes.
-    #[error("stop: {ballot} proposes in slot {slot}, behind a configuration")]
+    /// A ballot that proposes a configuration proposes nothing after it.
+    #[error("stop: {ballot} proposes a value in slot {slot}, after a configuration")]
     Stop {
         /// The ballot.
         ballot: Ballot,
         /// The slot.
         slot: Index,
     },
-    /// Whoever leads was promised by a quorum of the configuration that it proposes under.
-    #[error("{ballot} is led without the promises of a quorum of its configuration")]
+    /// A leader has promises of a quorum of the configuration under which it proposes.
+    #[error("a node leads {ballot} without promises from a quorum of its configuration")]
     Unpromised {
         /// The ballot.
         ballot: Ballot,
     },
-    /// What is applied in a slot was chosen there.
-    #[error("{node} applies what was not chosen in slot {slot}")]
+    /// Only values that were chosen are applied.
+    #[error("{node} applies a value that was not chosen in slot {slot}")]
     AppliedUnchosen {
         /// The node.
         node: NodeId,
         /// The slot.
         slot: Index,
     },
-    /// Slots are applied in their order, each once.
+    /// Slots are applied in order, each once.
     #[error("{node} applies slot {slot} after {after}")]
     Order {
         /// The node.
         node: NodeId,
         /// The slot.
         slot: Index,
-        /// What it applied before.
+        /// The slot that the node applied before.
         after: Index,
     },
-    /// A message promises what its sender's disk does not hold, or a promise is broken.
+    /// A message promises only what is durable on its sender's disk, and promises are kept.
     #[error("persist before promise: {node} {what}")]
     Promise {
         /// The sender.
         node: NodeId,
-        /// What it says.
+        /// A description of what the sender did.
         what: &'static str,
     },
-    /// While a leader holds a lease nobody leads a later ballot.
-    #[error("leases are disjoint: {later} is led, and {earlier} holds a lease still")]
+    /// While a leader holds a lease, no node leads a later ballot.
+    #[error("lease overlap: {later} has a leader, but that of {earlier} still holds a lease")]
     LeaseOverlap {
-        /// Whose lease it is.
+        /// The ballot of the lease.
         earlier: Ballot,
-        /// Who leads.
+        /// The later ballot.
         later: Ballot,
     },
 }

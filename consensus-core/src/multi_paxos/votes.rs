@@ -1,9 +1,9 @@
-//! What an acceptor has accepted, slot by slot, in memory.
+//! The values that an acceptor has accepted, slot by slot, in memory.
 
 use std::{collections::VecDeque, ops::Range};
 
 use crate::{
-    deferred_drop::Remains,
+    deferred_drop::DeferredDrop,
     log::Index,
     multi_paxos::{
         ballot::Ballot,
@@ -12,14 +12,15 @@ use crate::{
     },
 };
 
-/// Values that were accepted together: a part of a batch, as it came.
+/// Values of consecutive slots that were accepted together: a batch, or the part of it that is
+/// still valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::multi_paxos) struct Run {
     pub(in crate::multi_paxos) ballot: Ballot,
     /// The slot of the first value.
     pub(in crate::multi_paxos) first: Index,
     batch: Values,
-    /// The part of the batch that counts; never empty.
+    /// The part of the batch that is still valid; never empty.
     part: Range<usize>,
 }
 
@@ -39,14 +40,14 @@ impl Run {
         self.batch.get(self.part.clone()).unwrap_or_default()
     }
 
-    /// Returns the values behind `after`.
-    pub(in crate::multi_paxos) fn values_behind(&self, after: Index) -> &[Value] {
+    /// Returns the values of the slots after `after`.
+    pub(in crate::multi_paxos) fn values_after(&self, after: Index) -> &[Value] {
         let known = (after.0 + 1).saturating_sub(self.first.0);
         let known = usize::try_from(known).unwrap_or(usize::MAX);
         self.values().get(known..).unwrap_or_default()
     }
 
-    /// Returns the values to be sent: the batch itself where all of it counts.
+    /// Returns the values as a batch to send. Nothing is copied if the whole batch is valid.
     pub(in crate::multi_paxos) fn batch(&self) -> Values {
         if self.part.len() == self.batch.len() {
             Values::clone(&self.batch)
@@ -55,7 +56,7 @@ impl Run {
         }
     }
 
-    /// Returns the part up to `upto`, if there is one.
+    /// Returns the part up to slot `upto`, unless it is empty.
     fn until(&self, upto: Index) -> Option<Self> {
         let count = (upto.0 + 1).checked_sub(self.first.0)?;
         let end = self.part.end.min(self.part.start + usize::try_from(count).ok()?);
@@ -63,8 +64,8 @@ impl Run {
         (!part.is_empty()).then(|| Self { part, ..self.clone() })
     }
 
-    /// Returns the part behind `after`, if there is one.
-    pub(in crate::multi_paxos) fn behind(mut self, after: Index) -> Option<Self> {
+    /// Returns the part after slot `after`, unless it is empty.
+    pub(in crate::multi_paxos) fn after_slot(mut self, after: Index) -> Option<Self> {
         let dropped = usize::try_from((after.0 + 1).saturating_sub(self.first.0)).ok()?;
         let start = self.part.start.checked_add(dropped)?;
         self.part.start = start.min(self.part.end);
@@ -73,39 +74,39 @@ impl Run {
     }
 }
 
-/// How many runs at the end are looked at before all are searched.
-const NEAR: usize = 4;
+/// How many runs at the end are checked one by one before a binary search.
+const LINEAR_SEARCH_MAX: usize = 4;
 
-/// What was accepted last in each slot after `base`. Slots may be missing.
+/// The value accepted last in each slot after `base`. Slots may be missing.
 #[derive(Clone, Debug, Default)]
 pub(in crate::multi_paxos) struct Votes {
     base: Index,
-    /// By ascending slots, none of which is in two.
+    /// Sorted by slot, without overlaps.
     runs: VecDeque<Run>,
-    remains: Remains<Run>,
+    discarded: DeferredDrop<Run>,
 }
 
 impl Votes {
-    /// Returns the last slot that was let go.
+    /// Returns the last slot that was discarded.
     pub(in crate::multi_paxos) fn base(&self) -> Index {
         self.base
     }
 
-    /// Returns the last slot in which anything was accepted, or let go.
+    /// Returns the last slot in which a value was accepted or discarded.
     pub(in crate::multi_paxos) fn last(&self) -> Index {
         self.runs.back().map_or(self.base, Run::last)
     }
 
-    /// Returns the ballot in which something was accepted last in a slot.
+    /// Returns the ballot in which the last value of a slot was accepted.
     pub(in crate::multi_paxos) fn ballot(&self, slot: Index) -> Option<Ballot> {
         self.at(slot).map(|run| run.ballot)
     }
 
-    /// Returns where the first run is that ends at `slot` or later.
+    /// Returns the position of the first run that ends at `slot` or later.
     fn position(&self, slot: Index) -> usize {
-        // Most of what is asked for is at the end, and the runs may be a hundred thousand.
+        // Most lookups are near the end, and there may be 100,000 runs.
         let ends_before = |at: usize| self.runs.get(at).is_some_and(|run| run.last() < slot);
-        for at in (self.runs.len().saturating_sub(NEAR)..self.runs.len()).rev() {
+        for at in (self.runs.len().saturating_sub(LINEAR_SEARCH_MAX)..self.runs.len()).rev() {
             if ends_before(at) {
                 return at + 1;
             }
@@ -113,7 +114,8 @@ impl Votes {
         self.runs.partition_point(|run| run.last() < slot)
     }
 
-    /// Tells whether these very slots were accepted in this ballot, all of them.
+    /// Returns whether all these slots were accepted in this ballot. Discarded slots count as
+    /// accepted.
     pub(in crate::multi_paxos) fn has(&self, ballot: Ballot, first: Index, last: Index) -> bool {
         let mut slot = first.max(self.base.next());
         if slot.max(last) > self.last() {
@@ -131,23 +133,23 @@ impl Votes {
         slot > last
     }
 
-    /// Accepts a batch, in the place of whatever was accepted in its slots before.
+    /// Accepts a batch. It replaces earlier values in its slots.
     pub(in crate::multi_paxos) fn accept(&mut self, ballot: Ballot, first: Index, batch: Values) {
         if batch.is_empty() {
             return;
         }
-        self.remains.shrink();
+        self.discarded.on_insert();
         let run = Run::new(ballot, first, batch);
         if first > self.last() {
             return self.runs.push_back(run);
         }
-        let Some(run) = run.behind(self.base) else { return };
+        let Some(run) = run.after_slot(self.base) else { return };
         let from = self.position(run.first);
         let upto = self.runs.partition_point(|old| old.first <= run.last());
         let (left, right) = {
             let left = self.runs.get(from).and_then(|old| old.until(run.first.previous()));
             let last = upto.checked_sub(1).and_then(|at| self.runs.get(at));
-            (left, last.and_then(|old| old.clone().behind(run.last())))
+            (left, last.and_then(|old| old.clone().after_slot(run.last())))
         };
         let left = left.filter(|left| left.first < run.first);
         let after = self.runs.split_off(upto.max(from));
@@ -155,44 +157,44 @@ impl Votes {
         self.runs.extend(left.into_iter().chain([run]).chain(right).chain(after));
     }
 
-    /// Lets go of all slots up to `upto`.
+    /// Discards all slots up to `upto`.
     pub(in crate::multi_paxos) fn forget(&mut self, upto: Index) {
         self.base = self.base.max(upto);
         let gone = self.runs.partition_point(|run| run.last() <= upto);
-        // The fewer are moved.
-        self.remains.add(if gone <= self.runs.len() / 2 {
+        // Moves the smaller part.
+        self.discarded.add(if gone <= self.runs.len() / 2 {
             self.runs.drain(..gone).collect()
         } else {
-            // As many will come again.
+            // Keeps the capacity, since about as many runs will follow.
             let mut kept = VecDeque::with_capacity(self.runs.len());
             kept.extend(self.runs.drain(gone..));
             std::mem::replace(&mut self.runs, kept)
         });
         if let Some(first) = self.runs.front_mut()
-            && let Some(rest) = first.clone().behind(upto)
+            && let Some(rest) = first.clone().after_slot(upto)
         {
             *first = rest;
         }
     }
 
-    /// Drops some of what was let go.
+    /// Frees a part of the discarded runs.
     pub(in crate::multi_paxos) fn on_tick(&mut self) {
-        self.remains.on_tick();
+        self.discarded.on_tick();
     }
 
     /// Returns what was accepted from slot `first` on.
     pub(in crate::multi_paxos) fn from(&self, first: Index) -> impl Iterator<Item = Run> + '_ {
         let runs = self.runs.range(self.position(first)..);
-        runs.filter_map(move |run| run.clone().behind(first.previous()))
+        runs.filter_map(move |run| run.clone().after_slot(first.previous()))
     }
 
-    /// Returns the run that a slot is in.
+    /// Returns the run that contains a slot.
     pub(in crate::multi_paxos) fn at(&self, slot: Index) -> Option<&Run> {
         self.runs.get(self.position(slot)).filter(|run| run.first <= slot)
     }
 
-    /// Returns what was accepted from slot `first` on, as far as it fits into `bytes_max`, one at
-    /// the least; and the last slot that this speaks of.
+    /// Returns the votes from slot `first` on that fit into `bytes_max`, but at least one. The
+    /// second value is the last slot that they cover.
     pub(in crate::multi_paxos) fn page(
         &self,
         first: Index,
@@ -204,7 +206,7 @@ impl Votes {
                 if bytes >= bytes_max {
                     return (votes, slot.previous());
                 }
-                // An empty command takes room, too.
+                // An empty command takes space, too.
                 bytes += value.size() + 32;
                 votes.push(Vote { slot, ballot: run.ballot, value: value.clone() });
             }
@@ -278,7 +280,7 @@ mod tests {
         }
     }
 
-    // Goal: a batch that comes again is known, and one of which a slot is missing is not.
+    // Goal: a repeated batch is recognized, but not one with a slot that was not accepted.
     #[test]
     fn a_repeated_batch_is_known() {
         let mut votes = Votes::default();
@@ -289,6 +291,6 @@ mod tests {
         assert!(!votes.has(ballot(2), Index(8), Index(9)));
         assert!(!votes.has(ballot(1), Index(4), Index(5)));
         votes.forget(Index(5));
-        assert!(votes.has(ballot(2), Index(1), Index(6)), "what was let go was accepted");
+        assert!(votes.has(ballot(2), Index(1), Index(6)), "discarded slots count as accepted");
     }
 }

@@ -1,4 +1,4 @@
-//! How messages between roles are encoded; a tag never changes its meaning.
+//! The encoding of messages between roles. The meaning of a tag never changes.
 
 use bytes::Bytes;
 
@@ -50,7 +50,7 @@ pub(super) fn values_bytes(values: &[Value]) -> usize {
     4 + values.iter().map(|value| Value::BESIDES_COMMAND + value.size()).sum::<usize>()
 }
 
-/// Appends how many values there are, then each.
+/// Appends the number of values, then the values.
 pub(super) fn put_values(out: &mut Vec<u8>, values: &[Value]) {
     put_u32(out, values.len() as u32);
     values.iter().for_each(|value| value.encode(out));
@@ -69,8 +69,8 @@ pub(super) fn take_values(input: &mut Bytes) -> Result<Values, DecodeError> {
     Ok(values.into())
 }
 
-/// Reads how many there are of what takes `bytes_min` each at least: a count that the input cannot
-/// hold allocates nothing.
+/// Reads a number of elements that take at least `bytes_min` bytes each. It refuses a number that
+/// the input cannot hold, so that a wrong one allocates no memory.
 fn take_count(input: &mut Bytes, bytes_min: usize) -> Result<usize, DecodeError> {
     let count = take_u32(input)? as usize;
     if count > input.len() / bytes_min { Err(DecodeError::Truncated) } else { Ok(count) }

@@ -1,10 +1,10 @@
-//! The Candidate: asks for votes in a term of its own (5.2).
+//! The Candidate: requests votes in a new term (5.2).
 
 use std::hash::Hasher;
 
 use super::{
-    Raft, follower::Follower, leader::Leader, message::Message, mutant::Mutant,
-    pre_candidate::PreCandidate, state::State, transfer::CampaignTrigger,
+    Raft, follower::Follower, handover::CampaignTrigger, leader::Leader, message::Message,
+    mutant::Mutant, pre_candidate::PreCandidate, state::State,
 };
 use crate::{
     members::NodeId,
@@ -21,26 +21,26 @@ pub(super) struct Elected(());
 /// The role of a replica that campaigns.
 #[derive(Clone, Debug)]
 pub struct Candidate {
-    /// The record of the vote for oneself, which counts once it is durable like any other vote.
+    /// The record of the vote for itself. Like any other vote, it counts once it is durable.
     own_vote: Token,
     tally: Tally,
 }
 
 impl Candidate {
-    /// Starts an election: a new term, a vote for oneself, and a request to everybody else.
+    /// Starts an election: a new term, a vote for itself, and a request to all other voters.
     pub(super) fn campaign(
-        summons: CampaignTrigger,
+        trigger: CampaignTrigger,
         state: &mut State,
         now: Time,
         out: &mut Effects<Raft>,
     ) -> Self {
         let own_vote = state.start_term(out);
         state.reset_election_timer(now);
-        let transfer = matches!(summons, CampaignTrigger::Told(_));
+        let transfer = matches!(trigger, CampaignTrigger::OrderedByLeader(_));
         let candidate = Self { own_vote, tally: Tally::default() };
         for peer in state.other_voters() {
-            // Held back until the term, and with it the whole log that the request boasts of, is
-            // durable (RAFT-P04).
+            // Sent once the term and the whole log that the request describes are durable
+            // (RAFT-P04).
             out.push(Effect::Send {
                 to: state.config.peer(peer),
                 message: Message::Vote {
@@ -55,17 +55,18 @@ impl Candidate {
         candidate
     }
 
-    /// Feeds what [`Raft::fingerprint`] promises to `out`.
+    /// Hashes into `out` what [`Raft::fingerprint`] promises.
     pub(super) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
-        // Its own vote is the state's present one.
+        // `own_vote` is always the record of the current vote, which the state hashes.
         let Self { own_vote: _, tally } = self;
         tally.fingerprint(name, out);
     }
 
     fn on_tick(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) -> Next<Raft> {
         match state.timed_out(now) {
-            // Who does not win may have lost its majority since it asked: it asks again.
-            Some(proof) if state.asks_first() => {
+            // The candidate has not won and may no longer reach a majority, so it holds a pre-vote
+            // again.
+            Some(proof) if state.needs_pre_vote() => {
                 Next::Become(PreCandidate::ask_for_votes(proof, state, now, out).into())
             }
             Some(proof) => {
@@ -87,7 +88,7 @@ impl Candidate {
         message: Message,
         out: &mut Effects<Raft>,
     ) -> Next<Raft> {
-        if !state.hears(from, &message, out) {
+        if !state.should_handle(from, &message, out) {
             return Next::Stay;
         }
 
@@ -97,14 +98,14 @@ impl Candidate {
                 Next::Stay
             }
             Message::Vote { .. } => {
-                // This term's vote is its own.
+                // The candidate has voted for itself in this term.
                 let granted = state.has_bug(Mutant::CandidateVotesForAnother);
                 let reply = Message::VoteReply { term: state.term(), granted };
                 state.reply(from, reply, out);
                 Next::Stay
             }
             Message::VoteReply { granted, .. } => self.on_vote(state, now, from, granted, out),
-            // Somebody else has won this term: follow (5.2).
+            // Another replica has won this term, so this one follows (5.2).
             Message::Append { .. }
             | Message::Heartbeat { .. }
             | Message::Rest { .. }
@@ -112,20 +113,19 @@ impl Candidate {
             | Message::InstallSnapshot { .. } => {
                 Next::Redeliver(Follower::new().into(), Input::Receive { from, message })
             }
-            // Answers to what this replica sent as a leader of an earlier term cannot be of this
-            // one.
+            // Answers to messages of an earlier role. They cannot be of this term.
             Message::PreVoteReply { .. }
             | Message::AppendReply { .. }
             | Message::HeartbeatReply { .. }
             | Message::ReadIndexReply { .. }
             | Message::RestReply { .. }
             | Message::SnapshotReply { .. } => Next::Stay,
-            // Only a leader can tell.
+            // Only a leader can answer.
             Message::ReadIndex { .. } => Next::Stay,
         }
     }
 
-    /// Counts a vote, its own included.
+    /// Counts a vote, including the candidate's own.
     fn on_vote(
         &mut self,
         state: &mut State,
@@ -174,7 +174,7 @@ impl Step<Raft> for Candidate {
             }
             Input::Snapshot(report) => {
                 state.on_report(report, out);
-                // Who has lost its state could not serve.
+                // A replica without its state cannot lead.
                 if state.is_lost() {
                     return Next::Become(Follower::new().into());
                 }

@@ -1,15 +1,15 @@
-//! Changes of the membership, as their leader carries them out (dissertation 4).
+//! Membership changes, as the leader carries them out (dissertation 4).
 //!
 //! ```text
 //!             appended, decided by both halves        appended, decided by the new voters
 //!   C_old ------------------------------> C_old,new ------------------------------> C_new
 //! ```
 //!
-//! Each configuration is in effect from when it is in the log. One change is under way at a time,
-//! and none begins before the leader has committed an entry of its own term, so that it knows of
-//! whatever another leader began (RAFT-P13). Who finds a joint configuration in its log when it is
-//! elected leaves it: what it becomes is written in it (RAFT-P31). Voters that stay the same make a
-//! configuration of one step: nobody decides otherwise than before.
+//! Each configuration takes effect when it is appended to the log. Only one change runs at a time.
+//! None starts before the leader has committed an entry of its own term, so that it knows of
+//! changes that an earlier leader started (RAFT-P13). A new leader with a joint configuration in
+//! its log completes the change: the joint configuration contains the target (RAFT-P31). A change
+//! that keeps the same voters takes one step, since the same majorities decide before and after it.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +19,7 @@ use std::{
 
 use super::{Raft, leader::Leader, message::Payload, mutant::Mutant, state::State};
 use crate::{
-    change::{Change, ChangeError, Progressed, Waiting},
+    change::{Change, ChangeError, ChangeProgress, WaitingChanges},
     error::SubmitError,
     log::Index,
     members::NodeId,
@@ -28,58 +28,70 @@ use crate::{
     time::Time,
 };
 
-/// What a leader knows of changes that were asked for.
+/// The leader's state of requested membership changes.
 #[derive(Clone, Debug)]
 pub(super) struct Changes {
-    /// Who waits until a configuration is committed that has what was asked for.
-    waiting: Waiting,
-    /// From when a member that was not heard of counts as down: one that runs has had the time to
-    /// answer this leader.
-    judges: Time,
-    /// Until when members that were removed are told so.
-    farewell: Option<Time>,
-    /// When this leader, which was removed or votes no more, steps down.
-    leaving: Option<Time>,
-    /// Nothing is left to do until something is asked for.
+    /// The requests that wait until a configuration with the requested change is committed.
+    waiting: WaitingChanges,
+    /// From this time on, a member without an answer counts as down. Before it, a running member
+    /// may not have had the time to answer this leader.
+    members_known_from: Time,
+    /// Until when removed members are still sent messages, so that they learn of their removal.
+    notify_removed_until: Option<Time>,
+    /// When this leader steps down, since it was removed or is no longer a voter.
+    steps_down_at: Option<Time>,
+    /// Whether nothing is left to do until the next request.
     at_rest: bool,
 }
 
-/// For how many election timeouts a leader tells members that they were removed.
-const FAREWELL_TIMEOUTS: u32 = 4;
+/// For how many election timeouts a leader keeps sending to removed members.
+const NOTIFY_REMOVED_TIMEOUTS: u32 = 4;
 
 impl Changes {
-    /// Begins with a tenure, in which all that run are heard of within `period`.
+    /// Starts the state of a new leader. All running members answer it within `period`.
     pub(super) fn begin(now: Time, period: Duration) -> Self {
-        let judges = now + period;
-        Self { waiting: Waiting::default(), judges, farewell: None, leaving: None, at_rest: false }
+        let members_known_from = now + period;
+        Self {
+            waiting: WaitingChanges::default(),
+            members_known_from,
+            notify_removed_until: None,
+            steps_down_at: None,
+            at_rest: false,
+        }
     }
 
-    /// Tells whether nothing is left to do until something is asked for.
+    /// Tells whether nothing is left to do until the next request.
     pub(super) fn is_at_rest(&self) -> bool {
         self.at_rest
     }
 
     pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
-        let Self { waiting, farewell, leaving, judges: _, at_rest: _ } = self;
-        // Nothing of a change that was asked for is lost on who tells states apart: it is in the
+        let Self {
+            waiting,
+            notify_removed_until,
+            steps_down_at,
+            members_known_from: _,
+            at_rest: _,
+        } = self;
+        // The tickets are enough to tell states apart: the requested changes themselves are in the
         // log.
         let tickets: Vec<Ticket> = waiting.tickets().collect();
-        (tickets, farewell.is_some(), leaving.is_some()).hash(out);
+        (tickets, notify_removed_until.is_some(), steps_down_at.is_some()).hash(out);
     }
 
-    /// Takes all that wait: the tenure ends.
+    /// Takes the tickets of all waiting requests, since this replica no longer leads.
     pub(super) fn drain(&mut self) -> impl Iterator<Item = Ticket> {
         self.waiting.drain()
     }
 
-    /// Tells whether the leader is to step down now.
-    pub(super) fn is_leaving(&self, now: Time) -> bool {
-        self.leaving.is_some_and(|leaving| now >= leaving)
+    /// Tells whether the leader must step down now.
+    pub(super) fn must_step_down(&self, now: Time) -> bool {
+        self.steps_down_at.is_some_and(|due| now >= due)
     }
 }
 
 impl Leader {
-    /// Begins a change, or waits for the end of one that leads to the same.
+    /// Starts a change, or waits for the running change if that has the same result.
     pub(super) fn on_change(
         &mut self,
         state: &mut State,
@@ -88,7 +100,7 @@ impl Leader {
         out: &mut Effects<Raft>,
     ) {
         let begun = self.begin_change(state, now, &change, out);
-        self.changes.waiting.take((ticket, change), begun, out);
+        self.changes.waiting.answer_or_wait((ticket, change), begun, out);
     }
 
     fn begin_change(
@@ -97,7 +109,7 @@ impl Leader {
         now: Time,
         change: &Change,
         out: &mut Effects<Raft>,
-    ) -> Result<Progressed, SubmitError> {
+    ) -> Result<ChangeProgress, SubmitError> {
         if state.storage_full() {
             return Err(SubmitError::StorageFull);
         }
@@ -106,35 +118,39 @@ impl Leader {
         }
         let present = state.membership().clone();
         if !self.is_settled(state) && !state.has_bug(Mutant::ChangesOverlap) {
-            // Asked for again, it is no other change.
-            let same = change.is_done(&present.left());
-            return if same { Ok(Progressed::UnderWay) } else { Err(ChangeError::Underway.into()) };
+            // A repeated request for the running change is not another change.
+            let same = change.is_done(&present.after_joint());
+            return if same {
+                Ok(ChangeProgress::UnderWay)
+            } else {
+                Err(ChangeError::Underway.into())
+            };
         }
         self.changes.at_rest = false;
         if change.is_done(&present) {
-            return Ok(Progressed::Done);
+            return Ok(ChangeProgress::Done);
         }
         if state.committed() < self.noop() {
             return Err(ChangeError::NotReady.into());
         }
         let target = change.apply(&present)?;
         if target == present {
-            return Ok(Progressed::UnderWay);
+            return Ok(ChangeProgress::UnderWay);
         }
-        let is_early = now < self.changes.judges;
+        let is_early = now < self.changes.members_known_from;
         self.check_change(state, now, (&present, &target))
             .map_err(|error| error.unless_early(is_early))?;
         self.configure(state, Self::toward(state, &target), out);
-        Ok(Progressed::UnderWay)
+        Ok(ChangeProgress::UnderWay)
     }
 
     /// Tells whether the latest configuration is committed and not joint.
     fn is_settled(&self, state: &State) -> bool {
-        state.configured_at() <= state.committed() && !state.membership().is_joint()
+        state.membership_index() <= state.committed() && !state.membership().is_joint()
     }
 
-    /// Checks that the group can decide under `target`: that whoever would vote anew has caught up,
-    /// and that a majority answers (RAFT-P24).
+    /// Checks that the group can commit under `target`: all new voters have caught up, and a
+    /// majority answers (RAFT-P24).
     fn check_change(
         &self,
         state: &State,
@@ -153,19 +169,19 @@ impl Leader {
                 return Err(ChangeError::CatchingUp { node, matched, last });
             }
         }
-        let is_heard = |node: NodeId| {
-            node == state.id() || self.transfer_candidates.is_heard(state, now, node)
+        let is_reachable = |node: NodeId| {
+            node == state.id() || self.transfer_candidates.has_answered_recently(state, now, node)
         };
-        let heard = target.voters().voters().filter(|node| is_heard(*node)).count();
+        let heard = target.voters().voters().filter(|node| is_reachable(*node)).count();
         if heard < target.voters().majority() {
             return Err(ChangeError::NoMajority { voters: target.voters().voters().len(), heard });
         }
         Ok(())
     }
 
-    /// Returns a voter in whose place a copy counts that should not, as known bugs have it: the
-    /// leader's own, where it does not vote, or a learner's.
-    pub(super) fn stand_in(&self, state: &State, own: Index) -> Option<(NodeId, Index)> {
+    /// Returns a voter together with the last index of a copy that wrongly counts in its place, for
+    /// known bugs: the copy of a leader that is not a voter, or of a learner.
+    pub(super) fn miscounted_copy(&self, state: &State, own: Index) -> Option<(NodeId, Index)> {
         let membership = state.membership();
         let copy = if state.has_bug(Mutant::LearnersCount) {
             membership.learners().map(|learner| self.matched(learner)).max()
@@ -184,27 +200,27 @@ impl Leader {
     fn toward(state: &State, target: &Membership) -> Membership {
         match state.has_bug(Mutant::JointSkipped) {
             true => target.clone(),
-            false => state.membership().toward(target),
+            false => state.membership().next_toward(target),
         }
     }
 
-    /// Tells whether a learner is there and lacks so little that it may vote.
+    /// Tells whether a learner answers and lacks few enough entries to become a voter.
     fn has_caught_up(&self, state: &State, now: Time, learner: NodeId) -> bool {
         let slack = state.config.catch_up_slack();
         let is_close = self.matched(learner).0.saturating_add(slack) >= state.log.last_index().0;
-        is_close && self.transfer_candidates.is_heard(state, now, learner)
+        is_close && self.transfer_candidates.has_answered_recently(state, now, learner)
     }
 
-    /// Appends a configuration, which is in effect at once, and sends it to those that it brings.
+    /// Appends a configuration, which takes effect at once, and starts to replicate to new members.
     fn configure(&mut self, state: &mut State, membership: Membership, out: &mut Effects<Raft>) {
-        tracing::info!(membership = membership.describe(), "changes who takes part");
+        tracing::info!(membership = membership.describe(), "proposes a membership change");
         self.changes.at_rest = false;
         self.append(state, vec![Payload::Membership(membership)], out);
         self.add_progress(state, out);
     }
 
-    /// Goes on with what is under way: leaves a joint configuration that is committed, answers who
-    /// waits, and lets learners vote that have caught up.
+    /// Continues a running change: leaves a committed joint configuration, answers waiting
+    /// requests, and makes learners voters once they have caught up.
     pub(super) fn advance_changes(
         &mut self,
         state: &mut State,
@@ -214,7 +230,7 @@ impl Leader {
         if self.changes.at_rest {
             return;
         }
-        let at = state.configured_at();
+        let at = state.membership_index();
         let is_committed = at <= state.committed() || state.has_bug(Mutant::JointLeftEarly);
         if !is_committed || state.committed() < self.noop() {
             return;
@@ -223,42 +239,44 @@ impl Leader {
             self.add_progress(state, out);
         }
         if state.membership().is_joint() {
-            // Decided by both halves. From here on there is one way, whoever leads (RAFT-P31, R15).
-            let left = state.membership().left();
+            // Both halves have committed the joint configuration. Every later leader completes the
+            // change (RAFT-P31, R15).
+            let left = state.membership().after_joint();
             self.configure(state, left, out);
             return;
         }
         self.changes.waiting.answer(state.membership(), out);
-        self.part(state, now, out);
+        self.drop_removed_members(state, now, out);
         self.promote(state, now, out);
-        let Changes { waiting, farewell, leaving, .. } = &self.changes;
+        let Changes { waiting, notify_removed_until, steps_down_at, .. } = &self.changes;
         let waits = !waiting.is_empty() || state.membership().joining().next().is_some();
-        self.changes.at_rest = !waits && farewell.is_none() && leaving.is_none();
+        self.changes.at_rest = !waits && notify_removed_until.is_none() && steps_down_at.is_none();
     }
 
-    /// Parts with members that are none any more, itself included.
-    fn part(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) {
+    /// Stops replicating to removed members after a delay, and schedules this leader's own
+    /// resignation if it was removed.
+    fn drop_removed_members(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) {
         let timeout = state.config.election_timeout();
-        match self.changes.farewell {
+        match self.changes.notify_removed_until {
             Some(until) if now < until => {}
             Some(_) => {
-                self.changes.farewell = None;
+                self.changes.notify_removed_until = None;
                 self.remove_progress(state);
             }
             None if self.progress().any(|(peer, _)| !state.membership().is_member(peer)) => {
-                self.changes.farewell = Some(now + timeout * FAREWELL_TIMEOUTS);
+                self.changes.notify_removed_until = Some(now + timeout * NOTIFY_REMOVED_TIMEOUTS);
             }
             None => {}
         }
-        if self.changes.leaving.is_none() && !state.membership().is_voter(state.id()) {
-            // Its followers are to know that it is committed: it is the last to tell them
+        if self.changes.steps_down_at.is_none() && !state.membership().is_voter(state.id()) {
+            // The followers must learn that the removal is committed before this leader steps down
             // (RAFT-P33).
-            self.changes.leaving = Some(now + state.config.heartbeat());
+            self.changes.steps_down_at = Some(now + state.config.heartbeat());
             self.broadcast_heartbeat(state, now, out);
         }
     }
 
-    /// Lets learners vote that are to and have caught up, those of them that are ready together.
+    /// Makes learners voters that are to vote and have caught up, all that are ready in one change.
     fn promote(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) {
         let present = state.membership().clone();
         let ready = |node: &NodeId| self.has_caught_up(state, now, *node);
@@ -267,7 +285,7 @@ impl Leader {
         if ready.is_empty() || state.transfers_to().is_some() {
             return;
         }
-        let Ok(target) = present.promoting(&ready) else { return };
+        let Ok(target) = present.with_promoted(&ready) else { return };
         if self.check_change(state, now, (&present, &target)).is_ok() {
             self.configure(state, Self::toward(state, &target), out);
         }

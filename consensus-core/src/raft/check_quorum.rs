@@ -8,32 +8,32 @@ use std::{
 
 use crate::{members::NodeId, membership::Membership, time::Time};
 
-/// Who has answered a leader since it looked last.
+/// The followers that have answered the leader since its last check.
 #[derive(Clone, Debug)]
 pub(super) struct CheckQuorum {
-    heard: BTreeSet<NodeId>,
+    answered: BTreeSet<NodeId>,
     due: Time,
 }
 
 impl CheckQuorum {
-    /// Begins to listen; the first look is due after `period`.
+    /// Starts to record answers. The first check is due after `period`.
     pub(super) fn begin(now: Time, period: Duration) -> Self {
-        Self { heard: BTreeSet::new(), due: now + period }
+        Self { answered: BTreeSet::new(), due: now + period }
     }
 
     /// Notes that a follower answered.
-    pub(super) fn hear(&mut self, follower: NodeId) {
-        self.heard.insert(follower);
+    pub(super) fn note_answer(&mut self, follower: NodeId) {
+        self.answered.insert(follower);
     }
 
-    /// Returns when this was looked at last, as a known bug asks.
-    pub(super) fn looked_at(&self, period: Duration) -> Time {
+    /// Returns the time of the last check, for a known bug.
+    pub(super) fn last_check(&self, period: Duration) -> Time {
         self.due - period
     }
 
-    /// Looks, if that is due: false if no majority under `membership` has answered since the last
-    /// look. The leader counts as one that has, if it votes.
-    pub(super) fn holds(
+    /// Checks, if due, whether a majority under `membership` has answered since the last check.
+    /// Returns false if not. The leader counts itself if it is a voter.
+    pub(super) fn has_majority(
         &mut self,
         now: Time,
         period: Duration,
@@ -43,12 +43,12 @@ impl CheckQuorum {
             return true;
         }
         self.due = now + period;
-        let heard = std::mem::take(&mut self.heard);
-        membership.reached_by_majority(|node| node == leader || heard.contains(&node))
+        let answered = std::mem::take(&mut self.answered);
+        membership.reached_by_majority(|node| node == leader || answered.contains(&node))
     }
 
     pub(super) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
-        let Self { heard, due: _ } = self;
-        heard.iter().copied().map(name).collect::<BTreeSet<_>>().hash(out);
+        let Self { answered, due: _ } = self;
+        answered.iter().copied().map(name).collect::<BTreeSet<_>>().hash(out);
     }
 }

@@ -1,24 +1,18 @@
-//! What a Raft replica is built from, and the bounds it keeps.
+//! The configuration of a Raft replica, and its limits.
 
 use std::time::Duration;
 
-use super::{
-    mutant::Mutant,
-    progress::Window,
-    rules::{ConfigError, check_lease, check_timing},
-};
+use super::{mutant::Mutant, progress::Window};
 use crate::{
+    leadership::{ConfigError, PRIORITY_DEFAULT, check_lease, check_timing},
     members::NodeId,
     membership::Membership,
-    mutants::Bugs,
-    process::{Address, GroupId, Seat},
-    snapshot::Due,
+    mutation::Bugs,
+    process::{Address, GroupId, RoleId},
+    snapshot::SnapshotThresholds,
 };
 
-/// The priority of a replica that is preferred to no other of those that have none set.
-pub const PRIORITY_DEFAULT: u8 = 100;
-
-/// The configuration of one replica. One that exists is valid.
+/// The configuration of one replica. Every `Config` is valid, since the builder checks it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     id: NodeId,
@@ -50,10 +44,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Starts the configuration of the replica that node `id` has of `group`.
+    /// Starts the configuration of the replica of `group` on node `id`.
     ///
-    /// `membership` is the group's first, the same on all its first members; it is empty on a node
-    /// that joins later. What the log says afterwards goes before it.
+    /// `membership` is the group's first membership, the same on all its first members. It is empty
+    /// on a node that joins later. Memberships in the log override it.
     pub fn builder(id: NodeId, group: GroupId, membership: impl Into<Membership>) -> Builder {
         Builder {
             config: Self {
@@ -65,32 +59,34 @@ impl Config {
                 pre_vote: true,
                 check_quorum: true,
                 lease: false,
-                // Above what a time service makes of a clock that it corrects in haste.
+                // More than the rate at which time services correct a clock.
                 clock_drift: 10,
                 rests: true,
                 priority: PRIORITY_DEFAULT,
                 seed: id.number() ^ group.0,
                 reads_from: 0,
-                // A batch that keeps a frame far below the transport's 4 MiB.
+                // Keeps a frame far below the transport's limit of 4 MiB.
                 append_bytes_max: 1 << 20,
-                // Enough to fill a round trip; a follower that falls behind costs no more memory.
+                // Enough to fill a round trip. A follower that falls behind takes no more memory
+                // than this.
                 append_window: 64,
-                // About what is on its way to a follower under load.
+                // About as many entries as are in flight to a follower under load.
                 catch_up_slack: 1_000,
                 append_window_bytes: 16 << 20,
-                // Beyond it waiting only adds latency.
+                // Queueing more commands only adds latency.
                 proposals_max: 16_384,
-                // The log in memory grows by what is in flight, here and at each follower.
+                // The log in memory grows by the bytes in flight, here and on each follower.
                 proposals_bytes_max: 64 << 20,
-                // What a restart replays, and what the log takes in memory and on disk.
+                // Bounds the entries that a restart replays, and the log's size in memory and on
+                // disk.
                 snapshot_entries: 100_000,
                 snapshot_bytes: 64 << 20,
-                // Chunks of a mebibyte that fill a link, and leave room on it for heartbeats.
+                // Chunks of 1 MiB. Four fill a link and leave room on it for heartbeats.
                 snapshot_window: 4,
-                // What a follower misses that restarts or hiccups.
+                // About as many entries as a follower misses during a restart or a short outage.
                 tail_entries: 5_000,
                 tail_bytes: 16 << 20,
-                // What is written while a snapshot travels.
+                // About as many bytes as are written while a snapshot is sent.
                 fed_bytes: 128 << 20,
                 bugs: Bugs::default(),
             },
@@ -112,44 +108,44 @@ impl Config {
         &self.membership
     }
 
-    /// Returns the shortest time without a leader's word after which a follower campaigns.
+    /// Returns the shortest time without a message of a leader after which a follower campaigns.
     pub fn election_timeout(&self) -> Duration {
         self.election_timeout
     }
 
-    /// Returns how often a leader lets its followers hear of it.
+    /// Returns the interval between a leader's heartbeats.
     pub fn heartbeat(&self) -> Duration {
         self.heartbeat
     }
 
-    /// Tells whether a replica asks before it campaigns.
+    /// Tells whether a replica holds a pre-vote before it campaigns.
     pub fn pre_vote(&self) -> bool {
         self.pre_vote
     }
 
-    /// Tells whether a leader that hears of no majority steps down, and whether voters are loyal to
-    /// a leader that they hear of.
+    /// Tells whether a leader without answers of a majority steps down, and whether voters refuse
+    /// candidates while their leader is alive.
     pub fn check_quorum(&self) -> bool {
         self.check_quorum
     }
 
-    /// Tells whether this replica lets a leader rely on its loyalty, and as the leader answers
-    /// reads under such a lease.
+    /// Tells whether this replica uses leases: as a voter it promises the leader to refuse other
+    /// candidates, and as the leader it answers reads under such promises.
     pub fn lease(&self) -> bool {
         self.lease
     }
 
-    /// Returns by how many hundredths, at most, the clocks of two members differ in rate.
+    /// Returns by how many percent, at most, the clocks of two members differ in rate.
     pub fn clock_drift(&self) -> u8 {
         self.clock_drift
     }
 
-    /// Tells whether the group comes to rest while there is nothing to do.
+    /// Tells whether the group stops its heartbeats while it is idle.
     pub fn rests(&self) -> bool {
         self.rests
     }
 
-    /// Returns how much this replica is to be preferred as a leader.
+    /// Returns the priority of this replica as a leader.
     pub fn priority(&self) -> u8 {
         self.priority
     }
@@ -159,7 +155,7 @@ impl Config {
         self.seed
     }
 
-    /// Returns the id that the requests for read indices of this life come after.
+    /// Returns the id after which this run of the process numbers its requests for read indices.
     pub fn reads_from(&self) -> u64 {
         self.reads_from
     }
@@ -169,17 +165,17 @@ impl Config {
         self.append_bytes_max
     }
 
-    /// Returns how many Appends a follower may owe an answer to.
+    /// Returns how many Appends to one follower may be unanswered.
     pub fn append_window(&self) -> usize {
         self.append_window
     }
 
-    /// Returns how many entries a learner may lack to be let vote.
+    /// Returns how many entries a learner may lack and still become a voter.
     pub fn catch_up_slack(&self) -> u64 {
         self.catch_up_slack
     }
 
-    /// Returns the bytes of commands to which a follower may owe an answer.
+    /// Returns how many bytes of commands to one follower may be unanswered.
     pub fn append_window_bytes(&self) -> usize {
         self.append_window_bytes
     }
@@ -194,7 +190,7 @@ impl Config {
         self.proposals_bytes_max
     }
 
-    /// Returns how much a follower may owe an answer to.
+    /// Returns how much may be unanswered by one follower.
     pub(super) fn window(&self) -> Window {
         Window { appends: self.append_window, bytes: self.append_window_bytes }
     }
@@ -209,12 +205,13 @@ impl Config {
         self.snapshot_bytes
     }
 
-    /// Returns after how much a snapshot is taken.
-    pub(super) fn snapshot_due(&self) -> Due {
-        Due { entries: self.snapshot_entries, bytes: self.snapshot_bytes, node: self.id }
+    /// Returns the number of entries and bytes after which a snapshot is taken.
+    pub(super) fn snapshot_thresholds(&self) -> SnapshotThresholds {
+        let (entries, bytes) = (self.snapshot_entries, self.snapshot_bytes);
+        SnapshotThresholds { entries, bytes, node: self.id }
     }
 
-    /// Returns how many parts of a snapshot may be on their way to a follower.
+    /// Returns how many parts of a snapshot may be in flight to a follower.
     pub fn snapshot_window(&self) -> u32 {
         self.snapshot_window
     }
@@ -224,25 +221,26 @@ impl Config {
         self.tail_entries
     }
 
-    /// Returns after how many bytes of commands there are enough of them.
+    /// Returns how many bytes of commands covered by a snapshot stay in memory, for slow followers.
+    /// The lower of this limit and [`tail_entries`](Self::tail_entries) applies.
     pub fn tail_bytes(&self) -> usize {
         self.tail_bytes
     }
 
-    /// Returns how many bytes of commands stay in memory for a follower that is sent an older
+    /// Returns how many bytes of commands stay in memory for a follower that is receiving an older
     /// snapshot.
     pub fn fed_bytes(&self) -> usize {
         self.fed_bytes
     }
 
-    /// Tells whether this known bug was put back.
+    /// Tells whether this known bug is switched on.
     pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
         self.bugs.has(mutant)
     }
 
     /// Returns the address of this group's replica on `node`.
     pub fn peer(&self, node: NodeId) -> Address {
-        Address { node, seat: Seat::ONLY }
+        Address { node, seat: RoleId::ONLY }
     }
 }
 
@@ -269,71 +267,77 @@ impl Builder {
         self
     }
 
-    /// Sets whether a replica asks a majority before it campaigns (dissertation 9.6). Default true.
+    /// Sets whether a replica holds a pre-vote before it campaigns (dissertation 9.6). Default
+    /// true.
     ///
-    /// Without it a replica that was cut off comes back with a later term, and ends a tenure that
-    /// nothing is wrong with. All members should have the same.
+    /// Without pre-vote, a replica that was cut off comes back with a later term and deposes a
+    /// working leader. All members should have the same setting.
     #[must_use]
-    pub fn pre_vote(mut self, asks: bool) -> Self {
-        self.config.pre_vote = asks;
+    pub fn pre_vote(mut self, enabled: bool) -> Self {
+        self.config.pre_vote = enabled;
         self
     }
 
-    /// Sets whether a leader that has heard of no majority for an election timeout steps down, and
-    /// voters refuse others while they hear of a leader (dissertation 6.2, 4.2.3). Default true.
+    /// Sets whether a leader steps down after an election timeout without answers of a majority,
+    /// and whether voters refuse other candidates while their leader is alive (dissertation 6.2,
+    /// 4.2.3). Default true.
     ///
-    /// Without it a leader that is cut off leads in vain until the network mends, and a replica
-    /// that hears of no leader disturbs those that do. All members should have the same.
+    /// Without it, a leader that is cut off stays leader until the network recovers, although it
+    /// can commit nothing. And a replica that does not receive the leader's messages disturbs the
+    /// replicas that do. All members should have the same setting.
     #[must_use]
-    pub fn check_quorum(mut self, checks: bool) -> Self {
-        self.config.check_quorum = checks;
+    pub fn check_quorum(mut self, enabled: bool) -> Self {
+        self.config.check_quorum = enabled;
         self
     }
 
-    /// Sets whether the replica takes part in leases (dissertation 6.4.1). Default false.
+    /// Sets whether the replica uses leases (dissertation 6.4.1). Default false.
     ///
-    /// As a voter it tells the leader for how long it refuses others its vote; as the leader it
-    /// answers [`ReadLevel::Lease`](crate::ReadLevel) from its own state, while a majority does. It
-    /// needs [`check_quorum`](Self::check_quorum), from which that loyalty comes. All members
-    /// should have the same; who has not is not relied on. A member that starts with a shorter
-    /// election timeout than before, or without `check_quorum`, breaks what it promised: change
-    /// these while no member has leases.
+    /// As a voter it promises the leader for how long it refuses other candidates. As the leader it
+    /// answers [`ReadLevel::Lease`](crate::ReadLevel) from its own state while promises of a
+    /// majority last. Leases need [`check_quorum`](Self::check_quorum), which makes voters refuse
+    /// other candidates. All members should have the same setting; a leader does not rely on
+    /// members without leases. A member that restarts with a shorter election timeout than before,
+    /// or without `check_quorum`, breaks the promises that it gave. Change these settings only
+    /// while no member has leases.
     #[must_use]
-    pub fn lease(mut self, takes_part: bool) -> Self {
-        self.config.lease = takes_part;
+    pub fn lease(mut self, enabled: bool) -> Self {
+        self.config.lease = enabled;
         self
     }
 
-    /// Sets by how many hundredths, at most, the clocks of two members differ in rate: from 1 to
-    /// 50. Default 10.
+    /// Sets by how many percent, at most, the clocks of two members differ in rate. Valid from 1 to
+    /// 50, default 10.
     ///
-    /// Leases are shorter by so much. They are safe only where it holds: a clock that stands still
-    /// while others go on breaks it, so a host's must count what its machine is suspended.
+    /// Leases are shorter by this share. They are safe only while the bound holds. A clock that
+    /// stops while others run breaks it, so the clock of a machine must also count the time that
+    /// the machine is suspended.
     #[must_use]
     pub fn clock_drift(mut self, percent: u8) -> Self {
         self.config.clock_drift = percent;
         self
     }
 
-    /// Sets whether a leader with nothing to do sends no heartbeats, nor its followers wait for
-    /// any. Default true.
+    /// Sets whether an idle leader stops its heartbeats, and its followers stop their election
+    /// timers. Default true.
     ///
-    /// The host must say when nothing is heard of a node ([`Control::Silent`](super::Control)), or
-    /// followers of a leader that is gone never learn it.
+    /// The host must report a node that does not answer ([`Control::Silent`](super::Control)).
+    /// Otherwise the followers of a crashed leader never learn of the crash.
     #[must_use]
     pub fn rests(mut self, rests: bool) -> Self {
         self.config.rests = rests;
         self
     }
 
-    /// Sets how much this replica is to be preferred as a leader, from 0 to 255. Default 100.
+    /// Sets the priority of this replica as a leader, from 0 to 255. Default 100.
     ///
-    /// Without a leader, one of priority 100 campaigns after T to 2T, T being the election timeout.
-    /// A higher priority narrows that, to T to 1.25 T at 255; a lower one delays it, by T/100 for
-    /// each step; one of priority 0 campaigns after 5T to 6T, when nobody else has. Without the
-    /// [pre-vote](Self::pre_vote) all campaign after T to 2T. And a leader hands over to a follower
-    /// of higher priority that has all that is committed and has been heard of for ten election
-    /// timeouts without a gap.
+    /// Let T be the election timeout. Without a leader, a replica of priority 100 campaigns after T
+    /// to 2T. A higher priority narrows that range, down to T to 1.25 T at 255. A lower priority
+    /// delays the campaign by T/100 for each step. A replica of priority 0 campaigns after 5T to
+    /// 6T, if no other replica has campaigned. Without [pre-vote](Self::pre_vote) all replicas
+    /// campaign after T to 2T. A leader also transfers leadership to a follower of higher priority,
+    /// once that follower has all committed entries and has answered for ten election timeouts
+    /// without a gap.
     #[must_use]
     pub fn priority(mut self, priority: u8) -> Self {
         self.config.priority = priority;
@@ -347,12 +351,13 @@ impl Builder {
         self
     }
 
-    /// Lets this life number its requests for read indices from `id` on. Default 0.
+    /// Sets the id after which this run of the process numbers its requests for read indices.
+    /// Default 0.
     ///
-    /// Answers name the request and nothing else, and may outlive the process that asked: a host
-    /// starts each time where no life of the replica has been, for one by drawing `id` at random
-    /// below 2^63. Else an answer to another life's request may confirm a read that came after it
-    /// (RAFT-P17).
+    /// An answer names only the id of its request, and may arrive after the requesting process has
+    /// restarted. The host must therefore start each run at ids that no earlier run has used, for
+    /// example by drawing `id` at random below 2^63. Otherwise an answer to an earlier run's
+    /// request may confirm a read that was issued after it (RAFT-P17).
     #[must_use]
     pub fn reads_from(mut self, id: u64) -> Self {
         self.config.reads_from = id;
@@ -366,27 +371,28 @@ impl Builder {
         self
     }
 
-    /// Sets how many Appends a follower may owe an answer to. Default 64.
+    /// Sets how many Appends to one follower may be unanswered. Default 64.
     #[must_use]
     pub fn append_window(mut self, appends: usize) -> Self {
         self.config.append_window = appends;
         self
     }
 
-    /// Sets how many entries a learner may lack to be let vote (dissertation 4.2.1). Default 1,000.
+    /// Sets how many entries a learner may lack and still become a voter (dissertation 4.2.1).
+    /// Default 1,000.
     ///
-    /// With more it may hold up commits for as long as it takes to catch up; with fewer it may
-    /// never be let vote under load.
+    /// With a high limit, the new voter may delay commits until it has caught up. With a low limit,
+    /// a learner may never become a voter under load.
     #[must_use]
     pub fn catch_up_slack(mut self, entries: u64) -> Self {
         self.config.catch_up_slack = entries;
         self
     }
 
-    /// Sets the bytes of commands from which on a follower owes an answer before it gets more.
+    /// Sets how many bytes of commands to one follower may be unanswered before it is sent no more.
     /// Default 16 MiB.
     ///
-    /// The last Append may exceed it, so that one always goes out.
+    /// The last Append may exceed the limit, so that one Append can always be sent.
     #[must_use]
     pub fn append_window_bytes(mut self, bytes: usize) -> Self {
         self.config.append_window_bytes = bytes;
@@ -409,8 +415,9 @@ impl Builder {
 
     /// Sets after how many entries a snapshot is taken. Default 100,000.
     ///
-    /// After one of more than a mebibyte another is taken no sooner than as many bytes of commands
-    /// have come, or four times [`snapshot_bytes`](Self::snapshot_bytes).
+    /// After a snapshot of more than 1 MiB, the next one waits until as many bytes of commands have
+    /// been committed as that snapshot has, but at most four times
+    /// [`snapshot_bytes`](Self::snapshot_bytes).
     #[must_use]
     pub fn snapshot_entries(mut self, entries: u64) -> Self {
         self.config.snapshot_entries = entries;
@@ -424,37 +431,38 @@ impl Builder {
         self
     }
 
-    /// Sets how many parts of a snapshot may be on their way to a follower. Default 4.
+    /// Sets how many parts of a snapshot may be in flight to a follower. Default 4.
     #[must_use]
     pub fn snapshot_window(mut self, parts: u32) -> Self {
         self.config.snapshot_window = parts;
         self
     }
 
-    /// Sets how many entries that a snapshot covers stay in memory, so that a follower that is a
-    /// little behind needs no snapshot. Default 5,000.
+    /// Sets how many entries covered by a snapshot stay in memory, so that a follower that is
+    /// slightly behind needs no snapshot. Default 5,000.
     #[must_use]
     pub fn tail_entries(mut self, entries: u64) -> Self {
         self.config.tail_entries = entries;
         self
     }
 
-    /// Sets after how many bytes of commands there are enough of them. Default 16 MiB.
+    /// Sets how many bytes of commands covered by a snapshot stay in memory. The lower of this
+    /// limit and [`tail_entries`](Self::tail_entries) applies. Default 16 MiB.
     #[must_use]
     pub fn tail_bytes(mut self, bytes: usize) -> Self {
         self.config.tail_bytes = bytes;
         self
     }
 
-    /// Sets how many bytes of commands stay in memory for a follower that is sent an older
-    /// snapshot, and needs them next. Default 128 MiB.
+    /// Sets how many bytes of commands stay in memory for a follower that is receiving an older
+    /// snapshot and needs them next. Default 128 MiB.
     #[must_use]
     pub fn fed_bytes(mut self, bytes: usize) -> Self {
         self.config.fed_bytes = bytes;
         self
     }
 
-    /// Puts a known bug back, for tests that must find it.
+    /// Switches a known bug on, for tests that must find it.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn mutant(mut self, mutant: Mutant) -> Self {
@@ -462,7 +470,7 @@ impl Builder {
         self
     }
 
-    /// Finishes the configuration.
+    /// Builds the configuration.
     ///
     /// # Errors
     /// [`ConfigError`] with the rule that the values break.

@@ -1,18 +1,19 @@
-//! The Follower: answers candidates and leaders, and campaigns when it hears of neither (5.2).
+//! The Follower: answers candidates and leaders, and campaigns when it receives messages of neither
+//! (5.2).
 
 use std::hash::Hasher;
 
 use super::{
     Raft,
     candidate::Candidate,
-    follower_reads::FollowerReads,
+    handover::CampaignTrigger,
     message::{AppendResult, Entry, Message, Term},
     mutant::Mutant,
     pre_candidate::PreCandidate,
     state::State,
-    transfer::CampaignTrigger,
 };
 use crate::{
+    leadership::FollowerReads,
     log::Index,
     members::NodeId,
     process::{Effects, Input},
@@ -24,8 +25,8 @@ use crate::{
 /// The role of a replica that neither leads nor campaigns.
 #[derive(Clone, Debug, Default)]
 pub struct Follower {
-    /// Reads that wait for the leader's word.
-    pub(super) asking: FollowerReads,
+    /// Reads that wait for the leader's answer.
+    pub(super) reads: FollowerReads,
 }
 
 impl Follower {
@@ -34,10 +35,10 @@ impl Follower {
         Self::default()
     }
 
-    /// Feeds what [`Raft::fingerprint`] promises to `out`.
+    /// Hashes into `out` what [`Raft::fingerprint`] promises.
     pub(super) fn fingerprint(&self, out: &mut impl Hasher) {
-        let Self { asking } = self;
-        asking.fingerprint(out);
+        let Self { reads } = self;
+        reads.fingerprint(out);
     }
 
     fn on_tick(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) -> Next<Raft> {
@@ -45,16 +46,16 @@ impl Follower {
             return Next::Stay;
         }
         match state.timed_out(now) {
-            Some(proof) if state.asks_first() => {
+            Some(proof) if state.needs_pre_vote() => {
                 Next::Become(PreCandidate::ask_for_votes(proof, state, now, out).into())
             }
             Some(proof) => {
-                let summons = CampaignTrigger::TimedOut(proof);
-                Next::Become(Candidate::campaign(summons, state, now, out).into())
+                let trigger = CampaignTrigger::TimedOut(proof);
+                Next::Become(Candidate::campaign(trigger, state, now, out).into())
             }
             None => {
-                state.lose_leader(now, out);
-                self.asking.on_tick(state, now, out);
+                state.drop_silent_leader(now, out);
+                self.reads.on_tick(state, now, out);
                 Next::Stay
             }
         }
@@ -68,7 +69,7 @@ impl Follower {
         message: Message,
         out: &mut Effects<Raft>,
     ) -> Next<Raft> {
-        if !state.hears(from, &message, out) {
+        if !state.should_handle(from, &message, out) {
             return Next::Stay;
         }
 
@@ -92,7 +93,7 @@ impl Follower {
                 self.on_heartbeat(state, from, commit, round, out);
             }
             Message::ReadIndexReply { id, index, .. } => {
-                self.asking.on_reply(state, now, (id, index), out);
+                self.reads.on_reply(state, now, (id, index), out);
             }
             Message::Rest { commit, .. } => {
                 self.on_leader(state, now, from, out);
@@ -105,7 +106,7 @@ impl Follower {
                 self.on_leader(state, now, from, out);
                 state.on_install_snapshot(from, (snapshot, part), bytes, out);
             }
-            // Answers to what this replica asked in a role it no longer holds, and a question that
+            // Answers to messages that this replica sent in an earlier role, and a request that
             // only a leader can answer.
             Message::PreVoteReply { .. }
             | Message::VoteReply { .. }
@@ -127,8 +128,9 @@ impl Follower {
         (last_index, last_term): (Index, Term),
         out: &mut Effects<Raft>,
     ) {
-        // A repeated request gets the repeated grant: the first may have been lost (RAFT-P10).
-        let free = state.is_free_for(candidate) || state.has_bug(Mutant::VotesTwice);
+        // A repeated request gets the same answer again, since the first one may have been lost
+        // (RAFT-P10).
+        let free = state.can_vote_for(candidate) || state.has_bug(Mutant::VotesTwice);
         let up_to_date = state.is_up_to_date(last_index, last_term)
             || state.has_bug(Mutant::VoteWithoutUpToDateCheck);
         let granted = free && up_to_date;
@@ -139,16 +141,16 @@ impl Follower {
         state.reply(candidate, Message::VoteReply { term: state.term(), granted }, out);
     }
 
-    /// A leader of the present term has spoken: follow it and give it time.
+    /// Follows the leader of the current term, which sent a message, and resets the election timer.
     fn on_leader(&mut self, state: &mut State, now: Time, leader: NodeId, out: &mut Effects<Raft>) {
         if state.has_bug(Mutant::VoteForgottenUnderLeader) {
             state.forget_vote();
         }
         state.follow(Some(leader), out);
-        state.hear_of_leader(now);
+        state.on_leader_message(now);
     }
 
-    /// Appends entries after checking that the logs agree up to them (5.3).
+    /// Appends entries if the logs agree on the entry before them (5.3).
     fn on_append(
         &mut self,
         state: &mut State,
@@ -160,24 +162,25 @@ impl Follower {
         let reply = |state: &State, result, out: &mut Effects<Raft>| {
             state.reply(leader, Message::AppendReply { term, result }, out);
         };
-        // What lies below the commit index is equal on every replica: say how far this one is.
+        // Entries up to the commit index are the same on every replica. Report the commit index as
+        // matched.
         if append.prev_index < state.committed() {
             reply(state, AppendResult::Matched(state.committed()), out);
             return;
         }
-        if !append.follows(state) {
+        if !append.matches_log(state) {
             let (hint, hint_term) = state.log.last_not_after(append.prev_term, append.prev_index);
             let result = AppendResult::Conflict { refused: append.prev_index, hint, hint_term };
             reply(state, result, out);
             return;
         }
         let covered = Index(append.prev_index.0 + append.entries.len() as u64);
-        // No further than this message vouches for: what follows may be another leader's
-        // (RAFT-P06).
+        // Commit only up to the last entry that this message covers. Later entries may be of
+        // another leader (RAFT-P06).
         let commit = append.commit.min(covered);
-        let (after, missing) = append.beyond(state);
-        // A full disk takes no entries, nor does a replica that is far behind: no answer is the
-        // truth, and the leader will ask again.
+        let (after, missing) = append.missing_entries(state);
+        // A replica with a full disk or a large backlog takes no entries. It sends no answer, and
+        // the leader retries.
         if (state.storage_full() || state.behind) && !missing.is_empty() {
             if state.has_bug(Mutant::FullDiskAcknowledges) {
                 reply(state, AppendResult::Matched(covered), out);
@@ -195,7 +198,7 @@ impl Follower {
         reply(state, AppendResult::Matched(covered), out);
     }
 
-    /// Learns what is committed, and lets the leader know that it still leads this term.
+    /// Updates the commit index, and confirms to the leader that it still leads this term.
     fn on_heartbeat(
         &mut self,
         state: &mut State,
@@ -204,15 +207,16 @@ impl Follower {
         round: u64,
         out: &mut Effects<Raft>,
     ) {
-        // The leader bounds it by what this replica acknowledged; a restart or a bug there must not
-        // hurt here.
+        // The leader limits the index to what this replica acknowledged. The check protects this
+        // replica if it restarted, or if the leader has a bug.
         let commit = commit.min(state.log.last_index());
         state.commit_to(commit, |_| None, out);
         state.reply_heartbeat(leader, round, out);
         state.ask_for_snapshot_if_lost(leader, out);
     }
 
-    /// Campaigns at once: the leader hands over (dissertation 3.10).
+    /// Campaigns at once, since the leader transfers leadership to this replica (dissertation
+    /// 3.10).
     fn on_timeout_now(
         &mut self,
         state: &mut State,
@@ -222,17 +226,18 @@ impl Follower {
         out: &mut Effects<Raft>,
     ) -> Next<Raft> {
         if state.offered_priority().is_none() {
-            // It says so at once: the leader turns to another.
+            // The answer states that this replica is unfit to lead, so that the leader chooses
+            // another one.
             state.reply_heartbeat(leader, 0, out);
             return Next::Stay;
         }
-        let told = state.told_to_campaign(last_index, last_term);
-        let Some(summons) = told.map(CampaignTrigger::Told) else { return Next::Stay };
-        Next::Become(Candidate::campaign(summons, state, now, out).into())
+        let order = state.accept_campaign_order(last_index, last_term);
+        let Some(trigger) = order.map(CampaignTrigger::OrderedByLeader) else { return Next::Stay };
+        Next::Become(Candidate::campaign(trigger, state, now, out).into())
     }
 }
 
-/// The body of [`Message::Append`].
+/// The content of [`Message::Append`].
 struct Append {
     prev_index: Index,
     prev_term: Term,
@@ -241,19 +246,19 @@ struct Append {
 }
 
 impl Append {
-    /// Tells whether the logs agree on the entry before the first (5.3).
-    fn follows(&self, state: &State) -> bool {
+    /// Tells whether the logs agree on the entry before the first one of this Append (5.3).
+    fn matches_log(&self, state: &State) -> bool {
         let has = self.prev_index <= state.log.last_index();
         state.log.matches(self.prev_index, self.prev_term)
             || state.has_bug(Mutant::GapAccepted) && !has
             || state.has_bug(Mutant::ConflictingPrevAccepted) && has
     }
 
-    /// Returns the entries that the log lacks and the index that they follow.
+    /// Returns the entries that the log lacks, and the index that they follow.
     ///
-    /// Entries that are there already are skipped, and what follows them stays: a shorter or older
-    /// Append is no evidence against it (RAFT-P07).
-    fn beyond(mut self, state: &State) -> (Index, Vec<Entry>) {
+    /// Entries that the log already has are skipped, and the entries after them stay: a shorter or
+    /// older Append does not contradict them (RAFT-P07).
+    fn missing_entries(mut self, state: &State) -> (Index, Vec<Entry>) {
         let log = &state.log;
         if state.has_bug(Mutant::GapAccepted) && self.prev_index > log.last_index() {
             return (log.last_index(), self.entries);
@@ -297,10 +302,15 @@ impl Step<Raft> for Follower {
             Input::Submit(submissions) => state.refuse(submissions, out),
             Input::Persisted { upto } => state.on_persisted(upto, out),
             Input::Snapshot(report) => state.on_report(report, out),
+            // A witness applies nothing, so the reads would wait forever.
+            Input::Control(Control::Read(reads)) if state.has_no_state() => {
+                state.refuse_reads(&reads, out);
+            }
             Input::Control(Control::Read(reads)) => {
-                self.asking.on_read(state, now, reads, out);
-                // It asks again until the leader answers.
-                if !self.asking.is_empty() {
+                self.reads.on_read(state, now, reads, out);
+                // An idle follower must wake, since it repeats the request until the leader
+                // answers.
+                if !self.reads.is_empty() {
                     state.wake(now);
                 }
             }
@@ -310,7 +320,7 @@ impl Step<Raft> for Follower {
     }
 
     fn retire(&mut self, state: &mut State, out: &mut Effects<Raft>) {
-        // The leader is lost, and with it whatever it may have answered.
-        state.refuse_tickets(self.asking.drain(), out);
+        // The answers of the former leader may be lost.
+        state.refuse_tickets(self.reads.drain(), out);
     }
 }

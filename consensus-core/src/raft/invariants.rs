@@ -38,13 +38,13 @@ pub enum Violation {
         term: Term,
     },
     /// Logs that agree on the term at an index agree on everything up to it.
-    #[error("log matching: {left} and {right} agree on the term at {at} but not before")]
+    #[error("log matching: {left} and {right} have the same term at {at} but differ before it")]
     LogMatching {
         /// A replica.
         left: NodeId,
         /// Another.
         right: NodeId,
-        /// Where they agree.
+        /// The index at which they agree.
         at: Index,
     },
     /// A committed entry is in the log of every leader of a later term.
@@ -59,7 +59,7 @@ pub enum Violation {
     },
     /// Replicas commit the same entry at an index, and it never changes.
     #[error(
-        "state machine safety: {node} committed another entry at {at} than was committed before"
+        "state machine safety: {node} committed an entry at {at} that differs from the earlier one"
     )]
     StateMachineSafety {
         /// The replica.
@@ -76,10 +76,10 @@ pub enum Violation {
         term: Term,
         /// Its first vote.
         first: NodeId,
-        /// Another.
+        /// Its second vote.
         second: NodeId,
     },
-    /// A term, or the commit index of a running replica, went back; or cursors are out of order.
+    /// A term or the commit index of a running replica decreased, or indices are inconsistent.
     #[error("{node}: {what}")]
     Order {
         /// The replica.
@@ -87,17 +87,17 @@ pub enum Violation {
         /// What is out of order.
         what: &'static str,
     },
-    /// A message promises what its sender's disk does not hold yet.
+    /// A message promises something that is not durable on its sender.
     #[error("persist before promise: {node} {what}")]
     Promise {
         /// The sender.
         node: NodeId,
-        /// What it says.
+        /// The broken promise.
         what: &'static str,
     },
-    /// A snapshot covers committed entries.
+    /// A snapshot covers committed entries only.
     #[error(
-        "{node} lets its log rest on a snapshot up to {at}, and another entry is committed there"
+        "{node} starts its log from a snapshot up to {at}, but another entry is committed there"
     )]
     SnapshotOfCommitted {
         /// The replica.
@@ -105,53 +105,52 @@ pub enum Violation {
         /// The index.
         at: Index,
     },
-    /// While a leader holds a lease nobody leads a later term (dissertation 6.4.1).
+    /// While a leader holds a lease, no replica leads a later term (dissertation 6.4.1).
     #[error(
-        "leases are disjoint: {leader} leads term {}, and {holder} holds a lease of term {} still",
+        "lease overlap: {leader} leads term {}, but {holder} still holds a lease of term {}",
         later.0,
         term.0
     )]
     LeaseOverlap {
-        /// Who holds the lease.
+        /// The replica that holds the lease.
         holder: NodeId,
         /// Its term.
         term: Term,
-        /// Who leads.
+        /// The replica that leads.
         leader: NodeId,
         /// Its term.
         later: Term,
     },
     /// A committed entry is durable on a majority.
-    #[error("entry {at} is committed, but durable on {held} replicas only")]
+    #[error("entry {at} is committed, but durable on only {held} replicas")]
     CommittedOnMajority {
-        /// The entry.
+        /// The index of the entry.
         at: Index,
         /// How many replicas hold it durably.
         held: usize,
     },
 }
 
-/// What has been seen of a group so far; it judges each new sight against it.
+/// Everything observed of a group so far. Each new observation is checked against it.
 ///
-/// It is told of everything that happens to a replica: each step with its effects, each sync of its
-/// disk, each message at the moment it leaves, and each recovery. It judges what changed, so that
-/// its cost does not grow with the log.
+/// The test reports every event of a replica: each step with its effects, each sync of its disk,
+/// each message when it is sent, and each recovery. Only changes are checked, so the cost does not
+/// grow with the log.
 #[derive(Clone, Debug, Default)]
 pub struct Observer {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(NodeId, Term), NodeId>,
     committed: Committed,
-    /// The configuration that decided what was committed last.
+    /// The configuration whose majority committed the last entry.
     deciding: Membership,
-    /// The latest configuration that is committed, and its place.
+    /// The latest committed configuration, and its index.
     membership: (Index, Membership),
     mirrors: BTreeMap<NodeId, Mirror>,
     leases: Leases,
 }
 
 impl Observer {
-    /// Looks at a replica that was rebuilt from its disk: at the start, and after each crash as its
-    /// disk would bring it back.
+    /// Checks a replica that was rebuilt from its disk: at the start, and after each crash.
     ///
     /// # Errors
     /// The first [`Violation`] found.
@@ -164,10 +163,10 @@ impl Observer {
         }
         let mirror = Mirror::of(replica, &self.committed);
         let known = self.mirrors.get(&node);
-        if known.is_some_and(|known| !known.may_become(&mirror)) {
+        if known.is_some_and(|known| !known.can_recover_as(&mirror)) {
             return Err(Violation::Order {
                 node,
-                what: "the restart does not find what was written",
+                what: "the restart did not restore its durable state",
             });
         }
         self.mirrors.insert(node, mirror);
@@ -175,8 +174,8 @@ impl Observer {
         self.committed_on_majority()
     }
 
-    /// Notes until when a replica answers reads under a lease, if it does, by a clock that is the
-    /// same for all.
+    /// Notes until when a replica answers reads under a lease, if it does. The times are of one
+    /// clock for all replicas.
     ///
     /// # Errors
     /// [`Violation::LeaseOverlap`].
@@ -189,7 +188,7 @@ impl Observer {
         let Some(mirror) = self.mirrors.get(&node) else { return Ok(()) };
         self.leases.note(node, mirror.term, until);
         let leaders = self.mirrors.iter().filter(|(_, mirror)| mirror.leads);
-        self.leases.judge(now, leaders.map(|(leader, mirror)| (*leader, mirror.term)))
+        self.leases.check(now, leaders.map(|(leader, mirror)| (*leader, mirror.term)))
     }
 
     /// Returns the latest configuration that is committed.
@@ -197,13 +196,13 @@ impl Observer {
         &self.membership.1
     }
 
-    /// Returns the configurations that follow it in any log.
+    /// Returns the later configurations in all logs, which are not committed yet.
     pub(super) fn pending(&self) -> Vec<Membership> {
         let (at, _) = &self.membership;
         self.mirrors.values().flat_map(|mirror| mirror.configured_after(*at)).collect()
     }
 
-    /// Tells what each replica has at `at`, and what was committed there.
+    /// Describes what each replica has at `at`, and what was committed there.
     pub(super) fn holders(&self, at: Index) -> Vec<String> {
         let entry = |link: Option<Link>| match link {
             Some(link) => format!("an entry of term {} ({:08x})", link.term.0, link.prefix >> 32),
@@ -213,7 +212,7 @@ impl Observer {
         for (node, mirror) in &self.mirrors {
             let (log, disk) = (mirror.log.at(at), mirror.durable.log.at(at));
             let on_disk = if disk == log {
-                "on its disk too".to_owned()
+                "the same on its disk".to_owned()
             } else {
                 format!("on its disk {}", entry(disk))
             };
@@ -222,12 +221,12 @@ impl Observer {
         lines
     }
 
-    /// Forgets what was seen of a replica: its disk was given other contents by hand.
+    /// Forgets a replica, since a test replaced the contents of its disk.
     pub fn forget(&mut self, node: NodeId) {
         self.mirrors.remove(&node);
     }
 
-    /// Looks at a replica after a step that asked for `effects`.
+    /// Checks a replica after a step that returned `effects`.
     ///
     /// # Errors
     /// The first [`Violation`] found.
@@ -236,9 +235,9 @@ impl Observer {
         let known = self.mirrors.remove(&node);
         let mut mirror = known.unwrap_or_else(|| Mirror::of(replica, &self.committed));
         let last = mirror.log.last();
-        // What a leader commits is decided under what it had before it went on.
+        // A leader commits under the configuration that it had before the step.
         let deciding = mirror.membership().clone();
-        let followed = mirror.follow(effects, &self.committed);
+        let followed = mirror.apply_records(effects, &self.committed);
         let rewritten = followed.map_err(|at| Violation::SnapshotOfCommitted { node, at })?;
         let judged = order(node, &mirror, replica)
             .and_then(|()| leader_append_only(&mirror, replica, rewritten, last));
@@ -259,7 +258,7 @@ impl Observer {
         let known = self.committed.chain.last();
         self.state_machine_safety(node, committed, rewritten)?;
         if self.committed.chain.last() > known {
-            // Whoever is the first to know has decided it.
+            // The first replica that reports an entry as committed is the one that committed it.
             self.deciding = deciding;
         }
         self.committed_on_majority()?;
@@ -271,7 +270,7 @@ impl Observer {
         let early = effects.iter().any(
             |effect| matches!(effect, Effect::Compact { before } if !mirror.may_compact(*before)),
         );
-        let what = "gives up records that a restart would need";
+        let what = "deletes records that a restart needs";
         if early { Err(Violation::Promise { node, what }) } else { Ok(()) }
     }
 
@@ -286,7 +285,7 @@ impl Observer {
         voted_for.map_or(Ok(()), |candidate| self.one_vote(node, term, candidate))
     }
 
-    /// Looks at a message at the moment it leaves: what it promises must be durable.
+    /// Checks a message when it is sent: everything that it promises must be durable.
     ///
     /// # Errors
     /// [`Violation::Promise`] and [`Violation::OneVote`].
@@ -298,15 +297,16 @@ impl Observer {
         let (durable, term) = (&mirror.durable, message.term());
         let fail = |what| Err(Violation::Promise { node, what });
         if durable.term < term {
-            return fail("speaks in a term that is not durable");
+            return fail("sends a message of a term that is not durable");
         }
-        // What is of an earlier term was true when it was said, and nobody counts it any more.
+        // A message of an earlier term was true when it was created, and no replica counts it any
+        // more.
         let is_present = durable.term == term;
         let candidate = match message {
             Message::Vote { last_index, last_term, .. } => {
                 let held = durable.log.at(*last_index);
                 if is_present && held.is_none_or(|held| held.term != *last_term) {
-                    return fail("boasts of entries that are not durable");
+                    return fail("requests votes for entries that are not durable");
                 }
                 node
             }
@@ -333,7 +333,7 @@ impl Observer {
             | Message::SnapshotReply { .. } => return Ok(()),
         };
         if is_present && durable.voted_for != Some(candidate) {
-            return fail("gives a vote that its disk does not know");
+            return fail("sends a vote that is not durable");
         }
         self.one_vote(node, term, candidate)
     }
@@ -365,8 +365,8 @@ impl Observer {
         Err(Violation::Order { node, what: "terms decrease along the log" })
     }
 
-    /// Compares what was written after `after` with every other log: at the last index where the
-    /// terms agree, all before must.
+    /// Compares the entries written after `after` with every other log. At the last index where the
+    /// terms agree, the logs must agree on all earlier entries.
     fn log_matching(&self, left: NodeId, after: Index) -> Result<(), Violation> {
         let Some(mirror) = self.mirrors.get(&left) else { return Ok(()) };
         for (right, other) in self.mirrors.iter().filter(|(node, _)| **node != left) {
@@ -428,8 +428,8 @@ impl Observer {
         }
     }
 
-    /// A leader of the latest term has everything that was committed; older ones may lack what came
-    /// after them.
+    /// The leader of the latest term has all committed entries. Leaders of earlier terms may lack
+    /// entries that were committed later.
     fn leader_completeness(&self) -> Result<(), Violation> {
         let Some((term, leader)) = self.leaders.last_key_value() else { return Ok(()) };
         let leads = |mirror: &&Mirror| mirror.leads && mirror.term == *term;
@@ -444,36 +444,36 @@ impl Observer {
     }
 }
 
-/// Judges a replica against what was seen of it last, its log followed already.
+/// Checks a replica against the last observation of it. The mirror's log is already up to date.
 fn order(node: NodeId, mirror: &Mirror, replica: &Raft) -> Result<(), Violation> {
     let state = replica.state();
     let fail = |what| Err(Violation::Order { node, what });
     let last = state.log().last_index();
     let end = mirror.log.at(last).map(|link| link.term);
     if mirror.log.last() != last || end != Some(state.log().last_term()) {
-        return fail("the log is not what was handed to the disk");
+        return fail("the log in memory differs from the written records");
     }
     if state.committed() > last || state.stable() > last {
-        return fail("the commit index or the durable index lies beyond the log");
+        return fail("the commit index or the durable index is after the end of the log");
     }
     if state.log().last_term() > state.term() {
-        return fail("an entry is of a later term than the replica");
+        return fail("the log has an entry of a later term than the replica's");
     }
     if let Role::Leader(leader) = replica.role()
         && leader
             .progress()
             .any(|(_, progress)| progress.matched() >= progress.next() || progress.matched() > last)
     {
-        return fail("a follower's progress is ahead of itself or of the leader");
+        return fail("a follower's progress contradicts itself or the leader's log");
     }
     if state.membership() != mirror.membership() {
         return fail("the configuration is not the latest one in the log");
     }
     if state.term() < mirror.term {
-        return fail("the term went back");
+        return fail("the term decreased");
     }
     if state.committed() < mirror.committed {
-        return fail("the commit index went back");
+        return fail("the commit index decreased");
     }
     Ok(())
 }

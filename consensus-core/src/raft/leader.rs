@@ -18,13 +18,13 @@ use super::{
     progress::Progress,
     proposals::Proposals,
     quiescence::Quiescence,
-    reads::Reads,
     replicating::replicate,
     state::State,
     transfer::TransferCandidates,
 };
 use crate::{
     error::SubmitError,
+    leadership::ReadRounds,
     log::Index,
     members::NodeId,
     process::{Effect, Effects, Input, Submission},
@@ -37,13 +37,13 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct Leader {
     pub(super) progress: BTreeMap<NodeId, Progress>,
-    /// The first entry of the tenure; once it is committed, everything before it is known to be
-    /// (8).
+    /// The first entry of this leader's term. Once it is committed, the leader knows that
+    /// everything before it is committed (8).
     pub(super) noop: Index,
     proposals: Proposals,
-    pub(super) reads: Reads,
+    pub(super) reads: ReadRounds,
     pub(super) heartbeat_due: Time,
-    /// When a heartbeat interval will have passed, however many heartbeats reads asked for.
+    /// When the current heartbeat interval ends. Extra heartbeats for reads do not change it.
     interval_due: Time,
     pub(super) check_quorum: CheckQuorum,
     pub(super) transfer_candidates: Box<TransferCandidates>,
@@ -52,16 +52,16 @@ pub struct Leader {
 }
 
 impl Leader {
-    /// Takes the lead: appends a no-op and probes every follower with it.
+    /// Starts to lead: appends a no-op and sends it to every follower as a probe.
     pub(super) fn new(_: Elected, state: &mut State, now: Time, out: &mut Effects<Raft>) -> Self {
-        assert!(state.voted_for() == Some(state.id()), "a leader has its own vote");
+        assert!(state.voted_for() == Some(state.id()), "a leader has voted for itself");
         let last = state.log.last_index();
         let peers = state.peers();
         let mut leader = Self {
             progress: peers.map(|peer| (peer, Progress::new(last))).collect(),
             noop: last.next(),
             proposals: Proposals::begin(last.next(), inherited_bytes(state)),
-            reads: Reads::default(),
+            reads: ReadRounds::default(),
             heartbeat_due: now + state.config.heartbeat(),
             interval_due: now + state.config.heartbeat(),
             check_quorum: CheckQuorum::begin(now, state.config.election_timeout()),
@@ -70,9 +70,9 @@ impl Leader {
             changes: Changes::begin(now, state.config.election_timeout()),
         };
         if state.has_bug(Mutant::FollowersAssumedEqual) {
-            leader.progress.values_mut().for_each(|progress| progress.assume(last));
+            leader.progress.values_mut().for_each(|progress| progress.assume_matched(last));
         }
-        state.begin_tenure();
+        state.clear_lease_block();
         state.lease = Lease::begin(leader.noop);
         state.follow(Some(state.id()), out);
         leader.append(state, vec![Payload::NoOp], out);
@@ -84,18 +84,17 @@ impl Leader {
         self.progress.iter().map(|(peer, progress)| (*peer, progress))
     }
 
-    /// Returns the first entry of the tenure.
+    /// Returns the index of the first entry of this leader's term.
     pub(super) fn noop(&self) -> Index {
         self.noop
     }
 
-    /// Feeds what [`Raft::fingerprint`] promises to `out`.
+    /// Hashes into `out` what [`Raft::fingerprint`] promises.
     pub(super) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
         #[rustfmt::skip]
         let Self {
-            progress, noop, proposals, reads, check_quorum, transfer_candidates: _, changes, quiescence,
-            heartbeat_due: _,
-            interval_due: _,
+            progress, noop, proposals, reads, check_quorum, transfer_candidates: _, changes,
+            quiescence, heartbeat_due: _, interval_due: _,
         } = self;
         changes.fingerprint(out);
         check_quorum.fingerprint(name, out);
@@ -106,8 +105,8 @@ impl Leader {
         reads.fingerprint(name, out);
     }
 
-    /// Appends to the log and replicates at once: the followers' disks work beside this one
-    /// (dissertation 10.2.1).
+    /// Appends to the log and replicates at once, so that the followers write while this replica's
+    /// disk does (dissertation 10.2.1).
     pub(super) fn append(
         &mut self,
         state: &mut State,
@@ -120,7 +119,7 @@ impl Leader {
         for payload in payloads {
             bytes += payload.size();
             entries.push(Entry { term, payload });
-            // A record is bounded as an Append is.
+            // A record is limited to the size of an Append.
             if bytes >= bytes_max {
                 state.append(state.log.last_index(), std::mem::take(&mut entries), &mut persist);
                 bytes = 0;
@@ -137,11 +136,13 @@ impl Leader {
         if state.is_at_rest() {
             return Next::Stay;
         }
-        // It hears of itself: should it lose the lead, it waits as any follower would.
+        // The leader resets its own election timer. If it steps down, it then waits as long as any
+        // follower.
         state.reset_election_timer(now);
         let (period, group) = (state.config.election_timeout(), (state.id(), state.membership()));
-        if state.config.check_quorum() && !self.check_quorum.holds(now, period, group) {
-            // Others may have elected somebody else, and whoever asks here waits in vain.
+        if state.config.check_quorum() && !self.check_quorum.has_majority(now, period, group) {
+            // Another leader may have been elected, and requests to this one would wait for
+            // nothing.
             state.follow(None, out);
             return Next::Become(Follower::new().into());
         }
@@ -149,14 +150,14 @@ impl Leader {
             self.interval_due = now + state.config.heartbeat();
             self.progress.values_mut().for_each(Progress::on_interval);
         }
-        self.look_after_transfers(state, now, out);
-        if self.changes.is_leaving(now) {
+        self.manage_transfers(state, now, out);
+        if self.changes.must_step_down(now) {
             state.follow(None, out);
             return Next::Become(Follower::new().into());
         }
         self.advance_changes(state, now, out);
         if now >= self.heartbeat_due {
-            if self.offers_rest(state, out) {
+            if self.announce_rest(state, out) {
                 self.heartbeat_due = now + state.config.heartbeat();
             } else {
                 self.broadcast_heartbeat(state, now, out);
@@ -165,7 +166,7 @@ impl Leader {
         Next::Stay
     }
 
-    /// Takes commands into the log, as many as the window has room for.
+    /// Appends commands to the log, as many as the limit on uncommitted commands allows.
     fn on_submit(
         &mut self,
         state: &mut State,
@@ -196,7 +197,7 @@ impl Leader {
             payloads.push(Payload::Command(command));
         }
         if !payloads.is_empty() {
-            self.quiescence.disturb();
+            self.quiescence.note_activity();
             self.append(state, payloads, out);
         }
     }
@@ -209,7 +210,7 @@ impl Leader {
         message: Message,
         out: &mut Effects<Raft>,
     ) {
-        if !state.hears(from, &message, out) {
+        if !state.should_handle(from, &message, out) {
             return;
         }
 
@@ -222,49 +223,50 @@ impl Leader {
                 let reply = Message::VoteReply { term: state.term(), granted: false };
                 state.reply(from, reply, out);
             }
-            // Votes that came after the majority.
+            // Votes that arrived after the majority.
             Message::PreVoteReply { .. } | Message::VoteReply { .. } => {}
             Message::Append { .. }
             | Message::Heartbeat { .. }
             | Message::Rest { .. }
             | Message::TimeoutNow { .. }
             | Message::InstallSnapshot { .. } => {
-                tracing::error!(%from, term = state.term().0, "a second leader speaks in my term");
+                tracing::error!(%from, term = state.term().0, "another node leads the same term");
             }
             Message::AppendReply { result, .. } => {
-                self.hear(state, now, from);
+                self.note_answer(state, now, from);
                 self.on_append_reply(state, now, from, result, out);
                 self.send_timeout_now(state, from, out);
             }
             Message::RestReply { commit, .. } => {
-                self.hear(state, now, from);
+                self.note_answer(state, now, from);
                 self.on_rest_reply(state, from, commit);
             }
             Message::HeartbeatReply { round, priority, promise, .. } => {
-                self.hear(state, now, from);
-                self.on_willingness(state, now, (from, priority), out);
+                self.note_answer(state, now, from);
+                self.on_priority(state, now, (from, priority), out);
                 self.on_heartbeat_reply(state, now, from, (round, promise), out);
                 self.send_timeout_now(state, from, out);
             }
             Message::ReadIndex { id, lease, .. } => {
                 self.on_read_index(state, now, (from, id, lease), out);
             }
-            // What this replica asked for as a follower is refused since.
+            // Reads that this replica requested as a follower were refused when it stopped
+            // following.
             Message::ReadIndexReply { .. } => {}
             Message::SnapshotReply { result, .. } => {
-                self.hear(state, now, from);
+                self.note_answer(state, now, from);
                 self.on_snapshot_reply(state, from, result, out);
             }
         }
     }
 
-    fn hear(&mut self, state: &State, now: Time, from: NodeId) {
+    fn note_answer(&mut self, state: &State, now: Time, from: NodeId) {
         if !self.progress.contains_key(&from) {
             return;
         }
-        self.transfer_candidates.hear(from, now, state.config.election_timeout());
+        self.transfer_candidates.note_answer(from, now, state.config.election_timeout());
         if state.config.check_quorum() {
-            self.check_quorum.hear(from);
+            self.check_quorum.note_answer(from);
         }
     }
 
@@ -283,13 +285,14 @@ impl Leader {
                 progress.leave_snapshot(state.log.base());
             }
             AppendResult::Matched(index) => {
-                tracing::error!(%from, %index, "a follower claims more than the leader has");
+                tracing::error!(%from, %index, "a follower acknowledges entries that do not exist");
                 return;
             }
-            AppendResult::Conflict { refused, .. } if !progress.is_news(refused) => return,
+            AppendResult::Conflict { refused, .. } if !progress.is_relevant_refusal(refused) => {
+                return;
+            }
             AppendResult::Conflict { hint, hint_term, .. } => {
-                // Where my entries are of a later term than the follower's, they cannot agree with
-                // it (5.3).
+                // Entries of a later term than the follower's entry cannot agree with it (5.3).
                 let agree = match state.has_bug(Mutant::PurgedLeaderProbesOn) {
                     true => state.log.last_not_after(hint_term, hint).0,
                     false => state.log.may_agree(hint, hint_term),
@@ -317,7 +320,7 @@ impl Leader {
     ) {
         let Some(progress) = self.progress.get_mut(&from) else { return };
         if round > self.reads.round() {
-            tracing::error!(%from, round, "a follower answers a round that was never started");
+            tracing::error!(%from, round, "a follower answers a heartbeat that was never sent");
             return;
         }
         progress.on_heartbeat(round);
@@ -329,22 +332,24 @@ impl Leader {
         self.advance_reads(state, now, out);
     }
 
-    /// Moves the commit index to what a majority holds durably, this replica's own disk included.
+    /// Moves the commit index to the last index that is durable on a majority, which may include
+    /// this replica.
     fn try_commit(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) {
         let unsynced = state.has_bug(Mutant::LeaderCountsUnsynced);
         let own = if unsynced { state.log.last_index() } else { state.stable() };
-        let stand_in = self.stand_in(state, own);
+        let miscounted = self.miscounted_copy(state, own);
         let held = state.quorum(Mutant::CommitQuorumOffByOne).reached(|node| {
             if node == state.id() {
                 return own;
             }
-            let borrowed = stand_in.filter(|(voter, _)| *voter == node).map(|(_, index)| index);
-            self.matched(node).max(borrowed.unwrap_or_default())
+            let wrong = miscounted.filter(|(voter, _)| *voter == node).map(|(_, index)| index);
+            self.matched(node).max(wrong.unwrap_or_default())
         });
         if held <= state.committed() {
             return;
         }
-        // Counting replicas may only commit entries of the current term; all before follow (5.4.2).
+        // Only entries of the current term are committed by counting replicas. Earlier entries are
+        // committed with them (5.4.2).
         let own_term = state.log.term_at(held) == TermAt::Known(state.term());
         if !own_term && !state.has_bug(Mutant::CommitCountingOldTerms) {
             return;
@@ -357,9 +362,9 @@ impl Leader {
     }
 }
 
-/// Returns the bytes of commands that a new leader finds in its log and that are not committed.
+/// Returns the bytes of uncommitted commands that a new leader has in its log.
 fn inherited_bytes(state: &State) -> usize {
-    // After a restart nobody has told yet what of the log is committed: most of it is.
+    // After a restart the commit index is unknown, and most of the log is committed.
     let is_told = state.log.get(state.committed()).is_some();
     if is_told { state.log.bytes_after(state.committed()) } else { 0 }
 }
@@ -390,7 +395,7 @@ impl Step<Raft> for Leader {
                 self.try_commit(state, now, out);
             }
             Input::Snapshot(report) => return self.on_report(state, report, out),
-            Input::Control(Control::TakeSnapshot) => state.take_asked_snapshot(out),
+            Input::Control(Control::TakeSnapshot) => state.take_requested_snapshot(out),
             Input::Control(Control::MakeRoom) => state.make_room(out),
             Input::Control(Control::Read(reads)) => self.on_read(state, now, reads, out),
             Input::Control(Control::Transfer { ticket, to }) => {
@@ -412,7 +417,8 @@ impl Step<Raft> for Leader {
     }
 
     fn retire(&mut self, state: &mut State, out: &mut Effects<Raft>) {
-        // The entries are in the log and a later leader may commit them: nobody knows yet.
+        // The entries are in the log, and a later leader may still commit them. The outcome is
+        // unknown.
         let denies = state.has_bug(Mutant::LostLeadDeniesCommands);
         for ticket in self.proposals.end() {
             let unknown = SubmitError::LeadershipLost;

@@ -1,4 +1,4 @@
-//! How a leader serves reads: its own, and those of followers that ask how far theirs must see (8;
+//! How a leader serves reads: its own, and those of followers that request a read index (8;
 //! dissertation 6.4).
 
 use super::{
@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     error::SubmitError,
+    leadership::ReadState,
     log::Index,
     members::NodeId,
     process::{Effect, Effects},
@@ -14,7 +15,7 @@ use crate::{
 };
 
 impl Leader {
-    /// Answers reads from a lease, or has a majority confirm them.
+    /// Answers reads from a lease, or starts to confirm them by a majority.
     pub(super) fn on_read(
         &mut self,
         state: &mut State,
@@ -22,13 +23,15 @@ impl Leader {
         reads: Vec<Read>,
         out: &mut Effects<Raft>,
     ) {
-        self.quiescence.disturb();
+        self.quiescence.note_activity();
         let limit = state.config.proposals_max();
-        let asked = reads.iter().any(|read| state.trusts_clocks(read.level));
-        let alone = asked && self.serves_alone(state, now);
+        let asked = reads.iter().any(|read| state.allows_lease(read.level));
+        let from_lease = asked && self.can_answer_from_lease(state, now);
         for read in reads {
-            let Some(Read { ticket, level }) = state.read_here(now, read, out) else { continue };
-            if alone && state.trusts_clocks(level) {
+            let Some(Read { ticket, level }) = state.try_local_read(now, read, out) else {
+                continue;
+            };
+            if from_lease && state.allows_lease(level) {
                 out.push(Effect::ReadReady { ticket, at: state.committed() });
                 continue;
             }
@@ -47,8 +50,7 @@ impl Leader {
 
     /// Answers reads that a majority has confirmed, and starts a round for those that wait.
     pub(super) fn advance_reads(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) {
-        // Until an entry of this term is committed, the commit index may lag behind the truth
-        // (RAFT-P16).
+        // Until an entry of this term is committed, the commit index may be too low (RAFT-P16).
         if state.committed() < self.noop && !state.has_bug(Mutant::ReadBeforeFirstCommit) {
             return;
         }
@@ -64,7 +66,7 @@ impl Leader {
             let Some((asked_at, at, reads)) = self.reads.confirmed(round) else {
                 if self.reads.start(now, state.committed(), reuses_round) {
                     self.broadcast_heartbeat(state, now, out);
-                    // A group of one has its majority already.
+                    // The only voter is a majority already, so the round is confirmed at once.
                     continue;
                 }
                 return;
@@ -75,12 +77,12 @@ impl Leader {
                 out.push(Effect::ReadReady { ticket, at });
             }
             for (follower, id) in reads.requests {
-                tell_index(state, follower, (id, at), out);
+                reply_read_index(state, follower, (id, at), out);
             }
         }
     }
 
-    /// Takes a follower's request for an index that its reads must see.
+    /// Handles a follower's request for a read index.
     pub(super) fn on_read_index(
         &mut self,
         state: &mut State,
@@ -88,27 +90,32 @@ impl Leader {
         (follower, id, lease): (NodeId, u64, bool),
         out: &mut Effects<Raft>,
     ) {
-        // It does not count as a sign that the follower follows: reads that keep coming must not
-        // let a leader stay that no follower acknowledges (L5).
+        // The request does not count as an answer of the follower. Otherwise a steady stream of
+        // reads could keep a leader in place that no follower acknowledges (L5).
         let is_first = state.committed() < self.noop;
         let (early, unconfirmed) = (
             is_first && state.has_bug(Mutant::ReadIndexBeforeFirstCommit),
             !is_first && state.has_bug(Mutant::ReadIndexUnconfirmed),
         );
-        // Other reads must not rest on clocks, and stand in requests that say so.
+        // Reads that must not depend on clocks are sent in requests with `lease` unset.
         let level = if lease { ReadLevel::Lease } else { ReadLevel::Linearizable };
-        let alone = state.trusts_clocks(level) && self.serves_alone(state, now);
-        if alone || early || unconfirmed {
-            tell_index(state, follower, (id, state.committed()), out);
+        let from_lease = state.allows_lease(level) && self.can_answer_from_lease(state, now);
+        if from_lease || early || unconfirmed {
+            reply_read_index(state, follower, (id, state.committed()), out);
             return;
         }
-        self.reads.ask(follower, id);
+        self.reads.add_request(follower, id);
         self.advance_reads(state, now, out);
     }
 }
 
-/// Answers a follower's request: its reads must see everything up to `index`.
-fn tell_index(state: &State, follower: NodeId, (id, index): (u64, Index), out: &mut Effects<Raft>) {
+/// Answers a follower's request with the index that its reads must see.
+fn reply_read_index(
+    state: &State,
+    follower: NodeId,
+    (id, index): (u64, Index),
+    out: &mut Effects<Raft>,
+) {
     let message = Message::ReadIndexReply { term: state.term(), id, index };
     out.push(Effect::Send { to: state.config.peer(follower), message, after: None });
 }

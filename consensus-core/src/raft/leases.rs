@@ -1,16 +1,17 @@
-//! That leases are disjoint: nobody leads a later term while one lasts (dissertation 6.4.1).
+//! The check that leases are disjoint: while one is valid, no replica leads a later term
+//! (dissertation 6.4.1).
 
 use std::collections::BTreeMap;
 
 use super::{invariants::Violation, message::Term};
 use crate::{members::NodeId, time::Time};
 
-/// The leases that replicas hold, in true time.
+/// The leases that replicas hold, by one clock for all replicas.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Leases(BTreeMap<NodeId, (Term, Time)>);
 
 impl Leases {
-    /// Notes until when a replica in `term` answers reads on its own, if it does.
+    /// Notes until when a replica in `term` answers reads from its lease, if it has one.
     pub(super) fn note(&mut self, node: NodeId, term: Term, until: Option<Time>) {
         match until {
             Some(until) => self.0.insert(node, (term, until)),
@@ -18,8 +19,8 @@ impl Leases {
         };
     }
 
-    /// Judges the leases that last beyond `now` against those who lead.
-    pub(super) fn judge(
+    /// Checks the leases that are valid beyond `now` against the current leaders.
+    pub(super) fn check(
         &self,
         now: Time,
         leaders: impl Iterator<Item = (NodeId, Term)> + Clone,

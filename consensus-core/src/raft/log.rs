@@ -1,30 +1,30 @@
 //! A replica's log in memory.
 
 use super::message::{Entry, Term};
-use crate::{deferred_drop::Remains, log::Index};
+use crate::{deferred_drop::DeferredDrop, log::Index};
 
 /// The entries of a replica, contiguous from `base` + 1.
 ///
-/// `base` is zero until snapshots compact the log; then it is the last index that was let go, no
-/// later than the snapshot's, and `base_term` its term.
+/// `base` is the last compacted index, and `base_term` its term. It is zero until the log is first
+/// compacted, and never above the index of the latest snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Log {
     base: Index,
     base_term: Term,
     entries: Vec<Entry>,
-    /// The bytes of all payloads.
+    /// The bytes of all commands.
     bytes: usize,
-    remains: Remains<Entry>,
+    discarded: DeferredDrop<Entry>,
 }
 
-/// What a log knows of the term at an index.
+/// The term at an index, as far as the log knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TermAt {
-    /// The entry is there, or is the last one of the snapshot.
+    /// The entry is in the log, or is the last compacted one.
     Known(Term),
-    /// The entry was compacted: it is committed, hence equal on every replica.
+    /// The entry was compacted. It is committed, so it is the same on every replica.
     Compacted,
-    /// The log ends before.
+    /// The log ends before this index.
     Absent,
 }
 
@@ -49,7 +49,7 @@ impl Log {
         self.entries.last().map_or(self.base_term, |entry| entry.term)
     }
 
-    /// Tells the term of the entry at `index`; index zero has term zero.
+    /// Returns the term of the entry at `index`. Index zero has term zero.
     pub fn term_at(&self, index: Index) -> TermAt {
         if index < self.base {
             return TermAt::Compacted;
@@ -64,8 +64,7 @@ impl Log {
     pub fn matches(&self, index: Index, term: Term) -> bool {
         match self.term_at(index) {
             TermAt::Known(known) => known == term,
-            // What was compacted is committed, and so is whatever a leader of a later term holds
-            // there.
+            // Compacted entries are committed, and every later leader has the same ones.
             TermAt::Compacted => true,
             TermAt::Absent => false,
         }
@@ -77,8 +76,8 @@ impl Log {
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// Returns the entries from `first` on: at least one if there is one, and no more than fill
-    /// `bytes_max`.
+    /// Returns the entries from `first` on, until they reach `bytes_max`; at least one, if there is
+    /// one.
     pub fn batch(&self, first: Index, bytes_max: usize) -> &[Entry] {
         let rest = self.from(first);
         let mut bytes = 0;
@@ -115,8 +114,8 @@ impl Log {
         (self.base, self.base_term)
     }
 
-    /// Returns the largest index at which a log whose entry at `hint` is of `hint_term` may agree
-    /// with this one. It lies before the first entry where that is not known to be (S9).
+    /// Returns the largest index at which this log may agree with a log whose entry at `hint` is of
+    /// `hint_term`. The index is below the first entry if the two logs may disagree there (S9).
     pub fn may_agree(&self, hint: Index, hint_term: Term) -> Index {
         let (index, term) = self.last_not_after(hint_term, hint);
         if term > hint_term { index.previous().min(hint) } else { index.min(hint) }
@@ -126,56 +125,56 @@ impl Log {
     pub(super) fn push(&mut self, entry: Entry) -> Index {
         self.bytes += entry.payload.size();
         self.entries.push(entry);
-        self.remains.shrink();
+        self.discarded.on_insert();
         self.last_index()
     }
 
-    /// Drops every entry after `index`.
+    /// Deletes every entry after `index`.
     pub(super) fn truncate_after(&mut self, index: Index) {
-        assert!(index >= self.base, "what was compacted is committed and never truncated");
+        assert!(index >= self.base, "compacted entries are committed and never truncated");
         let dropped = self.entries.drain((index.0 - self.base.0) as usize..);
         self.bytes -= dropped.map(|entry| entry.payload.size()).sum::<usize>();
     }
 
-    /// Lets go of every entry up to `index`, which must be in the log.
+    /// Removes every entry up to `index`, which must be in the log.
     pub(super) fn compact(&mut self, index: Index) {
         let TermAt::Known(term) = self.term_at(index) else { return };
-        // As many will come again.
+        // The log will probably grow to the same size again.
         let mut kept = Vec::with_capacity(self.entries.len());
         kept.extend(self.entries.drain((index.0 - self.base.0) as usize..));
         self.replace(kept);
         (self.base, self.base_term) = (index, term);
     }
 
-    /// Drops everything: what comes next follows `index` of `term`.
+    /// Removes all entries. The next entry follows `index` of `term`.
     pub(super) fn reset(&mut self, index: Index, term: Term) {
         self.replace(Vec::new());
         (self.base, self.base_term) = (index, term);
     }
 
-    /// Keeps no more than these.
+    /// Replaces the entries, and frees the old ones step by step.
     fn replace(&mut self, kept: Vec<Entry>) {
         self.bytes = kept.iter().map(|entry| entry.payload.size()).sum();
-        self.remains.add(std::mem::replace(&mut self.entries, kept).into());
+        self.discarded.add(std::mem::replace(&mut self.entries, kept).into());
     }
 
-    /// Drops some of what was let go of.
+    /// Frees some of the removed entries.
     pub(super) fn on_tick(&mut self) {
-        self.remains.on_tick();
+        self.discarded.on_tick();
     }
 
-    /// Tells whether what was let go of is gone, or may go at once.
-    pub(super) fn is_tidy(&self) -> bool {
-        self.remains.are_few()
+    /// Tells whether the removed entries are freed, or are few enough to be freed at once.
+    pub(super) fn is_cleaned_up(&self) -> bool {
+        self.discarded.can_clear_at_once()
     }
 
-    /// Drops all that was let go of.
-    pub(super) fn tidy(&mut self) {
-        self.remains.clear();
+    /// Frees all removed entries.
+    pub(super) fn clean_up(&mut self) {
+        self.discarded.clear();
     }
 
-    /// Returns the lowest index after which at most `entries_max` entries, and about `bytes_max`,
-    /// lie up to `index`.
+    /// Returns the lowest index such that the entries after it, up to `index`, are at most
+    /// `entries_max` and about `bytes_max` bytes.
     pub(super) fn tail(&self, index: Index, entries_max: u64, bytes_max: usize) -> Index {
         let (mut at, mut bytes) = (index, 0);
         while at > self.base && index.0 - at.0 < entries_max && bytes < bytes_max {
@@ -204,7 +203,7 @@ mod tests {
         log
     }
 
-    // Goal: the term is known at zero and inside, and absent behind the end.
+    // Goal: the term is known at index zero and inside the log, and absent after its end.
     #[test]
     fn term_is_known_up_to_the_last_index() {
         let log = log(&[1, 1, 3]);
@@ -213,7 +212,7 @@ mod tests {
         assert_eq!(log.term_at(Index(4)), TermAt::Absent);
     }
 
-    // Goal: a batch holds one entry however large, and stops when it is full.
+    // Goal: a batch has at least one entry, however large, and ends when it is full.
     #[test]
     fn batch_is_bounded_and_never_empty() {
         let log = log(&[1, 1, 1, 1]);
@@ -223,7 +222,8 @@ mod tests {
         assert_eq!(log.batch(Index(5), 1_000).len(), 0);
     }
 
-    // Goal: what is compacted is known to be, the last of it by its term, and the rest stays.
+    // Goal: after compaction the log reports compacted entries as such, knows the term of the last
+    // one, and keeps the rest.
     #[test]
     fn compaction_keeps_what_follows() {
         let mut log = log(&[1, 2, 2, 5]);
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!((log.last_index(), log.last_term()), (Index(9), Term(7)));
     }
 
-    // Goal: a tail is bounded by its count and by its bytes, and ends with the log.
+    // Goal: the tail is limited by entries and by bytes, and never starts before the log.
     #[test]
     fn tail_is_bounded() {
         let log = log(&[1, 1, 1, 1]);
@@ -247,8 +247,8 @@ mod tests {
         assert_eq!(log.tail(Index(3), 0, 1_000), Index(3));
     }
 
-    // Goal: a log that lacks what was let go here, or has another entry at its end, is known to
-    // need a snapshot (S9).
+    // Goal: the leader recognizes that a follower needs a snapshot if the follower's log lacks
+    // compacted entries, or differs at the last compacted index (S9).
     #[test]
     fn agreement_may_lie_before_the_first_entry() {
         let mut log = log(&[1, 3, 3, 4]);

@@ -1,4 +1,4 @@
-//! What replicas of a group say to each other.
+//! The messages between the replicas of a group.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::{
     snapshot::SnapshotId,
 };
 
-/// Raft's leadership clock: each term has at most one leader (5.1).
+/// A term, Raft's logical clock for leadership: each term has at most one leader (5.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
@@ -27,17 +27,18 @@ impl Term {
     }
 }
 
-/// A log entry; its index is its place in the log.
+/// A log entry. Its index is its position in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
     /// The term in which a leader received it.
     pub term: Term,
-    /// What it says.
+    /// The content.
     pub payload: Payload,
 }
 
 impl Entry {
-    /// Returns the entry as a witness gets it: a command without its bytes, whatever else whole.
+    /// Returns the entry as it is sent to a witness: a command without its bytes, any other entry
+    /// unchanged.
     #[must_use]
     pub fn stripped(&self) -> Self {
         let payload = match &self.payload {
@@ -48,21 +49,22 @@ impl Entry {
     }
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Payload {
-    /// Nothing: a new leader's first entry, by whose commitment it learns what is committed (8).
+    /// Nothing. A new leader's first entry: once it is committed, the leader knows what is
+    /// committed (8).
     NoOp,
     /// A command for the state machine, opaque to Raft.
     Command(Bytes),
-    /// A command whose bytes were left out: all that a witness gets and keeps.
+    /// A command without its bytes. Witnesses receive and store only this.
     Stripped,
     /// A configuration, in effect as soon as it is in a log (dissertation 4.1).
     Membership(Membership),
 }
 
 impl Payload {
-    /// Returns the bytes of the command, zero for an entry of the protocol's own.
+    /// Returns the number of bytes of the command; zero for entries of the protocol itself.
     pub fn size(&self) -> usize {
         match self {
             Self::NoOp | Self::Stripped | Self::Membership(_) => 0,
@@ -74,7 +76,8 @@ impl Payload {
 /// A message between replicas. Every one carries its sender's term (5.1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Asks whether a vote would be given (dissertation 9.6). It changes nobody's term.
+    /// Asks a replica whether it would vote for the sender (dissertation 9.6). It changes no
+    /// replica's term.
     PreVote {
         /// The term that the sender would campaign in.
         term: Term,
@@ -85,9 +88,9 @@ pub enum Message {
     },
     /// Answers [`Message::PreVote`].
     PreVoteReply {
-        /// The term that was asked about where it is granted, else the voter's own.
+        /// The term of the request if the vote would be granted, else the voter's own term.
         term: Term,
-        /// Whether the sender would have the vote.
+        /// Whether the sender would vote for the candidate.
         granted: bool,
     },
     /// Asks for a vote (RequestVote, 5.2).
@@ -98,15 +101,15 @@ pub enum Message {
         last_index: Index,
         /// The term of the entry at `last_index`.
         last_term: Term,
-        /// Whether the leader of the term before told the candidate to campaign, so that its voters
-        /// need not be loyal to it (dissertation 4.2.3).
+        /// Whether the leader of the previous term told the candidate to campaign. Voters then need
+        /// not stay loyal to that leader (dissertation 4.2.3).
         transfer: bool,
     },
     /// Answers [`Message::Vote`].
     VoteReply {
         /// The voter's term.
         term: Term,
-        /// Whether the candidate has the vote.
+        /// Whether the sender votes for the candidate.
         granted: bool,
     },
     /// Appends entries to a follower's log (AppendEntries, 5.3).
@@ -126,16 +129,17 @@ pub enum Message {
     AppendReply {
         /// The follower's term.
         term: Term,
-        /// What became of it.
+        /// The result of the Append.
         result: AppendResult,
     },
-    /// Asserts leadership without entries, and carries a round that confirms reads (5.2, 8).
+    /// Shows that the leader is alive, and carries a round number that confirms reads (5.2, 8).
     ///
-    /// Apart from Append, since it needs neither the consistency check nor the disk.
+    /// Separate from Append, since it needs neither the consistency check nor the disk.
     Heartbeat {
         /// The leader's term.
         term: Term,
-        /// The smaller of the leader's commit index and what the follower is known to hold.
+        /// The smaller of the leader's commit index and the last index that the follower is known
+        /// to hold.
         commit: Index,
         /// The leader's latest read round, increasing within the term.
         round: u64,
@@ -144,24 +148,26 @@ pub enum Message {
     HeartbeatReply {
         /// The follower's term.
         term: Term,
-        /// The round of the heartbeat that it answers.
+        /// The round of the heartbeat that this message answers.
         round: u64,
-        /// The priority with which the follower would lead; `None` while it would not.
+        /// The follower's priority as a leader; `None` while it is unfit to lead.
         priority: Option<u8>,
         /// For how long after that heartbeat, by the clock of any member, the follower refuses its
-        /// vote to whoever was not told to campaign; `None` if that is not to be relied on.
+        /// vote to candidates that the leader did not tell to campaign. `None` if the leader may
+        /// not rely on this.
         promise: Option<Duration>,
     },
-    /// Asks the leader how far reads must see (dissertation 6.4).
+    /// Asks the leader for the index that reads must see (dissertation 6.4).
     ReadIndex {
         /// The follower's term.
         term: Term,
-        /// Names the answer. The sender never uses it for other reads.
+        /// Identifies the request in the answer. The sender never uses the id for other reads.
         id: u64,
-        /// Whether the reads may rest on a lease.
+        /// Whether a lease is enough to confirm the reads.
         lease: bool,
     },
-    /// Answers [`Message::ReadIndex`], once the leader is known to have led after it arrived.
+    /// Answers [`Message::ReadIndex`], once it is confirmed that the leader still led after the
+    /// request arrived.
     ReadIndexReply {
         /// The leader's term.
         term: Term,
@@ -170,7 +176,8 @@ pub enum Message {
         /// The index that the reads must see.
         index: Index,
     },
-    /// Tells a follower to campaign at once (dissertation 3.10), if its log is the one named.
+    /// Tells a follower to campaign at once (dissertation 3.10), if its log ends at the given index
+    /// and term.
     TimeoutNow {
         /// The leader's term.
         term: Term,
@@ -179,48 +186,49 @@ pub enum Message {
         /// The term of the entry at `last_index`.
         last_term: Term,
     },
-    /// A part of a snapshot, for a follower that needs entries which the leader has let go (7).
+    /// A part of a snapshot, for a follower that needs entries which the leader has compacted (7).
     InstallSnapshot {
         /// The leader's term.
         term: Term,
-        /// What names the snapshot.
+        /// The id of the snapshot.
         snapshot: SnapshotId,
-        /// Which part: 0 is the manifest, and the chunks follow.
+        /// The number of the part: 0 is the manifest, the chunks follow.
         part: u32,
         /// The part's bytes.
         bytes: Bytes,
     },
-    /// Answers [`Message::InstallSnapshot`] as far as it promises nothing, or asks for one. That
-    /// one is installed is told as it is of entries, by [`Message::AppendReply`].
+    /// Answers [`Message::InstallSnapshot`] with the progress of the transfer, or requests a
+    /// snapshot. It promises nothing about the log. The follower reports an installed snapshot by
+    /// [`Message::AppendReply`], as it does for entries.
     SnapshotReply {
         /// The follower's term.
         term: Term,
-        /// What became of it.
+        /// The result.
         result: SnapshotResult,
     },
-    /// Says that there is nothing to do, and that no heartbeat follows until there is: see the
-    /// module `rest`.
+    /// States that the group is idle, and that no heartbeat follows until there is something to do.
+    /// See the module `rest`.
     Rest {
         /// The leader's term.
         term: Term,
-        /// The leader's commit index, up to which the follower is known to hold everything.
+        /// The leader's commit index. The follower is known to hold all entries up to it.
         commit: Index,
     },
-    /// Answers [`Message::Rest`]: the follower is at rest.
+    /// Answers [`Message::Rest`]: the follower has stopped its election timer.
     RestReply {
         /// The follower's term.
         term: Term,
-        /// The commit index of the message that it answers.
+        /// The commit index of the message that this message answers.
         commit: Index,
     },
 }
 
-/// What became of an Append.
+/// The result of an Append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendResult {
     /// The follower's log agrees with the leader's up to this index, and is durable up to there.
     Matched(Index),
-    /// The follower does not hold the entry before the first.
+    /// The follower does not hold the entry that the first entry of the Append must follow.
     Conflict {
         /// The `prev_index` that was refused.
         refused: Index,
@@ -231,14 +239,15 @@ pub enum AppendResult {
     },
 }
 
-/// Beyond it terms are nonsense: nobody counts that far, and below it the next term always exists.
+/// The highest plausible term. No group reaches it, and every term below it has a successor.
 const TERM_MAX: Term = Term(u64::MAX >> 1);
 
 impl Message {
-    /// Tells whether a replica that follows the protocol could have sent this; what it says may
-    /// still be untrue.
+    /// Tells whether a replica that follows the protocol could have sent this message. Its content
+    /// may still be untrue.
     pub(super) fn is_plausible(&self) -> bool {
-        // Index zero, before the first entry, has term zero, and no other index has.
+        // Index zero, before the first entry, has term zero. All other indices have a term above
+        // zero.
         let is_position = |index: Index, term: Term| (index == Index::ZERO) == (term.0 == 0);
         let term = self.term();
         if term.0 == 0 || term > TERM_MAX {
@@ -254,7 +263,7 @@ impl Message {
             }
             Self::Append { prev_index, prev_term, entries, .. } => {
                 let terms = entries.iter().map(|entry| entry.term);
-                // Under a configuration without voters nothing would ever be decided.
+                // A configuration without voters could never commit anything.
                 let decides = |entry: &Entry| match &entry.payload {
                     Payload::Membership(membership) => !membership.voters().is_empty(),
                     Payload::NoOp | Payload::Command(_) | Payload::Stripped => true,
@@ -286,13 +295,13 @@ impl Message {
         }
     }
 
-    /// Tells whether the message speaks of a term that nobody is in yet: whoever hears it keeps its
-    /// own.
+    /// Tells whether the message names a term that no node has started yet. The receiver keeps its
+    /// own term.
     pub(super) fn is_tentative(&self) -> bool {
         matches!(self, Self::PreVote { .. } | Self::PreVoteReply { granted: true, .. })
     }
 
-    /// Tells whether the message answers one of its receiver's.
+    /// Tells whether this is an answer to a message of the receiver.
     pub(super) fn is_reply(&self) -> bool {
         match self {
             Self::PreVoteReply { .. }
@@ -313,7 +322,7 @@ impl Message {
         }
     }
 
-    /// Returns the sender's term, or that which a pre-vote is about.
+    /// Returns the sender's term; for a pre-vote, the term that it asks about.
     pub fn term(&self) -> Term {
         match self {
             Self::PreVote { term, .. }
@@ -367,13 +376,13 @@ impl Decode for Entry {
     }
 }
 
-/// Returns about how many bytes [`put_entries`] appends.
+/// Returns the approximate number of bytes that [`put_entries`] appends.
 pub(super) fn entries_bytes(entries: &[Entry]) -> usize {
     const ENTRY_BYTES: usize = 13;
     4 + entries.iter().map(|entry| ENTRY_BYTES + entry.payload.size()).sum::<usize>()
 }
 
-/// Appends how many entries there are, then each.
+/// Appends the number of entries, then each entry.
 pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[Entry]) {
     put_u32(out, entries.len() as u32);
     entries.iter().for_each(|entry| entry.encode(out));
@@ -381,7 +390,7 @@ pub(super) fn put_entries(out: &mut Vec<u8>, entries: &[Entry]) {
 
 /// Reads what [`put_entries`] wrote.
 pub(super) fn take_entries(input: &mut Bytes) -> Result<Vec<Entry>, DecodeError> {
-    // An entry takes nine bytes at least: a count that the input cannot hold allocates nothing.
+    // An entry takes at least nine bytes. The check keeps a false count from allocating memory.
     const ENTRY_BYTES_MIN: usize = 9;
     let count = take_u32(input)? as usize;
     if count > input.len() / ENTRY_BYTES_MIN {

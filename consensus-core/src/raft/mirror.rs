@@ -1,4 +1,4 @@
-//! What an observer remembers of one replica: its log, and what of it is durable.
+//! The observer's copy of one replica: its log, and how much of it is durable.
 
 use std::collections::VecDeque;
 
@@ -16,17 +16,18 @@ use crate::{
     process::{Effect, Token},
 };
 
-/// An entry as an observer remembers it.
+/// The observer's summary of an entry and all entries before it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Link {
     pub(super) term: Term,
-    /// A digest of this entry and all before it, but for the bytes of commands.
+    /// A digest of this entry and all before it, without the bytes of commands.
     pub(super) prefix: u64,
-    /// A digest of those bytes; `None` where some were left out for a witness.
+    /// A digest of the bytes of all commands so far; `None` if some were left out for a witness.
     commands: Option<u64>,
 }
 
-/// Two logs with equal links at an index are equal up to there, as far as both have commands.
+/// If two logs have equal links at an index, they are equal up to that index. Commands are compared
+/// only if both logs have them.
 impl PartialEq for Link {
     fn eq(&self, other: &Self) -> bool {
         let both = self.commands.zip(other.commands);
@@ -36,7 +37,7 @@ impl PartialEq for Link {
 }
 
 impl Link {
-    /// What stands before the first entry.
+    /// The link before the first entry.
     const FIRST: Self = Self { term: Term(0), prefix: 0, commands: Some(0) };
 
     fn after(before: Self, entry: &Entry) -> Self {
@@ -58,12 +59,12 @@ impl Link {
     }
 }
 
-/// A log as an observer remembers it.
+/// The observer's summary of a log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chain(Vec<Link>);
 
 impl Chain {
-    /// Makes the log that begins with `start` and goes on with `entries`.
+    /// Makes the log that starts with `start` and continues with `entries`.
     fn of(mut start: Self, entries: &[Entry]) -> Self {
         start.write(start.last(), entries);
         start
@@ -78,7 +79,7 @@ impl Chain {
         Index(self.0.len() as u64)
     }
 
-    /// Returns the entry at `index`; the one at zero stands for the empty log.
+    /// Returns the link at `index`. Index zero returns the link of the empty log.
     pub(super) fn at(&self, index: Index) -> Option<Link> {
         match (index.0 as usize).checked_sub(1) {
             Some(place) => self.0.get(place).copied(),
@@ -86,7 +87,7 @@ impl Chain {
         }
     }
 
-    /// Drops what follows `after` and appends `entries`.
+    /// Deletes the entries after `after` and appends `entries`.
     fn write(&mut self, after: Index, entries: &[Entry]) {
         self.0.truncate(after.0 as usize);
         for entry in entries {
@@ -105,7 +106,7 @@ impl Chain {
     }
 }
 
-/// What was committed, and the configurations in it.
+/// The committed entries, and the configurations in them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Committed {
     pub(super) chain: Chain,
@@ -115,7 +116,7 @@ pub(super) struct Committed {
 }
 
 impl Committed {
-    /// Returns the part up to `index`, its configurations from the first on.
+    /// Returns the part up to `index`, with its configurations from the group's first on.
     fn upto(&self, index: Index) -> Self {
         let first = self.first.clone();
         let known = self.configurations.iter().filter(|(at, _)| *at <= index).cloned();
@@ -135,37 +136,37 @@ impl Committed {
     }
 }
 
-/// A record as it will be durable.
+/// The observer's summary of a record.
 #[derive(Clone, Debug)]
-enum Fact {
+enum RecordSummary {
     Vote(Term, Option<NodeId>),
     Entries(Index, Vec<Link>),
-    /// The log rests on a snapshot, and is this one if that replaced it.
+    /// A snapshot covers the log up to this index. If it replaced the log, the new log.
     Snapshot(Index, Option<Chain>),
 }
 
-/// What is known to be durable.
+/// The durable state of a replica.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Durable {
     pub(super) term: Term,
     pub(super) voted_for: Option<NodeId>,
     pub(super) log: Chain,
-    /// The record of the vote, and those that the log rests on.
+    /// The record of the vote, and the records that the log needs.
     vote_token: Token,
     retained: RetainedRecords,
 }
 
 impl Durable {
-    fn take(&mut self, token: Token, fact: &Fact) {
-        match fact {
-            Fact::Vote(term, voted_for) => {
+    fn apply(&mut self, token: Token, summary: &RecordSummary) {
+        match summary {
+            RecordSummary::Vote(term, voted_for) => {
                 (self.term, self.voted_for, self.vote_token) = (*term, *voted_for, token);
             }
-            Fact::Entries(after, links) => {
+            RecordSummary::Entries(after, links) => {
                 self.log.splice(*after, links);
                 self.retained.append(token, *after);
             }
-            Fact::Snapshot(index, replacement) => {
+            RecordSummary::Snapshot(index, replacement) => {
                 if let Some(replacement) = replacement {
                     self.log = replacement.clone();
                     self.retained.clear();
@@ -175,7 +176,7 @@ impl Durable {
         }
     }
 
-    fn is(&self, other: &Self) -> bool {
+    fn matches(&self, other: &Self) -> bool {
         let (log, theirs) = (&self.log, &other.log);
         (self.term, self.voted_for) == (other.term, other.voted_for)
             && log.last() == theirs.last()
@@ -183,7 +184,7 @@ impl Durable {
     }
 }
 
-/// What was seen of a replica last.
+/// The last observed state of a replica.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mirror {
     pub(super) term: Term,
@@ -191,29 +192,29 @@ pub(super) struct Mirror {
     pub(super) stable: Index,
     pub(super) leads: bool,
     pub(super) log: Chain,
-    /// The configurations in the log; the first stood before its first entry.
+    /// The configurations in the log, starting with the one before the first entry.
     configurations: Vec<(Index, Membership)>,
-    /// The first of the group, as this replica was told.
+    /// The group's first configuration, as this replica was configured.
     first: Membership,
     pub(super) durable: Durable,
-    waiting: VecDeque<(Token, Fact)>,
+    waiting: VecDeque<(Token, RecordSummary)>,
 }
 
 impl Mirror {
-    /// Makes the mirror of a replica that was rebuilt from its disk: all that it has is durable.
-    /// What its snapshot covers is of what was `committed`.
+    /// Makes the mirror of a replica that was rebuilt from its disk, so everything that it has is
+    /// durable. The entries that its snapshot covers are taken from `committed`.
     pub(super) fn of(replica: &Raft, committed: &Committed) -> Self {
         let state = replica.state();
         let (base, first) = (state.log().base(), state.config().membership());
         let mut start = committed.upto(base);
         if base == Index::ZERO {
-            // Who joins has not heard of the group's first.
+            // A joining replica does not know the group's first configuration.
             start.configurations = vec![(base, first.clone())];
         }
         let log = Chain::of(start.chain, state.log().from(base.next()));
         let (term, voted_for) = (state.term(), state.voted_for());
-        // It has just been rebuilt, and knows from which records.
-        let (vote_token, retained) = state.rests_on();
+        // The replica was just rebuilt, so it knows which records it needs.
+        let (vote_token, retained) = state.needed_records();
         let retained = retained.clone();
         let mut mirror = Self {
             term,
@@ -230,7 +231,7 @@ impl Mirror {
         mirror
     }
 
-    /// Follows the configurations: those after `after` give way to those of `entries`.
+    /// Updates the configurations: removes those after `after`, and adds those in `entries`.
     fn configure(&mut self, after: Index, entries: &[Entry]) {
         self.configurations.retain(|(at, _)| *at <= after);
         for (at, entry) in (after.0 + 1..).map(Index).zip(entries) {
@@ -240,7 +241,7 @@ impl Mirror {
         }
     }
 
-    /// Returns the configuration that the entry at `index` holds, if it holds one.
+    /// Returns the configuration in the entry at `index`, if there is one.
     pub(super) fn configured_at(&self, index: Index) -> Option<Membership> {
         let found = self.configurations.iter().rev().find(|(at, _)| *at == index);
         found.map(|(_, membership)| membership.clone())
@@ -257,31 +258,31 @@ impl Mirror {
         self.configurations.last().map_or(&self.first, |(_, membership)| membership)
     }
 
-    /// Tells whether `recovered` is what this replica's disk may hold after a crash: all that is
-    /// durable, and of what waits a part from the oldest on.
-    pub(super) fn may_become(&self, recovered: &Self) -> bool {
+    /// Tells whether a crash may leave the replica in the state `recovered`: with everything that
+    /// is durable, and any number of the waiting records, oldest first.
+    pub(super) fn can_recover_as(&self, recovered: &Self) -> bool {
         let mut durable = self.durable.clone();
         let mut waiting = self.waiting.iter();
-        while !durable.is(&recovered.durable) {
-            let Some((token, fact)) = waiting.next() else { return false };
-            durable.take(*token, fact);
+        while !durable.matches(&recovered.durable) {
+            let Some((token, summary)) = waiting.next() else { return false };
+            durable.apply(*token, summary);
         }
         true
     }
 
-    /// Tells whether all records before `before` may be given up.
+    /// Tells whether all records before `before` may be deleted.
     pub(super) fn may_compact(&self, before: Token) -> bool {
         let durable = &self.durable;
         let log = durable.retained.oldest();
         before <= durable.vote_token && log.is_none_or(|log| before <= log)
     }
 
-    /// Follows what a step wrote; returns the lowest index after which the log was rewritten, if it
-    /// was. What a snapshot covers is of what was `committed`.
+    /// Applies the records that a step wrote. Returns the lowest index after which the log was
+    /// rewritten, if it was. The entries that a snapshot covers are taken from `committed`.
     ///
     /// # Errors
-    /// The point that a snapshot covers, if nothing was committed there, or another entry.
-    pub(super) fn follow(
+    /// The last index that a snapshot covers, if nothing or another entry is committed there.
+    pub(super) fn apply_records(
         &mut self,
         effects: &[Effect<Raft>],
         committed: &Committed,
@@ -289,14 +290,14 @@ impl Mirror {
         let mut lowest = None::<Index>;
         for effect in effects {
             let Effect::Persist { token, record } = effect else { continue };
-            let fact = match record {
-                Record::Vote { term, voted_for } => Fact::Vote(*term, *voted_for),
+            let summary = match record {
+                Record::Vote { term, voted_for } => RecordSummary::Vote(*term, *voted_for),
                 Record::Append { after, entries } => {
                     self.log.write(*after, entries);
                     self.configure(*after, entries);
                     lowest = Some(lowest.map_or(*after, |known| known.min(*after)));
                     let links = self.log.0.get(after.0 as usize..).unwrap_or_default();
-                    Fact::Entries(*after, links.to_vec())
+                    RecordSummary::Entries(*after, links.to_vec())
                 }
                 Record::Snapshot { cut, replaces } => {
                     let known = committed.chain.at(cut.index);
@@ -304,7 +305,7 @@ impl Mirror {
                         return Err(cut.index);
                     }
                     let start = committed.upto(cut.index);
-                    // What comes with a snapshot is the configuration there (S8).
+                    // A snapshot must contain the configuration at its last index (S8).
                     if start.latest() != Some(&cut.membership) {
                         return Err(cut.index);
                     }
@@ -313,18 +314,18 @@ impl Mirror {
                         (self.log, self.configurations) = (start.chain, start.configurations);
                         lowest = Some(Index::ZERO);
                     }
-                    Fact::Snapshot(cut.index, replacement)
+                    RecordSummary::Snapshot(cut.index, replacement)
                 }
             };
-            self.waiting.push_back((*token, fact));
+            self.waiting.push_back((*token, summary));
         }
         Ok(lowest)
     }
 
-    /// Makes the records up to `upto` durable.
+    /// Marks the records up to `upto` as durable.
     pub(super) fn persist(&mut self, upto: Token) {
-        while let Some((token, fact)) = self.waiting.pop_front_if(|(token, _)| *token <= upto) {
-            self.durable.take(token, &fact);
+        while let Some((token, summary)) = self.waiting.pop_front_if(|(token, _)| *token <= upto) {
+            self.durable.apply(token, &summary);
         }
     }
 }

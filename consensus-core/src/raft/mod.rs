@@ -1,81 +1,91 @@
-//! Raft: a replicated log under one leader a term, for crash faults and an unreliable network.
+//! Raft: a log replicated by one leader per term, for crash faults and an unreliable network.
 //!
 //! After D. Ongaro and J. Ousterhout, "In Search of an Understandable Consensus Algorithm"
-//! (extended version, 2014); section numbers in this folder are that paper's, or the dissertation's
-//! ("Consensus: Bridging Theory and Practice", 2014) where it says so.
+//! (extended version, 2014). Section numbers in this folder are of that paper, or of the
+//! dissertation ("Consensus: Bridging Theory and Practice", 2014) where the comment names it.
 //!
 //! ```text
-//!           election timer            majority would            majority of votes
+//!           election timer         majority of pre-votes        majority of votes
 //!   Follower ------------> PreCandidate ----------> Candidate ----------------------> Leader
 //!     ^  ^                    |    |                 |    |                             |
 //!     |  |                    |    | election timer  |    | election timer              |
 //!     |  |                    |    +--> again        |    +--> next term                |
 //!     |  +--------------------+----------------------+                                  |
-//!     |        somebody leads, or too many refuse                                       |
+//!     |        another replica leads, or a majority refuses                             |
 //!     +---------------------------------------------------------------------------------+
-//!                  a message of a later term, or no majority answers
+//!                  a message of a later term, or no answers from a majority
 //! ```
 //!
-//! What is here: randomized elections with pre-vote and check-quorum, replication with conflict
-//! hints and a window, commitment of current-term entries only, a no-op at the start of a term,
-//! vote and log durable before they count, ReadIndex from every replica, reads from the own state
-//! that are bounded in their age or by a token, leases, leadership transfer, changes of the
-//! membership through joint consensus, learners, witnesses, snapshots with compaction of the log,
+//! Features: randomized elections with pre-vote and check-quorum; replication with conflict hints
+//! and a window of unanswered requests; commitment of current-term entries only; a no-op at the
+//! start of each term; votes and entries that are durable before they count; ReadIndex on every
+//! replica; local reads with a bounded age or after a token; leases; leadership transfer;
+//! membership changes through joint consensus; learners; witnesses; snapshots with log compaction;
 //! restart.
 //!
 //! Deviations from the paper:
-//! * Heartbeat is a message of its own, not an empty AppendEntries. It carries the round that
-//!   confirms reads, and a commit index bounded by what the follower acknowledged, since it makes
-//!   no consistency check.
+//! * Heartbeat is a separate message, not an empty AppendEntries. It carries the round that
+//!   confirms reads. Its commit index is bounded by what the follower acknowledged, since a
+//!   heartbeat makes no consistency check.
 //! * A refused Append carries a hint (5.3, end): the last index at which the logs may agree, with
 //!   its term.
-//! * The leader replicates while its own disk writes (dissertation 10.2.1) and counts itself when
-//!   that is durable.
-//! * A new commit index reaches followers with the next Append or Heartbeat, not by a broadcast of
-//!   its own.
-//! * A follower installs a snapshot by its name: it answers each part with how far it has come, and
-//!   goes on with whoever sends the same one. Its own log may hold what it covers; then it needs
-//!   none.
-//! * A replica whose own snapshot is damaged keeps its log and asks for another's; until it has one
-//!   it does not campaign.
-//! * A follower that refuses an Append below its commit index answers that it matches up to there
-//!   instead.
-//! * A leader that is removed stays for one heartbeat after that is committed, and tells its
-//!   followers so; whoever is removed is told for four election timeouts.
-//! * Who was removed for good campaigns in vain with all that know it; who is unknown may be a
-//!   member of a configuration that is not known yet, and is heard.
-//! * A learner is sent what is committed: who is about to vote must not be ahead of those that do.
-//! * Election timeouts depend on a replica's priority, and who is unfit to lead does not campaign.
-//! * Votes are refused for an election timeout after a leader was heard of, whatever has become of
-//!   it since, and after a restart: leases rest on that (dissertation 6.4.1). A heartbeat's answer
-//!   says whether the leader may rely on it, and the round that it answers says when it was sent.
-//! * A voter that would refuse a candidate for its log stays loyal to its leader, although the
-//!   candidate was told to campaign (dissertation 3.10, 4.2.3): such a campaign cannot win.
+//! * The leader replicates while its own disk writes (dissertation 10.2.1). It counts its own copy
+//!   once that is durable.
+//! * A new commit index reaches followers with the next Append or Heartbeat, not by a separate
+//!   broadcast.
+//! * Each snapshot has an id. The follower answers each part with the number of the next part that
+//!   it needs. Any leader that has the same snapshot continues from there. A follower whose log
+//!   already holds the covered entries needs no snapshot.
+//! * A replica whose own snapshot is damaged keeps its log and requests a snapshot from the others.
+//!   It does not campaign until it has one.
+//! * A follower that receives an Append from below its commit index does not refuse it. It answers
+//!   that its log matches up to the commit index.
+//! * A removed leader keeps leading for one heartbeat interval after its removal is committed, and
+//!   sends its followers the new commit index. A leader keeps sending to removed members for four
+//!   election timeouts, so that they learn of their removal.
+//! * Nodes ignore the campaign of a member that they know to be removed for good. They accept
+//!   messages of unknown nodes: such a node may be a member of a configuration that this replica
+//!   has not received yet.
+//! * Learners receive committed entries only: a node that is about to vote must not have entries
+//!   that the voters lack.
+//! * Election timeouts depend on the replica's priority. A replica that is unfit to lead does not
+//!   campaign.
+//! * A replica refuses votes for an election timeout after the last message of a leader, even if it
+//!   knows that this leader no longer leads, and for an election timeout after a restart. Leases
+//!   depend on this (dissertation 6.4.1). The answer to a heartbeat states whether the leader may
+//!   rely on it. The leader knows from the round in the answer when it sent the heartbeat.
+//! * A voter normally accepts a candidate that the leader told to campaign. If the candidate's log
+//!   is behind the voter's, the voter stays loyal to its leader instead (dissertation 3.10, 4.2.3):
+//!   it would refuse the vote anyway.
 //!
-//! Witnesses (dissertation 11.7.2) store terms, indices, kinds of entries and configurations, and
-//! no commands. They vote by their logs and never campaign. They let their logs go without taking
-//! snapshots, and are sent none but a point to go on from (module `bare`). With two others and a
-//! witness, what a leader has committed with the witness alone is nowhere else: while that leader
-//! is lost nobody is elected, by design, until its disk is back. Electing the other all the same
-//! would lose what was acknowledged. Witnesses are fewer than half of the voters, so whatever is
-//! decided has somebody who stores it.
+//! Witnesses (dissertation 11.7.2) store terms, indices, kinds of entries and configurations, but
+//! no commands. They vote by their logs and never campaign. They compact their logs without taking
+//! snapshots. Instead of a snapshot, a leader sends them only the point from which their log
+//! continues (module `witness_snapshot`). In a group of two other voters and a witness, an entry
+//! that the leader committed with the witness alone has its command on the leader only. If that
+//! leader is lost, no replica is elected until its disk is back. This is by design: electing the
+//! other voter would lose acknowledged commands. Witnesses are fewer than half of the voters, so at
+//! least one replica stores each committed command.
 //!
-//! It never reads a clock, never draws randomness but from its seed, and never trusts a peer's
-//! message not to be stale, repeated, reordered or nonsense.
+//! The protocol code never reads a clock and draws randomness only from its seed. It trusts no
+//! message of a peer: any message may be stale, repeated, reordered or nonsense.
 
 pub mod invariants;
 pub mod log;
+
+mod log_protocol;
 
 mod candidate;
 mod changes;
 mod check_quorum;
 mod config;
 mod configurations;
-pub(crate) mod fitness;
+mod fitness;
 mod follower;
-mod follower_reads;
-mod freshness;
+mod handover;
+mod known_bugs;
 mod leader;
+mod leader_lease;
 mod leader_reads;
 mod lease;
 mod leases;
@@ -86,15 +96,14 @@ mod pre_candidate;
 mod progress;
 mod proposals;
 mod quiescence;
-pub(crate) mod reads;
+mod read_state;
 mod record;
 mod recovery;
 mod refusals;
 mod replicating;
+mod rest;
 mod retained_records;
-mod rules;
 mod sending;
-mod simulated;
 mod snapshot_progress;
 mod snapshot_result;
 mod snapshot_transfer;
@@ -106,7 +115,7 @@ mod wire;
 mod witness_snapshot;
 
 pub use candidate::Candidate;
-pub use config::{Builder, Config, PRIORITY_DEFAULT};
+pub use config::{Builder, Config};
 pub use follower::Follower;
 pub use leader::Leader;
 pub use message::{AppendResult, Entry, Message, Payload, Term};
@@ -117,9 +126,10 @@ use mutant::Mutant;
 pub use pre_candidate::PreCandidate;
 pub use progress::Progress;
 pub use record::Record;
-pub use rules::{ConfigError, check_lease, check_timing};
 pub use snapshot_result::SnapshotResult;
 pub use state::State;
+
+pub use crate::leadership::{ConfigError, PRIORITY_DEFAULT, check_lease, check_timing};
 
 use std::{
     hash::{Hash, Hasher},
@@ -137,48 +147,49 @@ use crate::{
     time::Time,
 };
 
-/// Raft's own inputs.
+/// Inputs that only Raft has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
-    /// Reads, each at its level.
+    /// Reads, each with its own consistency level.
     Read(Vec<Read>),
-    /// Hand the lead over, to this member or to whoever is fit best (dissertation 3.10). Done when
-    /// it leads.
+    /// Transfers leadership to this member, or to the fittest one (dissertation 3.10). Done when
+    /// that member leads.
     Transfer {
-        /// Correlates the answer.
+        /// Identifies the request in the answer.
         ticket: Ticket,
-        /// Who is to lead.
+        /// The member that is to lead.
         to: Option<NodeId>,
     },
-    /// Changes who takes part.
+    /// Changes the membership.
     Change {
-        /// Correlates the answer.
+        /// Identifies the request in the answer.
         ticket: Ticket,
-        /// What is asked for.
+        /// The requested change.
         change: Change,
     },
-    /// The process is about to end: hand the lead over if this replica has it, and campaign no
-    /// more. Done when another leads, or when there is no lead to hand over.
+    /// The process is about to end: the replica transfers leadership if it leads, and no longer
+    /// campaigns. Done when another replica leads, or when there is no leadership to transfer.
     Resign {
-        /// Correlates the answer.
+        /// Identifies the request in the answer.
         ticket: Ticket,
     },
     /// The disk is full (true), or has room again (false).
     StorageFull(bool),
-    /// A snapshot is to be taken now, whether one is due or not.
+    /// Requests a snapshot at once, whether or not one is due.
     TakeSnapshot,
-    /// The journal would give up old records that this group still rests on.
+    /// The journal wants to delete old records that this group still needs.
     MakeRoom,
-    /// The replica has more to apply than it may (true), or can take more again (false).
+    /// The replica's backlog of entries to apply is over its limit (true), or below it again
+    /// (false).
     Behind(bool),
-    /// Nothing is heard of this node, or nothing reaches it.
+    /// This node does not answer, or cannot be reached.
     Silent(NodeId),
-    /// This node is heard of, and can be reached.
+    /// This node answers and can be reached.
     Alive(NodeId),
 }
 
 impl Control {
-    /// Makes the input that carries out what an operator asks for.
+    /// Makes the input that carries out an operator's request.
     pub fn of(ticket: Ticket, admin: Admin) -> Self {
         match admin {
             Admin::Transfer { to } => Self::Transfer { ticket, to },
@@ -187,20 +198,20 @@ impl Control {
     }
 }
 
-/// A replica: what its roles share, and the role it holds.
+/// A replica: the state that all roles share, and the current role.
 #[derive(Clone, Debug)]
 pub struct Raft {
     state: State,
     role: Role,
 }
 
-/// The roles, of which a replica holds one at a time.
+/// The roles. A replica has one at a time.
 #[derive(Clone, Debug)]
-#[expect(clippy::large_enum_variant, reason = "there is one a replica, which leads in its turn")]
+#[expect(clippy::large_enum_variant, reason = "each replica has only one, and may lead")]
 pub enum Role {
     /// Neither leads nor campaigns.
     Follower(Follower),
-    /// Asks whether it would be elected.
+    /// Asks the others whether they would elect it.
     PreCandidate(PreCandidate),
     /// Campaigns.
     Candidate(Candidate),
@@ -209,7 +220,7 @@ pub enum Role {
 }
 
 impl Raft {
-    /// Returns what the roles share.
+    /// Returns the state that all roles share.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -219,11 +230,11 @@ impl Raft {
         &self.role
     }
 
-    /// Feeds all that decides what this replica will do to `out`, but for when: its configuration,
-    /// the moments at which timers fire and the generator that draws them are left out.
+    /// Hashes into `out` everything that decides what this replica will do, but not when. The
+    /// configuration, the times at which timers fire and the random generator are left out.
     ///
-    /// Searches of states tell replicas apart by it. Nodes go by what `name` calls them, so that
-    /// replicas that differ in the names of nodes only can be told to be the same.
+    /// A state-space search uses the hash to tell replicas apart. `name` maps node ids, so that
+    /// replicas that differ only in node ids can get the same hash.
     pub fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
         self.state.fingerprint(name, out);
         mem::discriminant(&self.role).hash(out);
@@ -266,7 +277,8 @@ impl Seated for Raft {
         (self.state, self.role)
     }
 
-    /// A message of a later term makes a follower of that term, which then reads the message (5.1).
+    /// Makes a follower of a replica that receives a message of a later term (5.1). The follower
+    /// then handles the message.
     fn preempt(
         state: &mut State,
         now: Time,
@@ -274,33 +286,34 @@ impl Seated for Raft {
         out: &mut Effects<Self>,
     ) -> Option<Role> {
         if matches!(input, Input::Tick) {
-            state.look_at_disk(now);
+            state.track_disk_write(now);
             state.log.on_tick();
-            state.forget_transfer(now, out);
+            state.expire_transfer(now, out);
         }
         let rested = state.is_at_rest();
         state.wake_on(now, input);
         if let Input::Snapshot(report) = input {
-            return state.catch_up_with(report, now, out).then(|| Follower::new().into());
+            return state.adopt_snapshot_term(report, now, out).then(|| Follower::new().into());
         }
         let Input::Receive { from, message } = input else { return None };
-        if message.term() <= state.term() || !state.admits(*from, message) {
+        if message.term() <= state.term() || !state.is_admissible(*from, message) {
             return None;
         }
-        // A pre-vote is about a term that nobody is in yet.
+        // A pre-vote names a term that no node has started yet.
         if message.is_tentative() {
             return None;
         }
-        // An answer of a later term comes from somebody who campaigned: if no member, in vain.
+        // An answer of a later term comes from a node that campaigned. The campaign of a non-member
+        // cannot win.
         if message.is_reply() && !state.membership().is_member(*from) {
             return None;
         }
-        // Who campaigns while a leader is heard of is not followed into its term: it would end a
-        // tenure that nothing is wrong with (dissertation 4.2.3).
-        if state.is_loyal_against(message, now) {
+        // While the leader is alive, a candidate's later term is not adopted: that would depose a
+        // working leader (dissertation 4.2.3).
+        if state.ignores_campaign(message, now) {
             return None;
         }
-        if state.has_bug(Mutant::LaterReplyCounts) && state.takes_for_present(message) {
+        if state.has_bug(Mutant::LaterReplyCounts) && state.ignores_wrong_term(message) {
             return None;
         }
         if rested {
@@ -326,6 +339,10 @@ impl Seated for Raft {
             disk_stalls: state.disk_stalls(),
             membership: state.membership().clone(),
         }
+    }
+
+    fn is_idle(state: &State) -> bool {
+        state.is_at_rest()
     }
 }
 

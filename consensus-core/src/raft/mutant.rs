@@ -1,404 +1,331 @@
-//! Known bugs of Raft: those that its papers warn of, and those that implementations have had.
+//! Known bugs of Raft, for tests: those that the papers warn of, and those that implementations
+//! have had.
 //!
-//! Each is put back at the guard that prevents it. None disturbs a cluster without faults.
+//! Each bug switches off the check that prevents it. None shows in a cluster without faults.
 
-use super::{Message, State};
-use crate::quorum::Quorum;
-
-impl State {
-    /// Tells whether this known bug was put back.
-    pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
-        self.config.has_bug(mutant)
-    }
-
-    /// Returns what decides under the present configuration; with this bug one voter less is
-    /// enough.
-    pub(super) fn quorum(&self, off_by_one: Mutant) -> Quorum<'_> {
-        let quorum = Quorum::of(self.membership());
-        let quorum =
-            if self.has_bug(Mutant::JointHalfDecides) { quorum.new_half() } else { quorum };
-        quorum.short_by(usize::from(self.has_bug(off_by_one)))
-    }
-
-    /// Tells whether a replica could have sent this: one with this bug campaigns where it led.
-    pub(super) fn believes(&self, message: &Message) -> bool {
-        message.is_plausible() || self.has_bug(Mutant::TermLedTwice)
-    }
-
-    /// Tells whether a bug overlooks that a message is of another term.
-    pub(super) fn takes_for_present(&self, message: &Message) -> bool {
-        let later = message.term() > self.term();
-        match message {
-            Message::VoteReply { .. } => !later && self.has_bug(Mutant::StaleVoteCounts),
-            Message::Append { .. } => !later && self.has_bug(Mutant::StaleAppendTaken),
-            Message::AppendReply { .. } => !later && self.has_bug(Mutant::StaleReplyCounts),
-            Message::HeartbeatReply { .. } if later => {
-                self.leader() == Some(self.id()) && self.has_bug(Mutant::LaterReplyCounts)
-            }
-            Message::PreVote { .. }
-            | Message::PreVoteReply { .. }
-            | Message::Vote { .. }
-            | Message::Heartbeat { .. }
-            | Message::HeartbeatReply { .. }
-            | Message::ReadIndex { .. }
-            | Message::ReadIndexReply { .. }
-            | Message::TimeoutNow { .. }
-            | Message::Rest { .. }
-            | Message::RestReply { .. }
-            | Message::InstallSnapshot { .. }
-            | Message::SnapshotReply { .. } => false,
-        }
-    }
-
-    /// Tells whether a bug lets an answer go before what it promises is durable.
-    pub(super) fn is_hasty(&self, answer: &Message) -> bool {
-        match answer {
-            Message::VoteReply { .. } => self.has_bug(Mutant::VoteReplyNotDurable),
-            Message::AppendReply { .. } => self.has_bug(Mutant::AckNotDurable),
-            Message::PreVote { .. }
-            | Message::PreVoteReply { .. }
-            | Message::Vote { .. }
-            | Message::Append { .. }
-            | Message::Heartbeat { .. }
-            | Message::HeartbeatReply { .. }
-            | Message::ReadIndex { .. }
-            | Message::ReadIndexReply { .. }
-            | Message::TimeoutNow { .. }
-            | Message::Rest { .. }
-            | Message::RestReply { .. }
-            | Message::InstallSnapshot { .. }
-            | Message::SnapshotReply { .. } => false,
-        }
-    }
-}
-
-crate::mutants::mutants! {
-    pinned by script, "the golden script";
+crate::mutation::mutants! {
+    // These need a combination of events that random runs seldom produce.
+    pinned by script, "the golden script",
+        seldom CommitCountingOldTerms
+            | LearnerAhead
+            | LeaseIgnoresDrift
+            | LeaseRequestMixed
+            | SnapshotAheadOfTerm
+            | StaleReplyCounts;
 
     // Votes and terms (5.1, 5.2, 5.4.1).
 
-    /// A vote is told before it is on the disk, and after a crash given again.
+    /// A vote is sent before it is durable. After a crash the replica votes again in the same term.
     VoteReplyNotDurable = "vote-reply-not-durable", "election_vote_survives_restart.txt",
-        "a vote is durable before the candidate hears of it (RAFT-P02; 5.2, figure 2)";
-    /// A candidate boasts of entries that a crash can still take from it.
+        "a vote is durable before the reply is sent (RAFT-P02; 5.2, figure 2)";
+    /// A candidate requests votes for entries that are not durable yet.
     CampaignNotDurable = "campaign-not-durable", "election_candidate_tail.txt",
-        "a request for votes waits until the log that it names is durable (RAFT-P04; 5.4.1)";
-    /// The longer log wins, though it ends in an earlier term.
+        "a vote request is sent once the log that it describes is durable (RAFT-P04; 5.4.1)";
+    /// The longer log wins, even if it ends in an earlier term.
     UpToDateByLength = "up-to-date-by-length", "election_log_later_term.txt",
-        "of two logs, the later last term decides before the length (RAFT-P08; 5.4.1)";
-    /// Whoever asks first gets the vote, whatever its log lacks.
+        "logs are compared by their last term first, then by length (RAFT-P08; 5.4.1)";
+    /// The first candidate that asks gets the vote, even if its log lacks entries.
     VoteWithoutUpToDateCheck = "vote-without-up-to-date-check", "election_log_longer.txt",
-        "a vote goes only to a log at least as up to date as the voter's (RAFT-P09, T11; 5.4.1)";
-    /// One vote less than a majority elects.
+        "a replica votes only for candidates whose log is up to date (RAFT-P09, T11; 5.4.1)";
+    /// One vote less than a majority is enough to win an election.
     VoteQuorumOffByOne = "vote-quorum-off-by-one", "election_majority_of_four.txt",
-        "a majority of all voters elects (QS-P03, T15; 5.2)";
+        "a candidate needs the votes of a majority of all voters (QS-P03, T15; 5.2)";
     /// A voter gives its vote to every candidate that asks.
     VotesTwice = "votes-twice", "election_repeated_request.txt",
-        "a replica votes for one candidate a term (5.2)";
-    /// A candidate grants the vote of its term, which it has given to itself.
+        "a replica votes for at most one candidate in a term (5.2)";
+    /// A candidate also votes for another candidate in the term in which it voted for itself.
     CandidateVotesForAnother = "candidate-votes-for-another", "election_split_vote.txt",
-        "a candidate's vote of its term is its own (5.2)";
-    /// A restart brings the term back and not the vote in it.
+        "a candidate votes only for itself in its term (5.2)";
+    /// A restart restores the term, but not the vote in it.
     VoteForgottenOnRestart = "vote-forgotten-on-restart", "election_vote_survives_restart.txt",
-        "a restart brings back the vote with its term (RAFT-P02; figure 2)";
-    /// Who hears of the leader of its term forgets whom it voted for.
+        "a restart restores the vote together with the term (RAFT-P02; figure 2)";
+    /// A replica forgets its vote when it receives a message of the term's leader.
     VoteForgottenUnderLeader = "vote-forgotten-under-leader", "election_vote_under_leader.txt",
-        "a vote is kept until the term ends (T12; 5.2)";
-    /// Votes that a campaign of an earlier term won count in the next.
+        "a replica remembers its vote until the term ends (T12; 5.2)";
+    /// Votes of an earlier term count in the next one.
     TallyKeptAcrossTerms = "tally-kept-across-terms", "election_counts_anew.txt",
-        "each campaign counts its votes from none (5.2)";
-    /// Each message with a vote counts, also when it comes twice from the same voter.
+        "votes of one campaign do not count in the next one (5.2)";
+    /// Each message with a vote counts, even if the same voter sends two.
     DuplicateVotesCount = "duplicate-votes-count", "election_duplicate_votes.txt",
-        "a voter counts once, however often its vote arrives (QS-P01; 5.2)";
-    /// A vote of an earlier term is taken for one of the present.
+        "repeated votes of one voter count once (QS-P01; 5.2)";
+    /// A vote of an earlier term counts in the current one.
     StaleVoteCounts = "stale-vote-counts", "stale_vote.txt",
-        "a vote of an earlier term elects nobody (5.1, 5.2)";
-    /// A later term is followed, and forgotten in a crash.
+        "a vote counts only in the term in which it was given (5.1, 5.2)";
+    /// A replica adopts a later term without making it durable.
     TermNotDurable = "term-not-durable", "restart_term_before_entries.txt",
-        "a term is durable before the entries of that term (RAFT-P03; figure 2)";
-    /// Who led the term before a restart campaigns in that term again.
+        "a new term is durable before entries of that term (RAFT-P03; figure 2)";
+    /// The leader of a term campaigns in the same term again after a restart.
     TermLedTwice = "term-led-twice", "election_after_lead.txt",
-        "every campaign is for a term of its own (5.2)";
+        "each campaign uses a new term, even after a restart (5.2)";
 
-    // What followers take, and acknowledge (5.3).
+    // What followers append and acknowledge (5.3).
 
     /// Entries of a deposed leader are appended.
     StaleAppendTaken = "stale-append-taken", "stale_append.txt",
-        "a follower takes nothing of an earlier term (5.1)";
-    /// Entries beyond the end of the log are appended at the end.
+        "a follower rejects entries from a leader of an earlier term (5.1)";
+    /// Entries that would leave a gap after the log's end are appended at its end.
     GapAccepted = "gap-accepted", "append_gap_refused.txt",
-        "entries follow an entry that is there (RAFT-P14; 5.3)";
-    /// Entries are appended behind an entry of another term than the leader's.
+        "a follower rejects entries that would leave a gap in its log (RAFT-P14; 5.3)";
+    /// Entries are appended after an entry whose term differs from the leader's entry.
     ConflictingPrevAccepted = "conflicting-prev-accepted", "append_conflicting_tail.txt",
-        "entries follow an entry of the term that the leader has there (5.3)";
-    /// What a follower has at an index stays, though the leader has another entry there.
+        "a follower accepts entries only if the term of the previous entry matches (5.3)";
+    /// A follower keeps its entry at an index even if the leader has another one there.
     EntriesComparedByIndex = "entries-compared-by-index", "append_conflicting_tail.txt",
-        "an entry is the same only if index and term are (5.3)";
-    /// An Append replaces all that follows its first index.
+        "two entries are the same only if both index and term match (5.3)";
+    /// An Append replaces all entries after its `prev_index`.
     TruncateOnOlderAppend = "truncate-on-older-append", "append_reordered.txt",
-        "a shorter Append takes nothing away (RAFT-P07, T16; 5.3)";
-    /// Entries are deleted by one record, those that agree among them, and written by the next.
+        "an Append deletes only entries that conflict with its own (RAFT-P07, T16; 5.3)";
+    /// One record deletes the old entries, including matching ones, and the next record writes the
+    /// new ones.
     DeleteThenAppend = "delete-then-append", "append_replaced_at_once.txt",
-        "entries give way and are replaced in one record (RAFT-P05, R4; 5.3)";
-    /// Entries are acknowledged before they are on the disk.
+        "one record deletes conflicting entries and appends the new ones (RAFT-P05, R4; 5.3)";
+    /// Entries are acknowledged before they are durable.
     AckNotDurable = "ack-not-durable", "append_ack_after_disk.txt",
-        "entries are acknowledged when they are durable (S3; 5.3)";
+        "entries are durable before they are acknowledged (S3; 5.3)";
     /// A follower whose disk is full acknowledges entries that it did not take.
     FullDiskAcknowledges = "full-disk-acknowledges", "disk_full.txt",
-        "a follower that takes no entries says nothing of them (5.3)";
+        "a follower with a full disk does not acknowledge entries that it rejects (5.3)";
 
-    // What is durable, and what a restart finds.
+    // What is durable, and what a restart restores.
 
-    /// A record that becomes durable vouches for entries that were rewritten since.
+    /// A record that becomes durable counts for entries that were rewritten since.
     UnsyncedNotClamped = "unsynced-not-clamped", "append_persisted_overwritten.txt",
-        "a record vouches for none of the entries that replaced its own (RAFT-P27, R11)";
+        "a record makes only its own entries durable, not their replacements (RAFT-P27, R11)";
     /// Entries that replaced durable ones count as durable.
     StableNotClamped = "stable-not-clamped", "append_conflicting_tail.txt",
-        "entries that replace durable ones are not durable yet (R10)";
-    /// A restart finds the entries again that others had replaced.
+        "entries that replace durable ones are not durable until they are written (R10)";
+    /// A restart restores entries that others had replaced.
     OverwrittenTailReturns = "overwritten-tail-returns", "restart_overwritten.txt",
-        "what was overwritten stays so after a restart (RAFT-P21; figure 2)";
-    /// The records of the log are given up with those of older votes.
+        "a restart does not restore overwritten entries (RAFT-P21; figure 2)";
+    /// The records of the log are deleted together with those of older votes.
     CompactsLogWithVote = "compacts-log-with-vote", "restart_compacted.txt",
-        "a record of the log is kept while the log rests on it (figure 2)";
-    /// Records are given up before what replaces them is durable.
+        "records of entries are kept while the log needs them (figure 2)";
+    /// Records are deleted before the records that replace them are durable.
     CompactsBeforeDurable = "compacts-before-durable", "restart_compacted_late.txt",
-        "a record is given up when what replaces it is durable (figure 2)";
+        "records are deleted only once their replacements are durable (figure 2)";
 
     // Snapshots (7).
 
-    /// The log rests on a snapshot before that is taken.
+    /// The log is compacted up to a snapshot that has not been taken yet.
     CompactsBeforeSnapshot = "compacts-before-snapshot", "snapshot_taken.txt",
-        "the log is let go when the snapshot is durable (7)";
+        "the log is compacted only once the snapshot is durable (7)";
     /// A snapshot is acknowledged when its first part arrives.
     SnapshotAcknowledgedEarly = "snapshot-acknowledged-early", "snapshot_installed.txt",
-        "a snapshot is acknowledged when it is durable, and so is that the log rests on it (7)";
-    /// What follows the snapshot's index stays, though it follows another entry there.
+        "a snapshot is acknowledged once it and its record are durable (7)";
+    /// Entries after the snapshot's index stay, even if the log had another entry at that index.
     ConflictingTailKept = "conflicting-tail-kept", "snapshot_replaces_log.txt",
-        "a log that is another one at the snapshot's index goes as a whole (RAFT-P21; 7)";
-    /// What follows the snapshot's index goes, though it follows the same entry there.
+        "a snapshot replaces the whole log if the entry at its index differs (RAFT-P21; 7)";
+    /// Entries after the snapshot's index are deleted, even if the log had the same entry at that
+    /// index.
     MatchingSuffixWiped = "matching-suffix-wiped", "snapshot_keeps_suffix.txt",
-        "what follows the entry that a snapshot ends with stays (7)";
-    /// The log goes on behind a snapshot as if that ended in the present term.
+        "a snapshot keeps the entries after its index if the entry there matches (7)";
+    /// After a snapshot, the log continues as if the snapshot's last entry were of the current
+    /// term.
     SnapshotOfPresentTerm = "snapshot-of-present-term", "snapshot_resumed.txt",
-        "the term before the first entry is that of the snapshot's last (7)";
-    /// A replica that installs a snapshot goes on under the configuration that it had.
+        "the log after a snapshot continues from the term of the snapshot's last entry (7)";
+    /// A replica that installs a snapshot keeps its former configuration.
     MembershipNotRestored = "membership-not-restored", "snapshot_membership.txt",
-        "a snapshot brings the configuration at its index (S8; dissertation 4.1, 5)";
-    /// No record says that a snapshot replaced the log.
+        "a snapshot restores the configuration at its index (S8; dissertation 4.1, 5)";
+    /// No record states that a snapshot replaced the log.
     InstallNotRecorded = "install-not-recorded", "snapshot_install_recorded.txt",
-        "a restart finds the log that a snapshot left (RAFT-P21, S11; 7)";
-    /// A snapshot is removed when newer ones are there, though the log on the disk rests on it.
+        "a record states that a snapshot replaced the log (RAFT-P21, S11; 7)";
+    /// A snapshot is removed when a newer one exists, although the log on disk still needs it.
     PrunedWhileNeeded = "pruned-while-needed", "snapshot_pruned.txt",
-        "a snapshot stays as long as the durable log rests on it (S11; 7)";
-    /// A replica rests its log on a snapshot of a later term than its own.
+        "a snapshot is kept as long as the durable log starts from it (S11; 7)";
+    /// A replica uses a snapshot of a later term than its own without adopting the term.
     SnapshotAheadOfTerm = "snapshot-ahead-of-term", "snapshot_ahead_of_term.txt",
-        "no replica holds what is of a later term than its own (5.1, 7)";
-    /// A replica that joins takes a snapshot before it knows who takes part.
+        "a replica adopts the term of a snapshot before it uses the snapshot (5.1, 7)";
+    /// A joining replica takes a snapshot before it knows the membership.
     SnapshotOfUnknownMembership = "snapshot-of-unknown-membership", "snapshot_of_joiner.txt",
-        "a snapshot names the configuration at its index (S8; dissertation 5)";
-    /// A leader without the entry that a follower refuses probes where its own log begins.
+        "a snapshot contains the configuration at its index (S8; dissertation 5)";
+    /// If a follower refuses an Append whose previous entry the leader has compacted, the leader
+    /// sends entries from the start of its own log instead of a snapshot.
     PurgedLeaderProbesOn = "purged-leader-probes-on", "snapshot_for_empty_follower.txt",
-        "a follower that ends before the leader's first entry gets a snapshot (S9; 7)";
+        "a follower that needs compacted entries gets a snapshot (S9; 7)";
 
-    // What leaders take for committed (5.3, 5.4.2).
+    // What leaders count as committed (5.3, 5.4.2).
 
     /// An entry of an earlier term is committed because a majority holds it.
     CommitCountingOldTerms = "commit-counting-old-terms", "commit_old_term.txt",
-        "counting replicas commits entries of the own term only (RAFT-P01, T13; 5.4.2, figure 8)";
-    /// One replica less than a majority commits.
+        "counting copies commits only entries of the current term (RAFT-P01, T13; 5.4.2, figure 8)";
+    /// One replica less than a majority is enough to commit.
     CommitQuorumOffByOne = "commit-quorum-off-by-one", "election_majority_of_four.txt",
-        "a majority of all voters commits (QS-P03, T14; 5.3)";
-    /// A leader counts its own copy before it is on the disk.
+        "an entry is committed once a majority of all voters has it (QS-P03, T14; 5.3)";
+    /// A leader counts its own copy before it is durable.
     LeaderCountsUnsynced = "leader-counts-unsynced", "append.txt",
-        "a leader's copy counts when it is durable (RAFT-P12, S3; dissertation 10.2.1)";
-    /// A new leader takes its followers to hold all that it holds.
+        "a leader counts its own copy once it is durable (RAFT-P12, S3; dissertation 10.2.1)";
+    /// A new leader assumes that its followers hold its whole log.
     FollowersAssumedEqual = "followers-assumed-equal", "heartbeat_commit_bounded.txt",
-        "a new leader knows nothing of its followers' logs (figure 2)";
-    /// What was sent counts as received.
+        "a new leader assumes nothing about its followers' logs (figure 2)";
+    /// Entries count as received once they are sent.
     SentCountsAsMatched = "sent-counts-as-matched", "append.txt",
-        "an entry counts where it was acknowledged (5.3)";
-    /// An acknowledgement of an earlier term counts in the present one.
+        "an entry counts only for followers that have acknowledged it (5.3)";
+    /// An acknowledgement of an earlier term counts in the current one.
     StaleReplyCounts = "stale-reply-counts", "stale_reply.txt",
-        "an acknowledgement of an earlier term counts for nothing (RAFT-P28; 5.1)";
-    /// Where a refusal says that the logs may agree, they are taken to agree.
+        "an acknowledgement counts only in its own term (RAFT-P28; 5.1)";
+    /// The hint in a refusal, where the logs may agree, counts as agreement.
     RejectionAdvancesMatch = "rejection-advances-match", "append_refused.txt",
-        "a refusal acknowledges nothing (RAFT-P28; 5.3)";
-    /// An answered heartbeat acknowledges what was sent before.
+        "a refused Append acknowledges no entries (RAFT-P28; 5.3)";
+    /// An answer to a heartbeat acknowledges all entries that were sent before.
     HeartbeatReplyAdvancesMatch = "heartbeat-reply-advances-match", "append_conflicting_tail.txt",
-        "an answer to a heartbeat acknowledges no entry (T19)";
-    /// A heartbeat tells followers to commit what they may not have.
+        "an answer to a heartbeat acknowledges no entries (T19)";
+    /// A heartbeat makes followers commit entries that they may not have.
     HeartbeatCommitUnbounded = "heartbeat-commit-unbounded", "heartbeat_commit_bounded.txt",
-        "a heartbeat commits no further than the logs are known to agree (T17)";
-    /// Voters change in one step.
+        "a heartbeat commits only entries that the follower is known to have (T17)";
+    /// The set of voters changes in one step, without a joint configuration.
     JointSkipped = "joint-skipped", "member_joint.txt",
         "voters change through a joint configuration (RAFT-P13, R1, S12; dissertation 4.3)";
-    /// Only the new half of a joint configuration decides.
+    /// Only the new half of a joint configuration must agree.
     JointHalfDecides = "joint-half-decides", "member_joint.txt",
-        "in a joint configuration each half has a majority of its own (R7; dissertation 4.3)";
-    /// A learner's copies and votes count.
+        "joint consensus needs majorities of the old and the new voters (R7; dissertation 4.3)";
+    /// Copies and votes of learners count.
     LearnersCount = "learners-count", "member_learner.txt",
-        "who only learns counts for nothing (QS-P02, RAFT-P23; dissertation 4.2.1)";
-    /// A learner is sent what is not committed.
+        "learners do not count towards a majority (QS-P02, RAFT-P23; dissertation 4.2.1)";
+    /// Learners are sent uncommitted entries.
     LearnerAhead = "learner-ahead", "member_learner_committed.txt",
-        "who does not vote is sent what is committed (RAFT-P24; dissertation 4.2.1)";
-    /// A configuration takes effect when it is committed.
+        "learners receive only committed entries (RAFT-P24; dissertation 4.2.1)";
+    /// A configuration takes effect only when it is committed.
     ConfiguredOnCommit = "configured-on-commit", "member_joint.txt",
-        "a configuration is in effect as soon as it is in the log (dissertation 4.1)";
-    /// A configuration that is dropped from the log stays in effect.
+        "a configuration takes effect when it is appended, not when committed (dissertation 4.1)";
+    /// A configuration stays in effect after its entry was deleted from the log.
     ConfigurationNotRolledBack = "configuration-not-rolled-back", "member_rolled_back.txt",
-        "a configuration is in effect for as long as it is in the log (dissertation 4.1)";
+        "a configuration loses effect when its entry is deleted (dissertation 4.1)";
     /// A restart forgets the configurations in the log.
     ConfigurationForgotten = "configuration-forgotten", "member_restart.txt",
-        "a restart finds the configuration in the log (RAFT-P23)";
-    /// A witness campaigns, and leads without the commands.
+        "a restart restores the configurations in the log (RAFT-P23)";
+    /// A witness campaigns, and leads without having the commands.
     WitnessLeads = "witness-leads", "witness_never_leads.txt",
-        "who stores no commands does not campaign (dissertation 11.7.2)";
-    /// A witness lets go of entries that are not committed.
-    WitnessLetsGoEarly = "witness-lets-go-early", "witness_lets_go.txt",
-        "a witness lets go of what is committed only (7; dissertation 11.7.2)";
-    /// A witness lets go of entries before it is committed that it is one.
+        "a witness never campaigns, since it stores no commands (dissertation 11.7.2)";
+    /// A witness compacts entries that are not committed.
+    WitnessLetsGoEarly = "witness-lets-go-early", "witness_compacts.txt",
+        "a witness compacts only committed entries (7; dissertation 11.7.2)";
+    /// A witness compacts entries before its role as a witness is committed.
     PointNotMarked = "point-not-marked", "witness_joins_late.txt",
-        "the membership at the point says that there is no state (dissertation 11.7.2)";
-    /// Who stores commands is sent, and takes, a snapshot without a body.
+        "a witness compacts its log only once its role is committed (dissertation 11.7.2)";
+    /// A replica that stores commands is sent, and accepts, a snapshot without a body.
     BodyWithheld = "body-withheld", "snapshot_installed.txt",
-        "who stores commands is sent the state (7; dissertation 11.7.2)";
-    /// A leader that was removed counts its own copy.
+        "only witnesses receive snapshots without a body (7; dissertation 11.7.2)";
+    /// A removed leader counts its own copy.
     RemovedLeaderCounts = "removed-leader-counts", "member_remove_leader.txt",
-        "a leader that does not vote does not count itself (RAFT-P33, R19; dissertation 4.2.2)";
-    /// Who is removed gives up, though nobody else has the entry that says so.
-    RemovedNeverCampaigns = "removed-never-campaigns", "member_needed.txt",
-        "who is removed campaigns until that is committed (dissertation 4.2.2, figure 4.6)";
-    /// A change begins while another is under way.
+        "a leader that is not a voter does not count itself (RAFT-P33, R19; dissertation 4.2.2)";
+    /// A removed replica no longer campaigns, even if no other replica has the entry that removes
+    /// it.
+    RemovedNeverCampaigns = "removed-never-campaigns", "member_removed_campaigns.txt",
+        "a voter may campaign until its removal is committed (dissertation 4.2.2, figure 4.6)";
+    /// A change starts while another one is running.
     ChangesOverlap = "changes-overlap", "member_one_at_a_time.txt",
-        "one change of the membership is under way at a time (RAFT-P31; dissertation 4.3)";
-    /// A joint configuration is left before it is committed.
+        "only one membership change runs at a time (RAFT-P31; dissertation 4.3)";
+    /// The final configuration follows before the joint configuration is committed.
     JointLeftEarly = "joint-left-early", "member_joint_commit.txt",
-        "a joint configuration is committed before it is left (dissertation 4.3)";
-    /// A deposed leader denies commands that a later leader may commit.
+        "a joint configuration is committed before the final one is proposed (dissertation 4.3)";
+    /// A deposed leader reports commands as refused, although a later leader may commit them.
     LostLeadDeniesCommands = "lost-lead-denies-commands", "leader_deposed_committed.txt",
-        "who loses the lead does not know what becomes of its commands (5.3)";
+        "a deposed leader reports the outcome of its pending commands as unknown (5.3)";
 
-    // Transfers of the lead (dissertation 3.10).
+    // Leadership transfer (dissertation 3.10).
 
-    /// Who was told to campaign gets every vote, whatever its log lacks.
+    /// A candidate that the leader told to campaign gets every vote, even if its log lacks entries.
     TransferVoteUnchecked = "transfer-vote-unchecked", "transfer_late_behind.txt",
-        "who was told to campaign needs an up to date log like any other (5.4.1, dissertation 3.10)";
-    /// Commands that a leader refuses while it hands over are in its log all the same.
+        "a candidate in a transfer needs an up-to-date log, too (5.4.1, dissertation 3.10)";
+    /// Commands that a leader refuses during a transfer are appended to its log anyway.
     TransferTakesRefused = "transfer-takes-refused", "transfer.txt",
-        "what a leader refuses while it hands over is not in its log (dissertation 3.10)";
+        "commands that are refused during a transfer are not appended (dissertation 3.10)";
 
     // Reads (8; dissertation 6.4).
 
-    /// A new leader answers before it knows what is committed.
+    /// A new leader answers reads before it knows what is committed.
     ReadBeforeFirstCommit = "read-before-first-commit", "read_before_noop.txt",
-        "no read is answered before an entry of the term is committed (RAFT-P16, L1; 8)";
-    /// A leader answers at once, though another may have replaced it.
+        "a new leader answers no reads before its first commit (RAFT-P16, L1; 8)";
+    /// A leader answers reads at once, although another leader may have replaced it.
     ReadUnconfirmed = "read-unconfirmed", "read_stale_leader.txt",
-        "a read waits until the leader is known to lead still (T21; 8)";
-    /// One replica less than a majority confirms a read.
+        "a leader confirms that it still leads before it answers a read (T21; 8)";
+    /// One replica less than a majority is enough to confirm a read.
     ReadQuorumOffByOne = "read-quorum-off-by-one", "read_stale_leader.txt",
         "a majority of all voters confirms a read (RAFT-P11, R6; 8)";
-    /// A read that arrives while a round is out is confirmed by it.
+    /// A running round confirms a read that arrived after the round started.
     ReadJoinsRunningRound = "read-joins-running-round", "read.txt",
         "a round confirms only reads that arrived before it (RAFT-P17, L2; dissertation 6.4)";
-    /// A later read goes by the number of a round that was answered before.
+    /// A later read uses the number of a round that was already answered.
     ReadRoundReused = "read-round-reused", "read_old_round.txt",
-        "the number of a round never repeats within a tenure (RAFT-P17, L2)";
-    /// An answer out of a later term counts, instead of ending the tenure.
+        "a leader never reuses a round number within its term (RAFT-P17, L2)";
+    /// A leader counts an answer of a later term instead of stepping down.
     LaterReplyCounts = "later-reply-counts", "read_later_term.txt",
-        "an answer of a later term deposes the leader (5.1)";
-    /// A follower whose log ends before the index that the leader named reads at the end of its
-    /// log.
+        "a leader steps down when it receives an answer of a later term (5.1)";
+    /// If a follower's log ends before the index that the leader named, the follower reads at the
+    /// end of its log.
     FollowerReadsAtLogEnd = "follower-reads-at-log-end", "read_follower.txt",
-        "a follower's read waits until all that the leader named is applied (dissertation 6.4)";
-    /// A leader names an index to a follower without knowing whether it leads still.
+        "a follower answers a read once it has applied the leader's read index (dissertation 6.4)";
+    /// A leader sends a follower a read index without checking that it still leads.
     ReadIndexUnconfirmed = "read-index-unconfirmed", "read_follower_stale_leader.txt",
-        "a follower hears of an index that a majority has confirmed (T21; dissertation 6.4)";
-    /// A leader that is new in its term names an index to a follower.
+        "a leader sends a read index only after a majority confirmed it (T21; dissertation 6.4)";
+    /// A new leader sends a follower a read index before an entry of its term is committed.
     ReadIndexBeforeFirstCommit = "read-index-before-first-commit", "read_follower_before_noop.txt",
-        "no follower is told an index before an entry of the term is committed (RAFT-P16, L1; 8)";
-    /// When a request is sent again it stands for the reads, too, that have come since.
+        "a new leader sends no read index before its first commit (RAFT-P16, L1; 8)";
+    /// A repeated request for a read index also covers reads that arrived after it was first sent.
     ReadJoinsRepeatedRequest = "read-joins-repeated-request", "read_follower_batch.txt",
-        "a request answers only reads that came before it left first (L2; dissertation 6.4)";
-    /// Every request of a follower has the same id.
+        "a repeated request covers only reads from before it was first sent (L2; dissertation 6.4)";
+    /// All requests of a follower for a read index have the same id.
     ReadIdReused = "read-id-reused", "read_follower_old_reply.txt",
-        "an id of a follower's request names one request (RAFT-P17, L2)";
-    /// The ids of a follower's requests start again with the process.
+        "each request for a read index has its own id (RAFT-P17, L2)";
+    /// After a restart, a follower uses the ids of its requests again.
     ReadIdsRestart = "read-ids-restart", "read_follower_restart.txt",
-        "an id of a follower's request names one of all its lives (RAFT-P17)";
-    /// What an answer confirms counts as fresh from its arrival on, however late it came.
+        "a restarted follower uses new ids for its read requests (RAFT-P17)";
+    /// A confirmed index counts as fresh from the arrival of the answer, however late the answer
+    /// was.
     StaleTimedAtReply = "stale-timed-at-reply", "read_stale_since_asking.txt",
-        "a state is as old as the question that confirmed it, not as the answer (L2)";
-    /// A read that bears some lag is answered from any state that was confirmed once.
+        "the age of a state counts from the request that confirmed it, not from the answer (L2)";
+    /// A read that allows some lag is answered from any state that was ever confirmed.
     StaleLagIgnored = "stale-lag-ignored", "read_stale.txt",
-        "a read sees no state older than it allows, or is refused";
-    /// A read that bears some lag is answered before what was confirmed is applied.
+        "a read is refused if the state is older than the read allows";
+    /// A read that allows some lag is answered before the confirmed index is applied.
     StaleReadNotApplied = "stale-read-not-applied", "read_stale_applied.txt",
-        "a replica's state is as fresh as what it has applied, not as what it has heard of";
-    /// A read after a token is answered from whatever the replica has applied.
+        "a stale read waits until the confirmed index is applied";
+    /// A read after a token is answered from the current state.
     TokenIgnored = "token-ignored", "read_after.txt",
-        "a read after a token sees the command that the token came with";
-    /// A leader that is deposed answers the reads that nobody has confirmed.
+        "a read with a token sees the command that returned the token";
+    /// A deposed leader answers reads that were not confirmed.
     DeposedLeaderAnswersReads = "deposed-leader-answers-reads", "leader_deposed_overwritten.txt",
-        "who loses the lead refuses the reads that wait (8)";
+        "a deposed leader refuses reads that were not confirmed (8)";
 
     // Leases (dissertation 6.4.1).
 
-    /// A lease counts from the answer to a heartbeat on, however long that was on its way.
+    /// A lease starts when the answer to a heartbeat arrives, not when the heartbeat was sent.
     LeaseTimedAtAnswer = "lease-timed-at-answer", "lease_late_answer.txt",
-        "a lease counts from when the heartbeat was sent, not from its answer (dissertation 6.4.1)";
-    /// A leader goes by when it looked last, not by the time of the read.
+        "a lease starts when the heartbeat is sent, not when it is answered (dissertation 6.4.1)";
+    /// A leader checks its lease at the time of its last check, not at the time of the read.
     LeaseCheckedByTimer = "lease-checked-by-timer", "lease_pause.txt",
-        "whether a lease holds is asked when the read is there (RAFT-P18, L3)";
-    /// A leader answers from its lease while it hands over.
+        "a lease is checked for each read, after the read has arrived (RAFT-P18, L3)";
+    /// A leader answers reads from its lease during a transfer.
     LeaseThroughTransfer = "lease-through-transfer", "lease_transfer.txt",
-        "no lease holds while another member may have been told to campaign (L4)";
-    /// A leader that gave a transfer up takes its lease to hold again at once.
+        "no lease is valid during a leadership transfer (L4)";
+    /// A leader uses its lease again right after it cancelled a transfer.
     LeaseAfterAbortedTransfer = "lease-after-aborted-transfer", "lease_transfer_late.txt",
-        "a word to campaign that is still on its way leaves no lease (RAFT-P19)";
-    /// A voter forgets what it promised when it starts again.
+        "a cancelled transfer blocks the lease until a late order has no effect (RAFT-P19)";
+    /// A voter forgets its promise to the leader when it restarts.
     PromiseForgottenOnRestart = "promise-forgotten-on-restart", "lease_voter_restarts.txt",
-        "a voter that starts again keeps what it promised before (RAFT-P20)";
-    /// A voter that hears of a later term forgets what it promised in the former.
+        "a restarted voter keeps its promise to the leader (RAFT-P20)";
+    /// A voter that adopts a later term forgets its promise to the former leader.
     LoyaltyForgotten = "loyalty-forgotten", "lease_later_term.txt",
-        "a promise lasts as long as it was given for, whatever term follows (dissertation 4.2.3)";
-    /// A voter votes for itself before what it promised is over.
+        "a voter keeps its promise to a leader even in later terms (dissertation 4.2.3)";
+    /// A voter votes for itself before its promise to the leader has expired.
     OwnVoteUnbound = "own-vote-unbound", "lease_own_vote.txt",
-        "what a voter promises binds its own campaign too (dissertation 6.4.1)";
-    /// A new leader answers from a lease before it knows what is committed.
+        "a voter does not vote for itself before its promise has expired (dissertation 6.4.1)";
+    /// A new leader answers reads from a lease before it knows what is committed.
     LeaseBeforeFirstCommit = "lease-before-first-commit", "lease_before_noop.txt",
-        "no lease is read from before an entry of the term is committed (RAFT-P16, L1)";
-    /// One replica less than a majority makes a lease.
+        "a new leader has no lease before its first commit (RAFT-P16, L1)";
+    /// One replica less than a majority is enough for a lease.
     LeaseQuorumOffByOne = "lease-quorum-off-by-one", "lease_minority.txt",
-        "a majority of all voters makes a lease (dissertation 6.4.1)";
-    /// Voters that promise nothing count as if they did.
+        "a lease needs the promises of a majority of all voters (dissertation 6.4.1)";
+    /// Voters that promise nothing count for the lease.
     LeaseCountsUnpromised = "lease-counts-unpromised", "lease_unpromised.txt",
-        "only who promises its loyalty counts for a lease";
-    /// A lease lasts as long as the promises, as if all clocks ran alike.
+        "only voters that made a promise count for a lease";
+    /// A lease lasts as long as the promises, with no margin for clock drift.
     LeaseIgnoresDrift = "lease-ignores-drift", "lease_drift.txt",
-        "a lease is shorter than the promises by what clocks may differ";
+        "a lease is shorter than the promises, to allow for clock drift";
     /// A leader answers linearizable reads from its lease.
     LeaseServesLinearizable = "lease-serves-linearizable", "lease_levels.txt",
-        "a linearizable read rests on no clock (dissertation 6.4)";
-    /// A follower's request may be answered from a lease if one of its reads may.
+        "linearizable reads do not depend on leases (dissertation 6.4)";
+    /// A lease may confirm a follower's whole request if one of its reads allows that.
     LeaseRequestMixed = "lease-request-mixed", "lease_follower_mixed.txt",
-        "a request for reads of which one may not rest on a clock may not either";
-}
-
-#[cfg(feature = "mutants")]
-impl Mutant {
-    /// Tells whether random runs of a few thousand seeds show it too seldom to be counted on, since
-    /// more must come together than they draw by chance. Its script shows it every time.
-    pub fn is_seldom(self) -> bool {
-        matches!(
-            self,
-            Self::CommitCountingOldTerms
-                | Self::LearnerAhead
-                | Self::LeaseIgnoresDrift
-                | Self::LeaseRequestMixed
-                | Self::SnapshotAheadOfTerm
-                | Self::StaleReplyCounts
-        )
-    }
+        "a lease confirms a request only if all of its reads allow that";
 }

@@ -1,14 +1,13 @@
-//! The PreCandidate: asks whether it would get the votes, before it starts a term (dissertation
-//! 9.6).
+//! The PreCandidate: asks for the votes of a new term before it starts the term (dissertation 9.6).
 
 use super::{
     Raft,
     candidate::Candidate,
     follower::Follower,
+    handover::CampaignTrigger,
     message::{Message, Term},
     state::State,
     timer::TimedOut,
-    transfer::CampaignTrigger,
 };
 use crate::{
     log::Index,
@@ -19,18 +18,19 @@ use crate::{
     time::Time,
 };
 
-/// The role of a replica that has heard of no leader and asks whether others have.
+/// The role of a replica that has no leader and asks the voters whether they would elect it.
 ///
-/// Its term stays as it is, so a replica that is cut off disturbs nobody when it comes back.
+/// Its term does not change, so a replica that was cut off does not disturb the others when it
+/// comes back.
 #[derive(Clone, Debug)]
 pub struct PreCandidate {
-    /// What lets it campaign once a majority would vote for it.
+    /// The proof that allows it to campaign once a majority would vote for it.
     timed_out: TimedOut,
     tally: Tally,
 }
 
 impl PreCandidate {
-    /// Asks everybody else, and counts itself.
+    /// Asks all other voters, and counts its own vote.
     pub(super) fn ask_for_votes(
         timed_out: TimedOut,
         state: &mut State,
@@ -47,7 +47,8 @@ impl PreCandidate {
                 last_index: state.log.last_index(),
                 last_term: state.log.last_term(),
             };
-            // It promises nothing: the request for votes waits for the disk.
+            // A pre-vote request promises nothing, so it does not wait for the disk. The later
+            // request for votes does.
             out.push(Effect::Send { to: state.config.peer(peer), message, after: None });
         }
         Self { timed_out, tally }
@@ -77,7 +78,7 @@ impl PreCandidate {
         message: Message,
         out: &mut Effects<Raft>,
     ) -> Next<Raft> {
-        if !state.hears(from, &message, out) {
+        if !state.should_handle(from, &message, out) {
             return Next::Stay;
         }
 
@@ -89,7 +90,8 @@ impl PreCandidate {
             Message::PreVoteReply { term, granted } => {
                 self.on_reply(state, now, from, (term, granted), out)
             }
-            // Somebody leads this term, or campaigns in it: that is for a follower to answer.
+            // Another replica leads or campaigns in this term. The replica becomes a follower to
+            // answer.
             Message::Vote { .. }
             | Message::Append { .. }
             | Message::Heartbeat { .. }
@@ -98,14 +100,14 @@ impl PreCandidate {
             | Message::InstallSnapshot { .. } => {
                 Next::Redeliver(Follower::new().into(), Input::Receive { from, message })
             }
-            // Answers to what this replica asked in a role it no longer holds.
+            // Answers to messages that this replica sent in an earlier role.
             Message::VoteReply { .. }
             | Message::AppendReply { .. }
             | Message::HeartbeatReply { .. }
             | Message::ReadIndexReply { .. }
             | Message::RestReply { .. }
             | Message::SnapshotReply { .. } => Next::Stay,
-            // Only a leader can tell.
+            // Only a leader can answer.
             Message::ReadIndex { .. } => Next::Stay,
         }
     }
@@ -118,7 +120,7 @@ impl PreCandidate {
         (term, granted): (Term, bool),
         out: &mut Effects<Raft>,
     ) -> Next<Raft> {
-        // What was granted for another term is no answer to this.
+        // The grant answers an earlier pre-vote, for another term.
         if granted && term != state.term().next() {
             return Next::Stay;
         }
@@ -137,7 +139,8 @@ impl PreCandidate {
 }
 
 impl State {
-    /// Tells whether `candidate` would have the vote in `term`; nothing of this replica changes.
+    /// Answers whether `candidate` would get the vote in `term`. This replica's state does not
+    /// change.
     pub(super) fn answer_pre_vote(
         &self,
         now: Time,
@@ -146,8 +149,9 @@ impl State {
         (last_index, last_term): (Index, Term),
         out: &mut Effects<Raft>,
     ) {
-        let free = term > self.term() || self.is_free_for(candidate);
-        if !free || self.is_loyal(now) || !self.is_up_to_date(last_index, last_term) {
+        let free = term > self.term() || self.can_vote_for(candidate);
+        let up_to_date = self.is_up_to_date(last_index, last_term);
+        if !free || self.refuses_other_candidates(now) || !up_to_date {
             let message = Message::PreVoteReply { term: self.term(), granted: false };
             self.reply(candidate, message, out);
             return;
@@ -178,7 +182,7 @@ impl Step<Raft> for PreCandidate {
             Input::Persisted { upto } => state.on_persisted(upto, out),
             Input::Snapshot(report) => {
                 state.on_report(report, out);
-                // Who has lost its state could not serve.
+                // A replica without its state cannot lead.
                 if state.is_lost() {
                     return Next::Become(Follower::new().into());
                 }

@@ -13,69 +13,70 @@ use crate::{
 /// A follower's progress. `matched` < `next` always.
 ///
 /// ```text
-///             Matched                Conflict, no progress, or silence
+///             Matched              Conflict, no progress, or unreachable
 ///   Probe ----------------> Replicate -------------------------------> Probe
 ///   Probe, Replicate -----------------> Snapshot --------------------> Probe
-///             what comes next was let go         all is there, or silence
+///             the next entry was compacted       all parts are stored, or unreachable
 /// ```
 #[derive(Clone, Debug, Hash)]
 pub struct Progress {
-    /// The last index at which the follower's log is known to agree, durably.
+    /// The last index at which the follower's log is known to agree and to be durable.
     matched: Index,
     /// The next index to send.
     next: Index,
-    pace: Pace,
-    /// How many heartbeat intervals passed since the follower said how far it is, while it owed an
-    /// answer; counted up to [`LOST_AFTER`].
+    mode: ReplicationMode,
+    /// For how many heartbeat intervals the follower has left an Append unanswered, up to
+    /// [`LOST_AFTER`].
     age: u8,
     /// The latest read round that the follower answered.
     round: u64,
 }
 
 #[derive(Clone, Debug, Hash)]
-enum Pace {
-    /// One Append at a time, to find where the logs agree.
+enum ReplicationMode {
+    /// Sends one Append at a time, to find where the logs agree.
     Probe {
-        /// Whether that one is on its way.
+        /// Whether that Append is unanswered.
         sent: bool,
     },
-    /// Appends follow each other without waiting.
+    /// Sends Appends without waiting for answers.
     Replicate {
-        /// The last index and the bytes of each Append that is not answered yet.
+        /// The last index and the bytes of each unanswered Append.
         in_flight: VecDeque<(Index, usize)>,
         bytes: usize,
     },
-    /// A snapshot is sent in the place of entries that the leader has let go.
+    /// Sends a snapshot in place of entries that the leader has compacted.
     Snapshot(SnapshotProgress),
 }
 
-/// How much a follower may owe an answer to.
+/// How much may be unanswered by one follower.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Window {
-    /// Appends.
+    /// The number of Appends.
     pub(super) appends: usize,
-    /// Bytes of commands in them; the last Append may exceed them.
+    /// The bytes of commands in them. The last Append may exceed the limit.
     pub(super) bytes: usize,
 }
 
-/// Who answers heartbeats, and for so many intervals no Append, has not got what is in flight: a
-/// heartbeat that left after it was answered.
+/// After how many heartbeat intervals without an answer to an Append, while heartbeats are
+/// answered, the Appends in flight count as lost. A heartbeat that was sent after them was answered
+/// by then.
 const LOST_AFTER: u8 = 2;
 
 impl Progress {
-    /// Starts to probe a follower of whom nothing is known but that it may hold all up to `last`.
+    /// Starts to probe a follower whose log is unknown, with the entry after `last`.
     pub(super) fn new(last: Index) -> Self {
         Self {
             matched: Index::ZERO,
             next: last.next(),
-            pace: Pace::Probe { sent: false },
+            mode: ReplicationMode::Probe { sent: false },
             age: 0,
             round: 0,
         }
     }
 
-    /// Takes the logs to agree up to `last` without a word of the follower's, as a known bug does.
-    pub(super) fn assume(&mut self, last: Index) {
+    /// Assumes without an answer that the logs agree up to `last`, for a known bug.
+    pub(super) fn assume_matched(&mut self, last: Index) {
         self.matched = last;
     }
 
@@ -94,40 +95,40 @@ impl Progress {
         self.round
     }
 
-    /// Tells whether an Append may go out while the log ends at `last` and `window` may be in
-    /// flight.
+    /// Tells whether an Append may be sent, if the log ends at `last` and `window` limits what is
+    /// in flight.
     pub(super) fn may_send(&self, last: Index, window: Window) -> bool {
-        match &self.pace {
-            Pace::Probe { sent } => !sent,
-            Pace::Replicate { in_flight, bytes } => {
+        match &self.mode {
+            ReplicationMode::Probe { sent } => !sent,
+            ReplicationMode::Replicate { in_flight, bytes } => {
                 self.next <= last && in_flight.len() < window.appends && *bytes < window.bytes
             }
-            Pace::Snapshot(_) => false,
+            ReplicationMode::Snapshot(_) => false,
         }
     }
 
-    /// Notes that an Append up to `last` went out, with so many bytes of commands.
+    /// Notes that an Append up to `last` was sent, with `size` bytes of commands.
     pub(super) fn on_sent(&mut self, last: Index, size: usize) {
-        if !self.owes() {
+        if !self.has_unanswered_append() {
             self.age = 0;
         }
-        match &mut self.pace {
-            Pace::Probe { sent } => *sent = true,
-            Pace::Replicate { in_flight, bytes } => {
+        match &mut self.mode {
+            ReplicationMode::Probe { sent } => *sent = true,
+            ReplicationMode::Replicate { in_flight, bytes } => {
                 in_flight.push_back((last, size));
                 *bytes += size;
                 self.next = last.next();
             }
-            Pace::Snapshot(_) => {}
+            ReplicationMode::Snapshot(_) => {}
         }
     }
 
-    /// Tells whether the follower owes an answer to an Append.
-    fn owes(&self) -> bool {
-        match &self.pace {
-            Pace::Probe { sent } => *sent,
-            Pace::Replicate { in_flight, .. } => !in_flight.is_empty(),
-            Pace::Snapshot(_) => false,
+    /// Tells whether an Append is unanswered.
+    fn has_unanswered_append(&self) -> bool {
+        match &self.mode {
+            ReplicationMode::Probe { sent } => *sent,
+            ReplicationMode::Replicate { in_flight, .. } => !in_flight.is_empty(),
+            ReplicationMode::Snapshot(_) => false,
         }
     }
 
@@ -137,70 +138,72 @@ impl Progress {
             self.matched = index;
         }
         self.age = 0;
-        match &mut self.pace {
-            Pace::Probe { .. } => {
+        match &mut self.mode {
+            ReplicationMode::Probe { .. } => {
                 self.next = self.matched.next();
-                self.pace = Pace::Replicate { in_flight: VecDeque::new(), bytes: 0 };
+                self.mode = ReplicationMode::Replicate { in_flight: VecDeque::new(), bytes: 0 };
             }
-            Pace::Replicate { in_flight, bytes } => {
+            ReplicationMode::Replicate { in_flight, bytes } => {
                 self.next = self.next.max(self.matched.next());
                 in_flight.retain(|(last, _)| *last > index);
                 *bytes = in_flight.iter().map(|(_, size)| size).sum();
             }
-            Pace::Snapshot(_) => self.next = self.next.max(self.matched.next()),
+            ReplicationMode::Snapshot(_) => self.next = self.next.max(self.matched.next()),
         }
-        assert!(self.matched < self.next, "what is matched needs no sending (RAFT-P30)");
+        assert!(self.matched < self.next, "matched entries are not sent again (RAFT-P30)");
     }
 
-    /// Tells whether a refusal of the Append after `refused` says something new.
-    pub(super) fn is_news(&self, refused: Index) -> bool {
-        match self.pace {
-            Pace::Probe { .. } => refused == self.next.previous(),
-            Pace::Replicate { .. } => refused > self.matched,
-            // It answers what was sent before.
-            Pace::Snapshot(_) => false,
+    /// Tells whether a refusal of the Append after `refused` is still relevant.
+    pub(super) fn is_relevant_refusal(&self, refused: Index) -> bool {
+        match self.mode {
+            ReplicationMode::Probe { .. } => refused == self.next.previous(),
+            ReplicationMode::Replicate { .. } => refused > self.matched,
+            // The refusal answers an Append that was sent before the snapshot.
+            ReplicationMode::Snapshot(_) => false,
         }
     }
 
     /// Goes back to where the logs may agree and probes from there.
     pub(super) fn on_conflict(&mut self, agree: Index) {
         self.next = agree.max(self.matched).next();
-        self.pace = Pace::Probe { sent: false };
+        self.mode = ReplicationMode::Probe { sent: false };
         self.age = 0;
     }
 
     /// Notes that a heartbeat interval has passed.
     pub(super) fn on_interval(&mut self) {
-        if let Pace::Snapshot(snapshot_progress) = &mut self.pace {
+        if let ReplicationMode::Snapshot(snapshot_progress) = &mut self.mode {
             snapshot_progress.on_interval();
         }
-        if self.owes() {
+        if self.has_unanswered_append() {
             self.age = LOST_AFTER.min(self.age + 1);
         }
     }
 
-    /// Notes an answered heartbeat: the follower is there, so what it has not answered for long was
-    /// lost.
+    /// Notes an answered heartbeat. The follower is alive, so requests that it has left unanswered
+    /// for long were lost.
     pub(super) fn on_heartbeat(&mut self, round: u64) {
         self.round = self.round.max(round);
-        match &mut self.pace {
-            Pace::Probe { sent } if self.age > 0 => *sent = false,
-            Pace::Replicate { .. } if self.age >= LOST_AFTER => self.on_conflict(self.matched),
-            Pace::Probe { .. } | Pace::Replicate { .. } => {}
-            Pace::Snapshot(snapshot_progress) => snapshot_progress.on_heartbeat(),
+        match &mut self.mode {
+            ReplicationMode::Probe { sent } if self.age > 0 => *sent = false,
+            ReplicationMode::Replicate { .. } if self.age >= LOST_AFTER => {
+                self.on_conflict(self.matched);
+            }
+            ReplicationMode::Probe { .. } | ReplicationMode::Replicate { .. } => {}
+            ReplicationMode::Snapshot(snapshot_progress) => snapshot_progress.on_heartbeat(),
         }
     }
 
-    /// Notes that nothing reaches the follower: what is in flight is lost, and nothing more goes
-    /// out until it answers a heartbeat.
+    /// Notes that the follower cannot be reached. Requests in flight are lost, and no more are sent
+    /// until the follower answers a heartbeat.
     pub(super) fn on_silent(&mut self) {
         self.on_conflict(self.matched);
-        self.pace = Pace::Probe { sent: true };
+        self.mode = ReplicationMode::Probe { sent: true };
     }
 
     /// Notes that the follower can be reached again.
     pub(super) fn on_alive(&mut self) {
-        if let Pace::Probe { sent } = &mut self.pace {
+        if let ReplicationMode::Probe { sent } = &mut self.mode {
             *sent = false;
         }
     }
@@ -208,64 +211,64 @@ impl Progress {
     // Snapshots.
 
     /// Returns the snapshot that is being sent.
-    pub(super) fn fed(&self) -> Option<SnapshotId> {
-        match &self.pace {
-            Pace::Snapshot(snapshot_progress) => Some(snapshot_progress.id()),
-            Pace::Probe { .. } | Pace::Replicate { .. } => None,
+    pub(super) fn snapshot_in_transfer(&self) -> Option<SnapshotId> {
+        match &self.mode {
+            ReplicationMode::Snapshot(snapshot_progress) => Some(snapshot_progress.id()),
+            ReplicationMode::Probe { .. } | ReplicationMode::Replicate { .. } => None,
         }
     }
 
-    /// Begins to send a snapshot, which the follower may have `wanted`.
+    /// Starts to send a snapshot. `wanted` tells whether the follower requested it.
     pub(super) fn begin_snapshot(&mut self, saved: &Saved, wanted: bool) {
-        self.pace = Pace::Snapshot(SnapshotProgress::begin(saved, wanted));
+        self.mode = ReplicationMode::Snapshot(SnapshotProgress::begin(saved, wanted));
     }
 
-    /// Begins to send a snapshot that has no body.
-    pub(super) fn begin_bare(&mut self, manifest: &Manifest) {
-        self.pace = Pace::Snapshot(SnapshotProgress::begin_bare(manifest));
+    /// Starts to send a snapshot without a body.
+    pub(super) fn begin_bodyless_snapshot(&mut self, manifest: &Manifest) {
+        self.mode = ReplicationMode::Snapshot(SnapshotProgress::begin_bodyless_snapshot(manifest));
     }
 
-    /// Returns the manifest of the snapshot that is being sent, if it has no body.
-    pub(super) fn bare(&self) -> Option<&Bytes> {
-        match &self.pace {
-            Pace::Snapshot(snapshot_progress) => snapshot_progress.bare(),
-            Pace::Probe { .. } | Pace::Replicate { .. } => None,
+    /// Returns the manifest of the snapshot that is being sent, if that has no body.
+    pub(super) fn bodyless_manifest(&self) -> Option<&Bytes> {
+        match &self.mode {
+            ReplicationMode::Snapshot(snapshot_progress) => snapshot_progress.bodyless_manifest(),
+            ReplicationMode::Probe { .. } | ReplicationMode::Replicate { .. } => None,
         }
     }
 
-    /// Gives up sending a snapshot.
+    /// Stops sending a snapshot.
     pub(super) fn end_snapshot(&mut self) {
-        self.pace = Pace::Probe { sent: true };
+        self.mode = ReplicationMode::Probe { sent: true };
     }
 
-    /// Returns the part of a snapshot to send next, if one may be on its way beside the others.
+    /// Returns the next part of the snapshot to send, if `window` allows another part in flight.
     pub(super) fn next_part(&mut self, window: u32) -> Option<(SnapshotId, u32)> {
-        match &mut self.pace {
-            Pace::Snapshot(snapshot_progress) => snapshot_progress.next_part(window),
-            Pace::Probe { .. } | Pace::Replicate { .. } => None,
+        match &mut self.mode {
+            ReplicationMode::Snapshot(snapshot_progress) => snapshot_progress.next_part(window),
+            ReplicationMode::Probe { .. } | ReplicationMode::Replicate { .. } => None,
         }
     }
 
-    /// Notes that the follower has the parts of a snapshot before `next`: once it has all, entries
-    /// follow.
+    /// Notes that the follower has the parts of a snapshot before `next`. Once it has all parts,
+    /// entries follow.
     pub(super) fn on_stored(&mut self, snapshot: SnapshotId, next: u32) {
-        if let Pace::Snapshot(snapshot_progress) = &mut self.pace
+        if let ReplicationMode::Snapshot(snapshot_progress) = &mut self.mode
             && snapshot_progress.on_stored(snapshot, next)
         {
             self.next = self.matched.max(snapshot.index).next();
-            self.pace = Pace::Probe { sent: false };
+            self.mode = ReplicationMode::Probe { sent: false };
         }
     }
 
-    /// Goes back to entries where the follower has come to hold what the snapshot covers, or all up
-    /// to `base`, from where on the leader has them.
+    /// Returns to sending entries if the follower's log now includes what the snapshot covers, or
+    /// everything up to `base`, after which the leader still has the entries.
     pub(super) fn leave_snapshot(&mut self, base: Index) {
-        if let Pace::Snapshot(snapshot_progress) = &self.pace
+        if let ReplicationMode::Snapshot(snapshot_progress) = &self.mode
             && !snapshot_progress.is_wanted()
             && self.matched >= base.min(snapshot_progress.id().index)
         {
             self.next = self.matched.next();
-            self.pace = Pace::Probe { sent: false };
+            self.mode = ReplicationMode::Probe { sent: false };
         }
     }
 }

@@ -1,45 +1,47 @@
-//! The commands of a tenure that are not committed yet: how many there are, and what they weigh.
+//! The uncommitted commands of a leader: their number and size.
 
 use std::collections::VecDeque;
 
 use super::config::Config;
 use crate::{log::Index, process::Ticket};
 
-/// What a leader has taken and not committed.
+/// The commands that a leader has accepted and not committed.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Proposals {
-    /// By index, ascending, with the bytes of each.
+    /// The tickets in ascending order of index, with the bytes of each command.
     tickets: VecDeque<(Index, Ticket, usize)>,
     bytes: usize,
-    /// The first entry of the tenure: once it is committed, so is everything before it.
+    /// The first entry of the leader's term. Once it is committed, so is everything before it.
     noop: Index,
-    /// The bytes of commands before it.
+    /// The bytes of uncommitted commands before `noop`.
     inherited: usize,
 }
 
 impl Proposals {
-    /// Begins a tenure whose first entry is `noop`; what precedes that and is not committed has
-    /// `inherited` bytes.
+    /// Starts a leader's term with `noop` as its first entry. The uncommitted entries before it
+    /// have `inherited` bytes.
     pub(super) fn begin(noop: Index, inherited: usize) -> Self {
         Self { tickets: VecDeque::new(), bytes: 0, noop, inherited }
     }
 
-    /// Tells whether one more is taken: what is not committed is bounded, whoever proposed it.
+    /// Tells whether another command is accepted. The limit covers all uncommitted commands,
+    /// including those of earlier leaders.
     ///
-    /// What the protocol itself appends never asks: without it nothing would be committed.
+    /// Entries of the protocol itself are not limited, since nothing could be committed without
+    /// them.
     pub(super) fn has_room(&self, config: &Config) -> bool {
         self.tickets.len() < config.proposals_max()
             && self.bytes + self.inherited < config.proposals_bytes_max()
     }
 
-    /// Takes a command of so many bytes, which will be the entry at `index`.
+    /// Adds a command of `bytes` bytes, which will be the entry at `index`.
     pub(super) fn push(&mut self, index: Index, ticket: Ticket, bytes: usize) {
         self.tickets.push_back((index, ticket, bytes));
         self.bytes += bytes;
     }
 
-    /// Notes that the entry at `index` is committed; returns its ticket if it is a command of this
-    /// tenure.
+    /// Notes that the entry at `index` is committed. Returns its ticket if it is a command that
+    /// this leader accepted.
     pub(super) fn commit(&mut self, index: Index) -> Option<Ticket> {
         if index == self.noop {
             self.inherited = 0;
@@ -49,7 +51,7 @@ impl Proposals {
         Some(ticket)
     }
 
-    /// Ends the tenure: returns the tickets of commands of which nobody knows what comes of them.
+    /// Ends the leader's term. Returns the tickets of commands whose outcome is unknown.
     pub(super) fn end(&mut self) -> impl Iterator<Item = Ticket> {
         self.bytes = 0;
         self.tickets.drain(..).map(|(_, ticket, _)| ticket)

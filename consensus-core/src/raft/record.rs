@@ -1,4 +1,4 @@
-//! What a replica makes durable, as it stands in the journal.
+//! The records that a replica writes to the journal.
 
 use bytes::Bytes;
 
@@ -17,22 +17,23 @@ pub enum Record {
     Vote {
         /// The current term.
         term: Term,
-        /// Who has this replica's vote in it.
+        /// The node that this replica voted for in it.
         voted_for: Option<NodeId>,
     },
-    /// Drops what follows `after` and appends `entries`, in one: no crash can come between
-    /// (RAFT-P05).
+    /// Deletes the entries after `after` and appends `entries`, in one record: a crash cannot
+    /// separate the two (RAFT-P05).
     Append {
         /// The index before the first of `entries`.
         after: Index,
-        /// What follows it.
+        /// The entries that follow it.
         entries: Vec<Entry>,
     },
-    /// Everything up to `cut` is in a snapshot that is durable: what lies before is let go.
+    /// A durable snapshot covers everything up to `cut`. The log before it is no longer needed.
     Snapshot {
-        /// The point of the log that it covers.
+        /// The point of the log that the snapshot covers.
         cut: Cut,
-        /// Whether the log was another one there, or ended before, and goes as a whole (RAFT-P21).
+        /// Whether the snapshot replaces the whole log, since that ended before the point or had
+        /// another entry there (RAFT-P21).
         replaces: bool,
     },
 }

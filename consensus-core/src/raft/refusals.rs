@@ -1,4 +1,4 @@
-//! Whom a replica hears, and what it says where it does not do what it was asked for.
+//! Which messages a replica accepts, and how it refuses requests.
 
 use super::{
     Control, Raft,
@@ -7,6 +7,7 @@ use super::{
 };
 use crate::{
     error::SubmitError,
+    leadership::ReadState,
     log::Index,
     members::NodeId,
     process::{Effect, Effects, Submission, Ticket},
@@ -14,35 +15,42 @@ use crate::{
 };
 
 impl State {
-    /// Tells whether a message is to be read: it comes from another node and could be a replica's.
+    /// Tells whether a message may be handled: it comes from another node, and a correct replica
+    /// could have sent it.
     ///
-    /// Who is unknown here may be a member all the same, of a configuration that this replica has
-    /// not heard of: it is followed, and has its vote (RAFT-P25). Who was removed for good, and
-    /// does not know it, campaigns in vain.
-    pub(super) fn admits(&self, from: NodeId, message: &Message) -> bool {
+    /// An unknown sender may still be a member, of a configuration that this replica has not
+    /// received yet. The replica follows it and votes for it (RAFT-P25). Campaigns of nodes that
+    /// were removed for good are ignored: such a node may not know of its removal.
+    pub(super) fn is_admissible(&self, from: NodeId, message: &Message) -> bool {
         let campaigns = matches!(message, Message::PreVote { .. } | Message::Vote { .. });
         let is_gone = || self.membership_at(self.committed()).is_retired(from);
-        from != self.id() && self.believes(message) && !(campaigns && is_gone())
+        from != self.id() && self.could_have_been_sent(message) && !(campaigns && is_gone())
     }
 
-    /// Tells whether a message is to be acted on: it is admitted and of the present term. The
-    /// sender of an earlier term is told that it is over (5.1).
-    pub(super) fn hears(&self, from: NodeId, message: &Message, out: &mut Effects<Raft>) -> bool {
-        if !self.admits(from, message) {
+    /// Tells whether a message is handled: it is admitted and of the current term. The sender of a
+    /// message of an earlier term is sent the current term (5.1).
+    pub(super) fn should_handle(
+        &self,
+        from: NodeId,
+        message: &Message,
+        out: &mut Effects<Raft>,
+    ) -> bool {
+        if !self.is_admissible(from, message) {
             return false;
         }
-        if self.takes_for_present(message) {
+        if self.ignores_wrong_term(message) {
             return true;
         }
         if message.term() < self.term() {
             self.answer_stale(from, message, out);
             return false;
         }
-        // A later term was adopted before, but for a campaign against a leader that is heard of.
+        // Later terms were adopted before this check, except for a campaign that was ignored
+        // because the leader is alive.
         message.term() == self.term() || message.is_tentative()
     }
 
-    /// Tells the sender of a message of an earlier term that its term is over (5.1).
+    /// Answers a message of an earlier term with the current term (5.1).
     pub(super) fn answer_stale(&self, to: NodeId, message: &Message, out: &mut Effects<Raft>) {
         let term = self.term();
         match message {
@@ -65,7 +73,7 @@ impl State {
                 let message = Message::HeartbeatReply { term, round, priority, promise: None };
                 self.reply(to, message, out);
             }
-            // The term is what counts; it acknowledges nothing.
+            // Only the term in this answer matters. It acknowledges nothing.
             Message::InstallSnapshot { .. } => {
                 let result = AppendResult::Matched(Index::ZERO);
                 self.reply(to, Message::AppendReply { term, result }, out);
@@ -77,7 +85,7 @@ impl State {
             | Message::VoteReply { .. }
             | Message::AppendReply { .. }
             | Message::HeartbeatReply { .. }
-            // Who asks has not heard of the new leader yet, and soon will.
+            // The sender will soon receive a message of the new leader.
             | Message::ReadIndex { .. }
             | Message::ReadIndexReply { .. }
             | Message::TimeoutNow { .. }
@@ -86,10 +94,10 @@ impl State {
         }
     }
 
-    /// Does what a role that does not lead makes of its host's and of operators' words.
+    /// Handles the requests of the host and of operators in a role that does not lead.
     pub(super) fn on_control(&mut self, now: Time, control: Control, out: &mut Effects<Raft>) {
         match control {
-            Control::TakeSnapshot => self.take_asked_snapshot(out),
+            Control::TakeSnapshot => self.take_requested_snapshot(out),
             Control::MakeRoom => self.make_room(out),
             Control::Read(reads) => self.read_without_leader(now, reads, out),
             Control::Transfer { ticket, .. } | Control::Change { ticket, .. } => {
@@ -107,7 +115,7 @@ impl State {
         self.refuse_tickets(submissions.into_iter().map(|submission| submission.ticket), out);
     }
 
-    /// Refuses whatever the tickets stand for, since this replica does not lead.
+    /// Refuses the requests with these tickets, since this replica does not lead.
     pub(super) fn refuse_tickets(
         &self,
         tickets: impl IntoIterator<Item = Ticket>,

@@ -1,4 +1,4 @@
-//! What a leader sends to its followers (5.3): entries, and word that it leads.
+//! The messages that a leader sends on its own to its followers (5.3): entries and heartbeats.
 
 use super::{
     Raft,
@@ -23,7 +23,7 @@ impl Leader {
         self.progress.get(&follower).map_or(Index::ZERO, Progress::matched)
     }
 
-    /// Begins to replicate to members that the configuration brought.
+    /// Starts to replicate to members that a new configuration added.
     pub(super) fn add_progress(&mut self, state: &State, out: &mut Effects<Raft>) {
         let last = state.log.last_index();
         for peer in state.peers() {
@@ -32,10 +32,10 @@ impl Leader {
         }
     }
 
-    /// Ceases to replicate to whoever is no member any more.
+    /// Stops replicating to nodes that are no longer members.
     pub(super) fn remove_progress(&mut self, state: &mut State) {
         let (_, membership) = state.configurations.latest();
-        state.lease.dismiss(|peer| membership.is_member(peer));
+        state.lease.retain_members(|peer| membership.is_member(peer));
         self.progress.retain(|peer, _| state.membership().is_member(*peer));
     }
 
@@ -45,7 +45,7 @@ impl Leader {
         }
     }
 
-    /// Sends learners what has become committed.
+    /// Sends newly committed entries to the learners.
     pub(super) fn replicate_to_learners(&mut self, state: &State, out: &mut Effects<Raft>) {
         for learner in state.membership().learners() {
             if let Some(progress) = self.progress.get_mut(&learner) {
@@ -54,7 +54,7 @@ impl Leader {
         }
     }
 
-    /// A peer can be reached no more, or again.
+    /// Handles a report that a peer can no longer be reached, or can be reached again.
     pub(super) fn on_reach(
         &mut self,
         state: &State,
@@ -77,7 +77,7 @@ impl Leader {
         now: Time,
         out: &mut Effects<Raft>,
     ) {
-        self.date_heartbeats(state, now);
+        self.start_lease_round(state, now);
         self.heartbeat_due = now + state.config.heartbeat();
         self.quiescence.wake();
         for (peer, progress) in &self.progress {
@@ -86,7 +86,7 @@ impl Leader {
         }
     }
 
-    /// Makes the heartbeat for a follower of that progress.
+    /// Makes the heartbeat for a follower with this progress.
     pub(super) fn heartbeat(&self, state: &State, progress: &Progress) -> Message {
         let known = state.committed().min(progress.matched());
         let unbounded = state.has_bug(Mutant::HeartbeatCommitUnbounded);
@@ -99,42 +99,46 @@ impl Leader {
 }
 
 impl State {
-    /// Returns the last index that `peer` is sent.
+    /// Returns the last index that may be sent to `peer`.
     ///
-    /// Who does not vote gets what is committed. Else it might come to hold what a leader that is
-    /// lost had told nobody else: it would refuse its vote to all the others once one of them
-    /// counts on it, since in that one's log it votes, and could not campaign itself, since in its
-    /// own it does not.
-    fn last_for(&self, peer: NodeId) -> Index {
-        let is_spared = self.membership().is_learner(peer) && !self.has_bug(Mutant::LearnerAhead);
-        if is_spared { self.committed() } else { self.log.last_index() }
+    /// Learners are sent committed entries only. Otherwise a learner could be the only node with
+    /// the last entries of a lost leader. Its log would be longer than all others, so it would
+    /// refuse its vote to every candidate. A candidate whose log already makes the learner a voter
+    /// may need that vote. The learner itself could not campaign, since in its own log it is not a
+    /// voter yet.
+    fn last_sendable_index(&self, peer: NodeId) -> Index {
+        let is_learner = self.membership().is_learner(peer) && !self.has_bug(Mutant::LearnerAhead);
+        if is_learner { self.committed() } else { self.log.last_index() }
     }
 }
 
-/// Sends `peer` what it lacks, as far as its window has room.
+/// Sends `peer` the entries that it lacks, as far as its window allows.
 pub(super) fn replicate(
     state: &State,
     peer: NodeId,
     progress: &mut Progress,
     out: &mut Effects<Raft>,
 ) {
-    let (last, window) = (state.last_for(peer), state.config.window());
-    let (strips, membership) = (state.strips_for(peer), state.membership());
-    // A learner that is to be a witness, which is not decided yet, is spared what it will not keep.
+    let (last, window) = (state.last_sendable_index(peer), state.config.window());
+    let (strips, membership) = (state.strips_commands_for(peer), state.membership());
+    // This learner is to become a witness, but that is not committed yet. It gets no commands,
+    // since it would not keep them.
     if membership.is_learner(peer) && membership.is_witness(peer) && !strips {
         return;
     }
-    let is_spared = strips || state.has_bug(Mutant::BodyWithheld);
-    // Who has become a witness meanwhile needs no more of a body.
-    if is_spared && progress.fed().is_some() && progress.bare().is_none() {
-        state.begin_bare(progress);
+    let needs_no_body = strips || state.has_bug(Mutant::BodyWithheld);
+    // The follower has become a witness during the transfer, and no longer needs the snapshot's
+    // body.
+    let has_body = progress.bodyless_manifest().is_none();
+    if needs_no_body && progress.snapshot_in_transfer().is_some() && has_body {
+        state.begin_bodyless_snapshot(progress);
     }
     while progress.may_send(last, window) {
         let prev_index = progress.next().previous();
         let TermAt::Known(prev_term) = state.log.term_at(prev_index) else {
-            // What comes next was let go: a snapshot goes in its place (7).
-            if is_spared {
-                state.begin_bare(progress);
+            // The next entry was compacted: send a snapshot instead (7).
+            if needs_no_body {
+                state.begin_bodyless_snapshot(progress);
             } else if let Some(saved) = state.snapshots.sendable() {
                 progress.begin_snapshot(saved, false);
             }
@@ -161,7 +165,7 @@ pub(super) fn replicate(
         out.push(Effect::Send { to: state.config.peer(peer), message, after: None });
     }
     while let Some((snapshot, part)) = progress.next_part(state.config.snapshot_window()) {
-        let Some(bytes) = progress.bare().cloned() else {
+        let Some(bytes) = progress.bodyless_manifest().cloned() else {
             out.push(Effect::Snapshot(Order::Fetch { to: peer, snapshot, part }));
             continue;
         };

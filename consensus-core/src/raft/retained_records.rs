@@ -1,25 +1,26 @@
-//! Which records the log rests on: those without which a restart would not find it.
+//! The records that the log needs: without them, a restart could not rebuild it.
 
 use std::collections::VecDeque;
 
 use crate::{log::Index, process::Token};
 
-/// The record of the snapshot, and those of the entries that follow it.
+/// The record of the snapshot, and the records of the entries that follow it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RetainedRecords {
     snapshot: Option<Token>,
-    /// Records that hold entries of the log, each with the index that they follow: both ascend.
+    /// The records that hold entries of the log, each with the index before its first entry. Both
+    /// ascend.
     entries: VecDeque<(Token, Index)>,
 }
 
 impl RetainedRecords {
-    /// Notes a record of entries that follow `after`, and replace what followed it.
+    /// Notes a record with entries that follow `after`, and replace all later ones.
     pub(super) fn append(&mut self, token: Token, after: Index) {
         while self.entries.pop_back_if(|(_, former)| *former >= after).is_some() {}
         self.entries.push_back((token, after));
     }
 
-    /// Notes the record of a snapshot up to `index` of a log that ends at `last`.
+    /// Notes the record of a snapshot up to `index`, for a log that ends at `last`.
     pub(super) fn cover(&mut self, token: Token, index: Index, last: Index) {
         self.snapshot = Some(token);
         // The entries of a record end where those of the next begin.
@@ -31,19 +32,19 @@ impl RetainedRecords {
         }
     }
 
-    /// Forgets all entries.
+    /// Forgets all records of entries.
     pub(super) fn clear(&mut self) {
         self.entries.clear();
     }
 
-    /// Returns the oldest record that the log rests on.
+    /// Returns the oldest record that the log needs.
     pub(super) fn oldest(&self) -> Option<Token> {
         let first = self.entries.front().map(|(token, _)| *token);
         [first, self.snapshot].into_iter().flatten().min()
     }
 
-    /// Returns the record that must be durable before those older than [`oldest`](Self::oldest) may
-    /// go: what came in their place may be younger than what stays.
+    /// Returns the record that must be durable before records older than [`oldest`](Self::oldest)
+    /// may be deleted. The records that replace them may be newer than the oldest one that stays.
     pub(super) fn replacement(&self) -> Option<Token> {
         let first = self.entries.front().map(|(token, _)| *token);
         [first, self.snapshot].into_iter().flatten().max()
@@ -54,9 +55,10 @@ impl RetainedRecords {
 mod tests {
     use super::*;
 
-    // Goal: a record is let go when all its entries are replaced, or covered by a snapshot.
+    // Goal: a record is no longer needed once all its entries are replaced, or covered by a
+    // snapshot.
     #[test]
-    fn a_record_goes_when_its_entries_do() {
+    fn record_is_released_with_its_entries() {
         let mut retained = RetainedRecords::default();
         for (token, after) in [(1, 0), (2, 3), (3, 5), (4, 4)] {
             retained.append(Token(token), Index(after));

@@ -1,4 +1,4 @@
-//! What a replica answers, and what must be durable before the answer leaves.
+//! How a replica sends answers, and what must be durable before.
 
 use super::{Raft, message::Message, state::State};
 use crate::{
@@ -7,17 +7,17 @@ use crate::{
 };
 
 impl State {
-    /// Sends `message` once everything that it rests on is durable.
+    /// Sends `message` once everything that it promises is durable.
     pub(super) fn reply(&self, to: NodeId, message: Message, out: &mut Effects<Raft>) {
-        let after = self.barrier().filter(|_| !self.is_hasty(&message));
+        let after = self.barrier().filter(|_| !self.skips_durability(&message));
         out.push(Effect::Send { to: self.config.peer(to), message, after });
     }
 
-    /// Answers a heartbeat of the present term.
+    /// Answers a heartbeat of the current term.
     ///
-    /// The answer promises no more than the term. It keeps its place behind answers that wait for
-    /// the disk all the same, or the leader would take those for lost; but a full disk, which may
-    /// hold them up for hours, must not hold up reads.
+    /// The answer promises only the term. Even so, it is sent in order, after answers that wait for
+    /// the disk: otherwise the leader would assume that those were lost. The exception is a full
+    /// disk. It may delay answers for hours, and must not delay reads.
     pub(super) fn reply_heartbeat(&self, to: NodeId, round: u64, out: &mut Effects<Raft>) {
         let after = if self.storage_full() { self.term_barrier() } else { self.barrier() };
         let (term, priority) = (self.term(), self.offered_priority());

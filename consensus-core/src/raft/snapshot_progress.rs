@@ -1,4 +1,4 @@
-//! How far a snapshot has come that a leader sends to a follower.
+//! The progress of sending a snapshot to a follower.
 
 use bytes::Bytes;
 
@@ -7,53 +7,53 @@ use crate::{
     snapshot::{Manifest, Saved, SnapshotId},
 };
 
-/// A snapshot on its way: parts follow each other, a few unanswered at a time.
+/// A snapshot that is being sent. A few parts may be unanswered at a time.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct SnapshotProgress {
     id: SnapshotId,
     parts: u32,
-    /// The first part that the follower lacks, and the first that was not sent.
+    /// The first part that the follower lacks, and the first part that was not sent yet.
     stored: u32,
     sent: u32,
     /// How many heartbeat intervals passed since the last progress.
     age: u8,
-    /// Whether the follower asked for it, whatever its log holds.
+    /// Whether the follower requested the snapshot, regardless of its log.
     wanted: bool,
-    /// The manifest, where there is nothing else to send: the follower is a witness.
-    bare: Option<Bytes>,
+    /// The manifest, if that is all there is to send, since the follower is a witness.
+    bodyless_manifest: Option<Bytes>,
 }
 
-/// Who answers heartbeats, and for so many intervals has got no other part, has lost those in
-/// flight: a part takes longer than an Append, on the wire and to the disk.
+/// After how many heartbeat intervals without a newly stored part, while heartbeats are answered,
+/// the parts in flight count as lost. Sending and storing a part takes longer than an Append.
 const LOST_AFTER: u8 = 5;
 
 impl SnapshotProgress {
     pub(super) fn begin(saved: &Saved, wanted: bool) -> Self {
         let (id, parts) = (saved.id, saved.parts);
-        Self { id, parts, stored: 0, sent: 0, age: 0, wanted, bare: None }
+        Self { id, parts, stored: 0, sent: 0, age: 0, wanted, bodyless_manifest: None }
     }
 
-    /// Begins with a snapshot that has no body.
-    pub(super) fn begin_bare(manifest: &Manifest) -> Self {
-        let bare = Some(manifest.encoded().into());
-        Self { bare, ..Self::begin(&Saved::from(manifest), false) }
+    /// Starts to send a snapshot without a body.
+    pub(super) fn begin_bodyless_snapshot(manifest: &Manifest) -> Self {
+        let bodyless_manifest = Some(manifest.encoded().into());
+        Self { bodyless_manifest, ..Self::begin(&Saved::from(manifest), false) }
     }
 
-    /// Returns the manifest, where there is nothing else to send.
-    pub(super) fn bare(&self) -> Option<&Bytes> {
-        self.bare.as_ref()
+    /// Returns the manifest, if that is all there is to send.
+    pub(super) fn bodyless_manifest(&self) -> Option<&Bytes> {
+        self.bodyless_manifest.as_ref()
     }
 
     pub(super) fn id(&self) -> SnapshotId {
         self.id
     }
 
-    /// Tells whether the follower asked for it, whatever its log holds.
+    /// Tells whether the follower requested the snapshot, regardless of its log.
     pub(super) fn is_wanted(&self) -> bool {
         self.wanted
     }
 
-    /// Returns the part to send next, if one may be on its way beside the others.
+    /// Returns the next part to send, if `window` allows another part in flight.
     pub(super) fn next_part(&mut self, window: u32) -> Option<(SnapshotId, u32)> {
         let part = self.sent;
         (part < self.parts && part < self.stored.saturating_add(window)).then(|| {
@@ -62,8 +62,8 @@ impl SnapshotProgress {
         })
     }
 
-    /// Notes that the follower has the parts before `next`, or only these: it was restarted. True
-    /// once it has all.
+    /// Notes that the follower has the parts before `next`. These may be fewer than before, if it
+    /// restarted. Returns true once it has all parts.
     pub(super) fn on_stored(&mut self, snapshot: SnapshotId, next: u32) -> bool {
         if self.id != snapshot {
             return false;
@@ -81,11 +81,12 @@ impl SnapshotProgress {
         self.age = LOST_AFTER.min(self.age + 1);
     }
 
-    /// Notes an answered heartbeat: the follower is there, so what it has not answered for long was
-    /// lost.
+    /// Notes an answered heartbeat. The follower is alive, so parts that it has left unanswered for
+    /// long were lost.
     pub(super) fn on_heartbeat(&mut self) {
         if self.age >= LOST_AFTER {
-            // The last one again where all were sent: its answer was lost.
+            // If the follower has all parts, the last one is sent again, since the answer to it was
+            // lost.
             (self.sent, self.age) = (self.stored.min(self.parts - 1), 0);
         }
     }

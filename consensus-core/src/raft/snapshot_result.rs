@@ -1,4 +1,4 @@
-//! What a follower says of the parts of a snapshot.
+//! The answers of a follower that receives a snapshot.
 
 use bytes::Bytes;
 
@@ -8,22 +8,22 @@ use crate::{
     snapshot::SnapshotId,
 };
 
-/// More parts than any snapshot has: the follower needs none.
+/// More parts than any snapshot has. As the next part, it means that the follower needs none.
 pub(super) const ALL_PARTS: u32 = u32::MAX;
 
-/// What became of the parts of a snapshot.
+/// The result of receiving parts of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotResult {
-    /// The parts before `next` are there, verified.
+    /// The parts before `next` are stored and verified.
     Stored {
-        /// What names the snapshot.
+        /// The id of the snapshot.
         snapshot: SnapshotId,
-        /// The part that comes next; beyond the last where none is needed.
+        /// The next part that the follower needs. Larger than the last part if it needs none.
         next: u32,
     },
-    /// The follower has lost its own snapshot to its disk, and needs one.
+    /// The follower's own snapshot is damaged, and it needs another one.
     Wanted {
-        /// It must cover this index at least.
+        /// The snapshot must cover at least this index.
         index: Index,
     },
 }

@@ -1,5 +1,4 @@
-//! What a leader does with snapshots: it sends them to followers that need entries which it has let
-//! go (7).
+//! How a leader sends snapshots to followers that need compacted entries (7).
 
 use bytes::Bytes;
 
@@ -15,7 +14,8 @@ use crate::{
 };
 
 impl Leader {
-    /// Goes on with a snapshot where the follower is, or begins with one that it asks for.
+    /// Continues to send a snapshot from the part that the follower needs, or starts to send the
+    /// one that it requests.
     pub(super) fn on_snapshot_reply(
         &mut self,
         state: &mut State,
@@ -26,10 +26,13 @@ impl Leader {
         let Some(progress) = self.progress.get_mut(&from) else { return };
         match result {
             SnapshotResult::Stored { snapshot, next } => progress.on_stored(snapshot, next),
-            // One that is older than its log begins is of no use to it, though it is being sent.
+            // The snapshot that is being sent covers the requested index, so the transfer
+            // continues.
             SnapshotResult::Wanted { index }
-                if progress.fed().is_some_and(|fed| fed.index >= index) => {}
-            SnapshotResult::Wanted { .. } if state.strips_for(from) => state.begin_bare(progress),
+                if progress.snapshot_in_transfer().is_some_and(|it| it.index >= index) => {}
+            SnapshotResult::Wanted { .. } if state.strips_commands_for(from) => {
+                state.begin_bodyless_snapshot(progress);
+            }
             SnapshotResult::Wanted { index } => match state.snapshots.sendable() {
                 Some(saved) if saved.id.index >= index => progress.begin_snapshot(saved, true),
                 Some(_) | None => state.take_snapshot(out),
@@ -38,7 +41,8 @@ impl Leader {
         replicate(state, from, progress, out);
     }
 
-    /// Hears of a snapshot that was taken here, or of a part that is to be sent.
+    /// Handles a report about a snapshot that was taken here, or about a part that is ready to be
+    /// sent.
     pub(super) fn on_report(
         &mut self,
         state: &mut State,
@@ -47,14 +51,15 @@ impl Leader {
     ) -> Next<Raft> {
         match report {
             Report::Saved(saved) => {
-                let used: Vec<_> = self.progress.values().filter_map(Progress::fed).collect();
+                let used = self.progress.values().filter_map(Progress::snapshot_in_transfer);
+                let used: Vec<_> = used.collect();
                 state.adopt(&saved, &used, out);
             }
             Report::Fetched { to, snapshot, part, bytes } => {
                 self.on_fetched(state, to, (snapshot, part), bytes, out);
             }
             Report::Lost => {
-                // Who has no state serves nobody.
+                // A replica without its state cannot lead.
                 state.on_report(report, out);
                 state.follow(None, out);
                 return Next::Become(Follower::new().into());
@@ -72,8 +77,10 @@ impl Leader {
         bytes: Option<Bytes>,
         out: &mut Effects<Raft>,
     ) {
-        let fed = self.progress.get_mut(&to).filter(|progress| progress.fed() == Some(snapshot));
-        let Some(progress) = fed else { return };
+        let Some(progress) = self.progress.get_mut(&to) else { return };
+        if progress.snapshot_in_transfer() != Some(snapshot) {
+            return;
+        }
         let Some(bytes) = bytes else {
             progress.end_snapshot();
             return state.on_snapshot_missing(snapshot, out);

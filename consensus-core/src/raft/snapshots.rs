@@ -1,9 +1,10 @@
-//! When a replica takes a snapshot, what it lets go of behind one, and how it puts one in the place
-//! of its log (7; dissertation 5).
+//! When a replica takes a snapshot, how it compacts its log, and how it installs a snapshot of
+//! another replica (7; dissertation 5).
 //!
-//! A snapshot is durable first. Then a record says so, and when that is durable the records before
-//! it go; in memory a tail of the log stays, for followers that are a little behind. A crash
-//! between any two finds the snapshot, and its host tells of it again: then the rest is done.
+//! First the snapshot becomes durable. Then a record states that the log starts from it. Once that
+//! record is durable, the records before it are deleted. In memory the end of the covered log
+//! stays, for followers that are slightly behind. After a crash between two of these steps, the
+//! host finds the snapshot and reports it again, and the remaining steps follow.
 
 use super::{
     Raft,
@@ -19,33 +20,34 @@ use crate::{
     log::Index,
     members::NodeId,
     process::{Effect, Effects, Token},
-    snapshot::{Cut, Order, Pace, Report, Saved, SnapshotId},
+    snapshot::{Cut, Order, Report, Saved, SnapshotId, SnapshotSchedule},
     time::Time,
 };
 
-/// What a replica knows of its snapshots.
+/// The state of a replica's snapshots.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Snapshots {
-    /// The point that the log rests on, by a record.
+    /// The last point of the log that a snapshot covers, according to the latest snapshot record.
     cut: Option<Cut>,
-    /// The newest durable one, which others are sent.
+    /// The newest durable snapshot, which is sent to followers.
     sendable: Option<Saved>,
-    /// The one that is being taken.
+    /// The last index of the snapshot that is being taken.
     taking: Option<Index>,
-    /// The record that must be durable before older ones are removed, but for those in use.
+    /// Once this record is durable, older snapshots are removed, except for the listed ones, which
+    /// are in use.
     pruning: Option<(Token, Vec<SnapshotId>)>,
-    pace: Pace,
-    /// Whether the snapshot that the log rests on is damaged: the replica has no state.
+    schedule: SnapshotSchedule,
+    /// Whether the snapshot that the log starts from is damaged. The replica then has no state.
     lost: bool,
 }
 
 impl Snapshots {
-    /// Returns the last index that the snapshot covers which the log rests on.
+    /// Returns the last index that the log's snapshot covers.
     pub(super) fn covered(&self) -> Index {
         self.cut.as_ref().map_or(Index::ZERO, |cut| cut.index)
     }
 
-    /// Returns the point that the log rests on.
+    /// Returns the last point of the log that its snapshot covers.
     pub(super) fn cut(&self) -> Option<&Cut> {
         self.cut.as_ref()
     }
@@ -55,45 +57,47 @@ impl Snapshots {
         self.sendable.as_ref()
     }
 
-    /// Tells whether the replica has lost its state to its disk.
+    /// Tells whether the replica has lost its state, since its snapshot is damaged.
     pub(super) fn is_lost(&self) -> bool {
         self.lost
     }
 
-    /// Notes that the replica has lost no state, or needs none.
-    pub(super) fn find(&mut self) {
+    /// Notes that the replica has its state, or needs none.
+    pub(super) fn clear_lost(&mut self) {
         self.lost = false;
     }
 
-    /// Notes that one is taken of all up to `at`: the next is due so much later.
-    pub(super) fn note_try(&mut self, at: Index) {
-        self.pace.take(at);
+    /// Notes that a snapshot up to `at` is being taken. The next one is due that much later.
+    pub(super) fn note_attempt(&mut self, at: Index) {
+        self.schedule.on_started(at);
     }
 
-    /// Notes that the log rests on a snapshot of `cut` from now on.
+    /// Notes that a snapshot of `cut` now covers the start of the log.
     pub(super) fn cover(&mut self, cut: Cut) {
-        self.pace.cover(cut.index);
+        self.schedule.on_snapshot(cut.index);
         self.cut = Some(cut);
     }
 }
 
 impl State {
-    /// Returns the point of the log that the snapshot covers which the log rests on.
+    /// Returns the last point of the log that its snapshot covers.
     pub fn snapshot(&self) -> Option<&Cut> {
         self.snapshots.cut()
     }
 
-    /// Tells whether the replica has lost its state to its disk, and waits for a snapshot.
+    /// Tells whether the replica has lost its state, since its snapshot is damaged, and waits for a
+    /// snapshot of another replica.
     pub fn is_lost(&self) -> bool {
         self.snapshots.is_lost()
     }
 
-    /// Adopts the term of a snapshot that is later than the replica's own; tells whether it was.
+    /// Adopts the term of a snapshot if it is later than the replica's own. Returns whether it was.
     ///
-    /// A snapshot is made durable beside the records: a crash may take the record of its term and
-    /// leave the snapshot. What it covers is committed, so the term was there, and whatever this
-    /// replica promised in it was never heard of, since the record of that would have come later.
-    pub(super) fn catch_up_with(
+    /// Snapshots and records become durable separately, so a crash may lose the record of the
+    /// snapshot's term and keep the snapshot. The snapshot covers committed entries, so its term
+    /// did exist. Any vote or answer that this replica gave in that term was never sent, since its
+    /// record would have followed the lost one.
+    pub(super) fn adopt_snapshot_term(
         &mut self,
         report: &Report,
         now: Time,
@@ -110,7 +114,7 @@ impl State {
         is_later
     }
 
-    /// Hears what has come of snapshots.
+    /// Handles a report of the host about snapshots.
     pub(super) fn on_report(&mut self, report: Report, out: &mut Effects<Raft>) {
         match report {
             Report::Saved(saved) => self.adopt(&saved, &[], out),
@@ -122,67 +126,68 @@ impl State {
             Report::Stored { from, snapshot, next, whole } => {
                 self.on_snapshot_stored((from, snapshot, next), whole.as_ref(), out);
             }
-            // For a peer of a tenure that is over.
+            // The part was for a peer of this replica's earlier term as leader.
             Report::Fetched { .. } => {}
         }
     }
 
-    /// Counts newly committed `bytes`, and has a snapshot taken when enough has come together.
+    /// Counts newly committed `bytes`, and has a snapshot taken if one is due.
     pub(super) fn take_snapshot_if_due(&mut self, bytes: usize, out: &mut Effects<Raft>) {
-        let due = self.config.snapshot_due();
-        let Snapshots { pace, sendable, .. } = &mut self.snapshots;
-        if pace.advance(bytes, self.committed, due, sendable.as_ref()) {
+        let thresholds = self.config.snapshot_thresholds();
+        let Snapshots { schedule, sendable, .. } = &mut self.snapshots;
+        if schedule.advance(bytes, self.committed, thresholds, sendable.as_ref()) {
             self.take_snapshot(out);
         }
     }
 
-    /// Has a snapshot taken since somebody asks for it, or says that there is none to take.
-    pub(super) fn take_asked_snapshot(&mut self, out: &mut Effects<Raft>) {
+    /// Has a snapshot taken on request, or reports that there is nothing to take.
+    pub(super) fn take_requested_snapshot(&mut self, out: &mut Effects<Raft>) {
         self.take_snapshot(out);
         if self.snapshots.taking.is_none() {
             out.push(Effect::Snapshot(Order::Decline));
         }
     }
 
-    /// Has a snapshot of all that is committed taken, unless one is on its way. A witness has
-    /// nothing to take one of, and lets its log go without.
+    /// Has a snapshot of all committed entries taken, unless one is being taken already. A witness
+    /// has no state to save, and compacts its log without a snapshot.
     pub(super) fn take_snapshot(&mut self, out: &mut Effects<Raft>) {
         if self.is_witness() {
-            return self.let_go_as_witness(out);
+            return self.compact_as_witness(out);
         }
         let TermAt::Known(term) = self.log.term_at(self.committed) else { return };
         if self.snapshots.taking.is_some() || self.committed == Index::ZERO || self.is_lost() {
             return;
         }
         let membership = self.membership_at(self.committed).clone();
-        // Who joins has not heard who takes part until it has the entry that lets it in.
+        // A joining replica does not know the membership until it has the entry that adds it.
         if membership.is_empty() && !self.has_bug(Mutant::SnapshotOfUnknownMembership) {
             return;
         }
         self.snapshots.taking = Some(self.committed);
-        self.snapshots.note_try(self.committed);
+        self.snapshots.note_attempt(self.committed);
         let cut = Cut { index: self.committed, term: term.0, membership };
         if self.has_bug(Mutant::CompactsBeforeSnapshot) && cut.index > self.snapshots.covered() {
-            self.rest_on(cut.clone(), false, out);
+            self.persist_log_start(cut.clone(), false, out);
         }
         out.push(Effect::Snapshot(Order::Take(cut)));
     }
 
-    /// Lets what the log rests on stand in younger records, so that the journal can give up the
-    /// older ones: this group may be asked for little, and hold up the space of others.
+    /// Rewrites what the log needs into newer records, so that the journal can delete the older
+    /// ones. Otherwise a group with few commands would keep the journal from freeing the space of
+    /// other groups.
     pub(super) fn make_room(&mut self, out: &mut Effects<Raft>) {
         if self.committed > self.snapshots.covered() {
             return self.take_snapshot(out);
         }
         match self.snapshots.cut().cloned() {
-            Some(cut) => self.rest_on(cut, false, out),
+            Some(cut) => self.persist_log_start(cut, false, out),
             None => {
                 self.persist_vote(out);
             }
         }
     }
 
-    /// A snapshot that peers are sent is damaged or gone: another one is taken.
+    /// Handles a snapshot for peers that is damaged or missing, by having another one taken.
     pub(super) fn on_snapshot_missing(&mut self, snapshot: SnapshotId, out: &mut Effects<Raft>) {
         let is_newest = |saved: &Saved| saved.id == snapshot;
         if self.snapshots.sendable.as_ref().is_some_and(is_newest) {
@@ -193,10 +198,10 @@ impl State {
         }
     }
 
-    /// Lets the log rest on a durable snapshot: its own, or one that was sent. `used` are being
-    /// sent to others.
+    /// Makes a durable snapshot the start of the log. The replica took it itself or received it.
+    /// The snapshots in `used` are being sent to followers.
     ///
-    /// What is covered is committed, so this holds in any term and role.
+    /// A snapshot covers committed entries only, so this is valid in any term and role.
     pub(super) fn adopt(&mut self, saved: &Saved, used: &[SnapshotId], out: &mut Effects<Raft>) {
         let Cut { index, term, .. } = saved.cut;
         let (covered, committed) = (self.snapshots.covered(), self.committed);
@@ -204,11 +209,11 @@ impl State {
             self.snapshots.taking = None;
         }
         let holds = self.log.term_at(index) == TermAt::Known(Term(term));
-        // What is committed never changes: whoever says otherwise is wrong (S7).
+        // Committed entries never change, so a snapshot that contradicts them is wrong (S7).
         let leads = self.leader == Some(self.id());
         if index < covered || !holds && (leads || index <= committed) {
             if index >= self.log.base() && !holds {
-                tracing::error!(%index, term, "a snapshot is of another log than this");
+                tracing::error!(%index, term, "a snapshot contradicts the log and is ignored");
             }
             return;
         }
@@ -216,7 +221,7 @@ impl State {
         if index > covered {
             let wipes = self.has_bug(Mutant::MatchingSuffixWiped) && index > committed;
             let replaces = !holds || wipes;
-            self.rest_on(saved.cut.clone(), replaces, out);
+            self.persist_log_start(saved.cut.clone(), replaces, out);
             if replaces {
                 self.replace_log(saved, out);
             }
@@ -228,9 +233,10 @@ impl State {
         } else if index > self.committed {
             self.commit_to(index, |_| None, out);
         }
-        self.let_go(used);
-        // Until the record is durable a restart looks for the former one; and for this one after
-        // that, until the next one's is, however many are taken meanwhile.
+        self.compact_covered(used);
+        // Until the record is durable, a restart looks for the previous snapshot. After that, a
+        // restart needs this one until the next snapshot's record is durable, however many
+        // snapshots are taken in between.
         let mut used = used.to_vec();
         if !self.has_bug(Mutant::PrunedWhileNeeded) {
             used.push(saved.id);
@@ -238,7 +244,7 @@ impl State {
         self.snapshots.pruning = Some((self.persisting, used));
     }
 
-    /// Has older snapshots removed, once nothing on the disk rests on them.
+    /// Has older snapshots removed once no durable record needs them.
     pub(super) fn prune_snapshots(&mut self, durable: Token, out: &mut Effects<Raft>) {
         let due = self.snapshots.pruning.take_if(|(token, _)| *token <= durable);
         if let Some((_, used)) = due {
@@ -246,7 +252,8 @@ impl State {
         }
     }
 
-    /// Puts a snapshot in the place of a log that ends before it, or is another one there.
+    /// Replaces the log by a snapshot, since the log ends before it or has another entry at its
+    /// end.
     fn replace_log(&mut self, saved: &Saved, out: &mut Effects<Raft>) {
         let Cut { index, term, .. } = saved.cut;
         let term = if self.has_bug(Mutant::SnapshotOfPresentTerm) { self.term } else { Term(term) };
@@ -256,15 +263,15 @@ impl State {
         tail.into_iter().for_each(|entry| self.push(entry));
         self.committed = index;
         self.snapshots.lost = false;
-        // A witness has no state to put another's in the place of.
+        // A witness has no state to restore.
         if !self.is_witness() {
             out.push(Effect::Snapshot(Order::Restore(saved.id)));
         }
     }
 
-    /// Persists that the log rests on a snapshot of `cut`, and with it the vote, where that would
-    /// keep older records.
-    pub(super) fn rest_on(&mut self, cut: Cut, replaces: bool, out: &mut Effects<Raft>) {
+    /// Persists that a snapshot of `cut` covers the start of the log. Also persists the vote again,
+    /// so that its old record does not keep older records alive.
+    pub(super) fn persist_log_start(&mut self, cut: Cut, replaces: bool, out: &mut Effects<Raft>) {
         let index = cut.index;
         let record = Record::Snapshot { cut: cut.clone(), replaces };
         if self.has_bug(Mutant::InstallNotRecorded) && replaces {
@@ -274,7 +281,8 @@ impl State {
         self.snapshots.cover(cut);
         let last = if replaces { index } else { self.log.last_index() };
         if replaces {
-            // What lies on the disk agrees up to what is committed, until the record is durable.
+            // Until the record is durable, the log on disk is known to agree only up to the commit
+            // index.
             let agreed = self.committed;
             self.stable = self.stable.min(agreed);
             self.unsynced.iter_mut().for_each(|(_, last)| *last = (*last).min(agreed));
@@ -285,19 +293,21 @@ impl State {
         self.persist_vote(out);
     }
 
-    /// Lets go of the log in memory behind the snapshot, but for a tail for those who are a little
-    /// behind, or are being sent an older snapshot.
-    fn let_go(&mut self, used: &[SnapshotId]) {
+    /// Compacts the log in memory up to the snapshot. The last covered entries stay, for followers
+    /// that are slightly behind or are receiving an older snapshot.
+    fn compact_covered(&mut self, used: &[SnapshotId]) {
         let covered = self.snapshots.covered();
         let (entries, bytes) = (self.config.tail_entries(), self.config.tail_bytes());
         let tail = self.log.tail(covered, entries, bytes);
-        let fed = used.iter().map(|id| id.index).min().filter(|fed| *fed < tail).map(|fed| {
-            self.log.tail(covered, covered.0 - fed.0.min(covered.0), self.config.fed_bytes())
+        let oldest_used = used.iter().map(|id| id.index).min().filter(|oldest| *oldest < tail);
+        let longer_tail = oldest_used.map(|oldest| {
+            self.log.tail(covered, covered.0 - oldest.0.min(covered.0), self.config.fed_bytes())
         });
-        self.compact_log(fed.map_or(tail, |fed| fed.min(tail)));
+        self.compact_log(longer_tail.map_or(tail, |longer| longer.min(tail)));
     }
 
-    /// Lets the log begin behind `cut`, which is of `term`, under the configuration there.
+    /// Starts the log after `cut`, with `term` as the term there and with the configuration of
+    /// `cut`.
     pub(super) fn start_log(&mut self, cut: &Cut, term: Term) {
         self.log.reset(cut.index, term);
         let keeps = self.has_bug(Mutant::MembershipNotRestored);
@@ -306,13 +316,14 @@ impl State {
         }
     }
 
-    /// Lets go of the log in memory up to `index`.
+    /// Compacts the log in memory up to `index`.
     pub(super) fn compact_log(&mut self, index: Index) {
         self.log.compact(index);
         self.configurations.compact(index);
     }
 
-    /// Answers a part of a snapshot: what the log holds already needs none of it.
+    /// Handles a part of a snapshot. If the log already holds the covered entries, the answer is
+    /// that no part is needed.
     pub(super) fn on_install_snapshot(
         &mut self,
         leader: NodeId,
@@ -321,7 +332,7 @@ impl State {
         out: &mut Effects<Raft>,
     ) {
         let SnapshotId { index, term, .. } = snapshot;
-        if self.is_lost() && index < self.wanted() {
+        if self.is_lost() && index < self.required_index() {
             return self.ask_for_snapshot_if_lost(leader, out);
         }
         if !self.is_lost() {
@@ -329,13 +340,13 @@ impl State {
                 self.commit_to(index, |_| None, out);
             }
             if index <= self.committed {
-                // Its answer to the last part may have been lost.
+                // The answer to the last part may have been lost.
                 let result = SnapshotResult::Stored { snapshot, next: ALL_PARTS };
                 self.reply(leader, Message::SnapshotReply { term: self.term, result }, out);
                 return self.acknowledge(leader, self.committed, out);
             }
         }
-        if self.install_bare(leader, (snapshot, part), &bytes, out) {
+        if self.install_as_witness(leader, (snapshot, part), &bytes, out) {
             return;
         }
         if self.has_bug(Mutant::SnapshotAcknowledgedEarly) {
@@ -344,7 +355,8 @@ impl State {
         out.push(Effect::Snapshot(Order::Store { from: leader, snapshot, part, bytes }));
     }
 
-    /// Tells the sender how far its snapshot has come, and installs it once it is whole.
+    /// Reports the progress of a received snapshot to the sender, and installs the snapshot once it
+    /// is complete.
     pub(super) fn on_snapshot_stored(
         &mut self,
         (from, snapshot, next): (NodeId, SnapshotId, u32),
@@ -361,17 +373,18 @@ impl State {
         }
     }
 
-    /// Asks for a snapshot in the place of the replica's own, if that is damaged.
+    /// Requests a snapshot if the replica's own is damaged.
     pub(super) fn ask_for_snapshot_if_lost(&self, leader: NodeId, out: &mut Effects<Raft>) {
         if self.is_lost() {
-            let result = SnapshotResult::Wanted { index: self.wanted() };
+            let result = SnapshotResult::Wanted { index: self.required_index() };
             self.reply(leader, Message::SnapshotReply { term: self.term, result }, out);
         }
     }
 
-    /// Returns the index that a snapshot must reach which takes the place of a lost state. What was
-    /// committed before the loss was noticed is not decided again.
-    fn wanted(&self) -> Index {
+    /// Returns the lowest index that a snapshot must cover to replace a lost state. It must include
+    /// all entries that were committed before the loss was noticed, since they are not committed
+    /// again.
+    fn required_index(&self) -> Index {
         self.snapshots.covered().max(self.committed)
     }
 

@@ -1,4 +1,4 @@
-//! What the roles share: the persistent state of figure 2, and what of it is durable.
+//! The state that all roles share: the persistent state of figure 2, and how much of it is durable.
 
 use std::{
     collections::VecDeque,
@@ -10,26 +10,26 @@ use super::{
     config::Config,
     configurations::Configurations,
     fitness::Fitness,
-    freshness::Confirmed,
+    handover::Handover,
     lease::Lease,
     log::Log,
     message::{Entry, Payload, Term},
     mutant::Mutant,
-    quiescence::Rest,
     record::Record,
+    rest::Rest,
     retained_records::RetainedRecords,
     snapshots::Snapshots,
     timer::Timer,
-    transfer::Handover,
 };
 use crate::{
+    leadership::Confirmed,
     log::{Decided, Index},
     members::NodeId,
     process::{Effect, Effects, Ticket, Token},
     time::Time,
 };
 
-/// What a replica is besides its role.
+/// The state of a replica apart from its role.
 #[derive(Clone, Debug)]
 pub struct State {
     pub(super) config: Config,
@@ -41,26 +41,26 @@ pub struct State {
     pub(super) leader: Option<NodeId>,
     storage_full: bool,
     pub(super) snapshots: Snapshots,
-    /// The log has commands without their bytes.
-    pub(super) is_blind: bool,
-    /// Whether the replica has more to apply than it may.
+    /// Whether the log has had commands without their bytes.
+    pub(super) lacks_commands: bool,
+    /// Whether the replica's backlog of entries to apply is over its limit.
     pub(super) behind: bool,
 
-    /// The youngest record handed to the host, and the youngest that is durable.
+    /// The newest record handed to the host, and the newest durable one.
     pub(super) persisting: Token,
     pub(super) durable: Token,
-    /// The record of the present vote, and those that the log rests on.
+    /// The record of the current vote, and the records that the log needs.
     pub(super) vote_token: Token,
     pub(super) retained: RetainedRecords,
-    /// Records older than this were given up.
+    /// Records older than this were deleted.
     compacted: Token,
-    /// Entries on their way to the disk: a record, and the last index that its durability vouches
-    /// for.
+    /// Entries that are being written: a record, and the last index that is durable once the record
+    /// is.
     pub(super) unsynced: VecDeque<(Token, Index)>,
     pub(super) stable: Index,
 
     pub(super) timer: Timer,
-    /// The id of the last request for a read index; no life of the replica uses it again.
+    /// The id of the last request for a read index. No other run of the process uses the same ids.
     pub(super) read_id: u64,
     pub(super) confirmed: Option<Confirmed>,
     pub(super) handover: Handover,
@@ -70,7 +70,7 @@ pub struct State {
 }
 
 impl State {
-    /// Makes the state of a replica that has nothing.
+    /// Makes the state of a replica without any records.
     pub(super) fn blank(config: Config, now: Time) -> Self {
         let timer = Timer::new(config.seed(), now);
         let restarts = config.has_bug(Mutant::ReadIdsRestart);
@@ -86,7 +86,7 @@ impl State {
             leader: None,
             storage_full: false,
             snapshots: Snapshots::default(),
-            is_blind: false,
+            lacks_commands: false,
             behind: false,
             persisting: Token::default(),
             durable: Token::default(),
@@ -105,8 +105,8 @@ impl State {
         }
     }
 
-    /// Returns the record of the vote, and those that the log rests on.
-    pub(super) fn rests_on(&self) -> (Token, &RetainedRecords) {
+    /// Returns the record of the vote, and the records that the log needs.
+    pub(super) fn needed_records(&self) -> (Token, &RetainedRecords) {
         (self.vote_token, &self.retained)
     }
 
@@ -115,7 +115,7 @@ impl State {
         self.term
     }
 
-    /// Returns who has this replica's vote in the current term.
+    /// Returns the node that this replica voted for in the current term.
     pub fn voted_for(&self) -> Option<NodeId> {
         self.voted_for
     }
@@ -149,19 +149,22 @@ impl State {
         self.config.id()
     }
 
-    /// Feeds what [`Raft::fingerprint`] promises to `out`.
+    /// Hashes into `out` what [`Raft::fingerprint`] promises.
     pub(super) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
-        // The configuration never changes but by the log, and the timer decides nothing but when;
-        // so do when a leader was heard of, but with check-quorum, and how long leases last.
+        // Left out: the configuration and the memberships, which follow from the log; the timer,
+        // which only decides when things happen; and, without check-quorum, the time of the last
+        // leader's message and the length of leases.
         #[rustfmt::skip]
         let Self {
             config: _, log, configurations: _, term, voted_for, committed, leader, storage_full,
-            snapshots, is_blind: _, behind, persisting, durable, vote_token, retained, compacted,
-            unsynced, stable, timer: _, read_id, confirmed, handover, rest, fitness: _, lease: _,
+            snapshots, lacks_commands: _, behind, persisting, durable, vote_token, retained,
+            compacted, unsynced, stable, timer: _, read_id, confirmed, handover, rest, fitness: _,
+            lease: _,
         } = self;
         handover.fingerprint(name, out);
         rest.fingerprint(name, out);
-        // Tokens are only compared: behind the durable one by distance, before it by rank.
+        // Only the order of tokens matters. Newer than the durable one, a token is hashed by its
+        // distance; older, by its rank.
         let log_token = retained.oldest();
         let old = [*vote_token, log_token.unwrap_or_default(), *compacted];
         let rank = |token: Token| match token.0.checked_sub(durable.0) {
@@ -187,7 +190,7 @@ impl State {
 
     /// Adopts a later term, without a vote or a leader in it (5.1).
     ///
-    /// A leader kept no election timer of a follower's kind: it gets a fresh one, others keep
+    /// A former leader had no running election timer, so it gets a new timeout. Other replicas keep
     /// theirs.
     pub(super) fn adopt_term(&mut self, term: Term, now: Time, out: &mut Effects<Raft>) {
         assert!(term > self.term, "terms only increase");
@@ -202,8 +205,8 @@ impl State {
         }
     }
 
-    /// Starts the next term with a vote for oneself; the vote counts when the returned record is
-    /// durable.
+    /// Starts the next term with this replica's vote for itself. The vote counts once the returned
+    /// record is durable.
     pub(super) fn start_term(&mut self, out: &mut Effects<Raft>) -> Token {
         let led = self.voted_for == Some(self.id()) && self.log.last_term() == self.term;
         if !(led && self.has_bug(Mutant::TermLedTwice)) {
@@ -214,16 +217,17 @@ impl State {
         self.persist_vote(out)
     }
 
-    /// Tells whether the vote of this term is `candidate`'s, or nobody's yet (5.2).
-    pub(super) fn is_free_for(&self, candidate: NodeId) -> bool {
+    /// Tells whether this replica can vote for `candidate` in this term: it has not voted, or voted
+    /// for `candidate` (5.2).
+    pub(super) fn can_vote_for(&self, candidate: NodeId) -> bool {
         self.voted_for.is_none_or(|voted_for| voted_for == candidate)
     }
 
     /// Gives the vote of this term to `candidate`.
     pub(super) fn vote_for(&mut self, candidate: NodeId, out: &mut Effects<Raft>) {
         assert!(
-            self.is_free_for(candidate) || self.has_bug(Mutant::VotesTwice),
-            "a replica votes once a term"
+            self.can_vote_for(candidate) || self.has_bug(Mutant::VotesTwice),
+            "a replica votes for one candidate in a term"
         );
         if self.voted_for != Some(candidate) {
             self.voted_for = Some(candidate);
@@ -240,12 +244,12 @@ impl State {
         (last_term, last_index) >= (self.log.last_term(), self.log.last_index())
     }
 
-    /// Loses a vote that was given, as a known bug does.
+    /// Drops the vote that was given, for a known bug.
     pub(super) fn forget_vote(&mut self) {
         self.voted_for = None;
     }
 
-    /// Notes who leads this term, and sends clients there.
+    /// Sets the leader of this term, and routes clients to it.
     pub(super) fn follow(&mut self, leader: Option<NodeId>, out: &mut Effects<Raft>) {
         if self.leader != leader {
             self.leader = leader;
@@ -271,19 +275,19 @@ impl State {
         self.vote_token
     }
 
-    /// Drops what follows `after`, appends `entries` and persists both as one.
+    /// Deletes the entries after `after`, appends `entries`, and persists both in one record.
     pub(super) fn append(&mut self, after: Index, entries: Vec<Entry>, out: &mut Effects<Raft>) {
-        assert!(!entries.is_empty(), "an append appends");
+        assert!(!entries.is_empty(), "an append has at least one entry");
         self.replace(after, entries, out);
     }
 
-    /// Drops what follows `after` by a record of its own, as a known bug does.
+    /// Deletes the entries after `after` in a record of its own, for a known bug.
     pub(super) fn delete(&mut self, after: Index, out: &mut Effects<Raft>) {
         self.replace(after, Vec::new(), out);
     }
 
     fn replace(&mut self, after: Index, entries: Vec<Entry>, out: &mut Effects<Raft>) {
-        assert!(after >= self.committed, "what is committed is never overwritten");
+        assert!(after >= self.committed, "committed entries are never overwritten");
         let token = self.persist(Record::Append { after, entries: entries.clone() }, out);
         self.write(token, after, entries);
         self.unsynced.push_back((token, self.log.last_index()));
@@ -294,8 +298,7 @@ impl State {
         if !self.has_bug(Mutant::ConfigurationNotRolledBack) {
             self.configurations.truncate_after(after);
         }
-        // An older record, durable or not, vouches for nothing that has been rewritten since
-        // (RAFT-P27).
+        // Older records, durable or not, do not make rewritten entries durable (RAFT-P27).
         if !self.has_bug(Mutant::StableNotClamped) {
             self.stable = self.stable.min(after);
         }
@@ -311,7 +314,7 @@ impl State {
             Payload::Membership(membership) => Some(membership.clone()),
             Payload::NoOp | Payload::Command(_) | Payload::Stripped => None,
         };
-        self.is_blind |= entry.payload == Payload::Stripped;
+        self.lacks_commands |= entry.payload == Payload::Stripped;
         let index = self.log.push(entry);
         // It takes effect at once, committed or not (dissertation 4.1).
         if let Some(membership) = membership {
@@ -319,25 +322,25 @@ impl State {
         }
     }
 
-    /// Returns the youngest durable record.
+    /// Returns the newest durable record.
     pub(super) fn durable(&self) -> Token {
         self.durable
     }
 
-    /// Returns the record that must be durable before a peer may hear of the present term, vote or
-    /// log.
+    /// Returns the record that must be durable before the current term, vote or log is sent to a
+    /// peer.
     pub(super) fn barrier(&self) -> Option<Token> {
         (self.persisting > self.durable).then_some(self.persisting)
     }
 
-    /// Returns the record that must be durable before a peer may hear of the present term.
+    /// Returns the record that must be durable before the current term is sent to a peer.
     pub(super) fn term_barrier(&self) -> Option<Token> {
         (self.vote_token > self.durable).then_some(self.vote_token)
     }
 
-    /// Notes that everything up to `upto` is durable, and gives up records that nothing needs.
+    /// Notes that all records up to `upto` are durable, and has unneeded records deleted.
     pub(super) fn on_persisted(&mut self, upto: Token, out: &mut Effects<Raft>) {
-        assert!(upto <= self.persisting, "only what was handed over can become durable");
+        assert!(upto <= self.persisting, "only written records can become durable");
         if upto <= self.durable {
             return;
         }
@@ -353,8 +356,8 @@ impl State {
         let replacement = self.retained.replacement().unwrap_or(self.vote_token);
         let forgets_log = self.has_bug(Mutant::CompactsLogWithVote);
         let needed = if forgets_log { self.vote_token } else { log.min(self.vote_token) };
-        // Older records go only when all that replace them are durable: a crash must not find
-        // neither.
+        // Older records are deleted only when all that replace them are durable. Otherwise a crash
+        // could lose both.
         let early = needed <= upto && self.has_bug(Mutant::CompactsBeforeDurable);
         if (replacement.max(self.vote_token) <= upto || early) && needed > self.compacted {
             self.compacted = needed;
@@ -364,14 +367,14 @@ impl State {
 
     // Commitment.
 
-    /// Moves the commit index to `index` and hands what lies between to the replica.
+    /// Moves the commit index to `index` and has the newly committed entries applied.
     pub(super) fn commit_to(
         &mut self,
         index: Index,
         mut ticket_of: impl FnMut(Index) -> Option<Ticket>,
         out: &mut Effects<Raft>,
     ) {
-        assert!(index <= self.log.last_index(), "only what is in the log is committed");
+        assert!(index <= self.log.last_index(), "only entries in the log can be committed");
         if index <= self.committed || self.snapshots.is_lost() {
             return;
         }
@@ -389,7 +392,7 @@ impl State {
             decided.push(Decided { index: at, command, ticket: ticket_of(at) });
         }
         self.committed = index;
-        // A witness has nothing to apply, and its replica stays as it is.
+        // A witness applies nothing.
         if !self.is_witness() {
             out.push(Effect::Apply(decided));
         }

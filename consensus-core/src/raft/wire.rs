@@ -1,4 +1,4 @@
-//! How messages between replicas are encoded; a tag never changes its meaning.
+//! The encoding of messages between replicas. A tag never changes its meaning.
 
 use bytes::Bytes;
 
@@ -68,7 +68,8 @@ impl Encode for Message {
                 put_u64(out, *round);
             }
             Self::HeartbeatReply { term, round, priority, promise } => {
-                // Who takes no part in leases is understood by versions that know of none.
+                // Without a promise, the message has the format that versions without leases
+                // understand.
                 out.push(if promise.is_some() { 17 } else { 7 });
                 put_u64(out, term.0);
                 put_u64(out, *round);

@@ -1,14 +1,14 @@
 //! Snapshots without a body, for witnesses (dissertation 11.7.2).
 //!
-//! Who stores no commands has no state to save. What it needs of a snapshot is a point of the log:
-//! index, term and membership. That stands in the record by which a log rests on a snapshot, so a
-//! witness lets its log go by that record alone, and has no files. To one that lacks entries which
-//! are gone, the leader sends such a point, as a manifest that names no chunks; of any other
-//! snapshot, too, the manifest is all that a witness takes.
+//! A witness stores no commands, so it has no state to save. Of a snapshot it needs only a point of
+//! the log: index, term and membership. The record that marks the start of the log contains this
+//! point. A witness therefore compacts its log with that record alone, and has no snapshot files.
+//! If a witness lacks compacted entries, the leader sends it such a point, as a manifest without
+//! chunks. Of any other snapshot, too, the witness uses only the manifest.
 //!
-//! That there is no state behind a point is told by the membership there: it says that the replica
-//! is a witness. So a witness lets go of nothing before that is committed, and a replica takes no
-//! snapshot without a body that does not say so.
+//! The membership at the point shows that no state belongs to it: it lists the replica as a
+//! witness. So a witness compacts nothing before its role is committed, and a replica accepts a
+//! snapshot without a body only if the membership in it lists the replica as a witness.
 
 use bytes::Bytes;
 
@@ -32,29 +32,29 @@ use crate::{
 };
 
 impl State {
-    /// Lets go of all that is committed, as a witness does.
-    pub(super) fn let_go_as_witness(&mut self, out: &mut Effects<Raft>) {
-        let hasty = self.has_bug(Mutant::WitnessLetsGoEarly);
-        let upto = if hasty { self.log.last_index() } else { self.committed };
+    /// Compacts all committed entries, as a witness does.
+    pub(super) fn compact_as_witness(&mut self, out: &mut Effects<Raft>) {
+        let too_early = self.has_bug(Mutant::WitnessLetsGoEarly);
+        let upto = if too_early { self.log.last_index() } else { self.committed };
         let Some(cut) = self.cut_at(upto) else { return };
         let is_marked =
             cut.membership.is_witness(self.id()) || self.has_bug(Mutant::PointNotMarked);
         if upto > self.snapshots.covered() && is_marked && !self.is_lost() {
-            self.snapshots.note_try(upto);
-            self.rest_on(cut, false, out);
-            // It never sends what it has to anybody.
+            self.snapshots.note_attempt(upto);
+            self.persist_log_start(cut, false, out);
+            // A witness never sends entries to other nodes, so it keeps none.
             self.compact_log(upto);
         }
     }
 
-    /// Tells whether nothing can be read here: a witness has no state, nor will have whoever is
-    /// about to become one. Who has not heard yet that it takes part may be one.
+    /// Tells whether this replica cannot serve reads: it is a witness, or is about to become one. A
+    /// node that does not know yet that it is a member may also be one.
     pub(super) fn has_no_state(&self) -> bool {
         let (membership, id) = (self.membership(), self.id());
         self.is_witness() || membership.is_witness(id) || !membership.is_member(id)
     }
 
-    /// Refuses reads, since there is no state: whoever asks turns to the leader.
+    /// Refuses reads, since there is no state. The client is sent to the leader.
     pub(super) fn refuse_reads(&self, reads: &[Read], out: &mut Effects<Raft>) {
         let leader = self.leader();
         for Read { ticket, .. } in reads {
@@ -63,25 +63,26 @@ impl State {
         }
     }
 
-    /// Returns the point of the log at `index`, unless that is gone.
+    /// Returns the point of the log at `index`, unless that was compacted.
     fn cut_at(&self, index: Index) -> Option<Cut> {
         let TermAt::Known(term) = self.log.term_at(index) else { return None };
         let membership = self.membership_at(index).clone();
         (index > Index::ZERO).then_some(Cut { index, term: term.0, membership })
     }
 
-    /// Begins to send a witness the point up to which all is committed.
+    /// Starts to send a witness the point of the log at the commit index.
     ///
-    /// The membership there says that it is one, or it would be sent a state.
-    pub(super) fn begin_bare(&self, progress: &mut Progress) {
+    /// The membership at that point lists it as a witness. Otherwise it would be sent a full
+    /// snapshot.
+    pub(super) fn begin_bodyless_snapshot(&self, progress: &mut Progress) {
         if let Some(cut) = self.cut_at(self.committed) {
-            progress.begin_bare(&Manifest::without_body(self.config.group(), cut));
+            progress.begin_bodyless_snapshot(&Manifest::without_body(self.config.group(), cut));
         }
     }
 
-    /// Takes a part of a snapshot as a witness does: the manifest says all that it needs to know.
-    /// False if it has to be kept, and the others with it.
-    pub(super) fn install_bare(
+    /// Handles a part of a snapshot as a witness does, which needs only the manifest. Returns false
+    /// if the part must be stored, like all other parts.
+    pub(super) fn install_as_witness(
         &mut self,
         leader: NodeId,
         (snapshot, part): (SnapshotId, u32),
@@ -96,21 +97,21 @@ impl State {
         let is_named = |it: &Manifest| it.group == group && it.id() == snapshot;
         let Some(manifest) = manifest.filter(is_named) else { return false };
         let is_marked = manifest.cut.membership.is_witness(self.id());
-        let is_credulous = !manifest.has_body() && self.has_bug(Mutant::BodyWithheld);
-        if !is_marked && !is_credulous {
-            // Who stores commands could not go on from a point alone.
+        let accepts_anyway = !manifest.has_body() && self.has_bug(Mutant::BodyWithheld);
+        if !is_marked && !accepts_anyway {
+            // A replica that stores commands cannot continue without a state.
             return !manifest.has_body();
         }
         let (index, term) = (manifest.cut.index, Term(manifest.cut.term));
         if index > self.snapshots.covered() {
             let holds = self.log.term_at(index) == TermAt::Known(term);
-            self.rest_on(manifest.cut.clone(), !holds, out);
+            self.persist_log_start(manifest.cut.clone(), !holds, out);
             match holds {
                 true => self.compact_log(index),
                 false => self.start_log(&manifest.cut, term),
             }
         }
-        self.snapshots.find();
+        self.snapshots.clear_lost();
         self.committed = self.committed.max(index);
         let result = SnapshotResult::Stored { snapshot, next: ALL_PARTS };
         self.reply(leader, Message::SnapshotReply { term: self.term, result }, out);

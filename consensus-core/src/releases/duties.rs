@@ -1,72 +1,76 @@
-//! What the host of a replica does about releases: which commands it refuses, when it raises the
-//! group's versions as the leader, and when it hands the lead over.
+//! What the host of a replica must do about releases: which commands it refuses, when it raises the
+//! group's versions as the leader, and when it transfers the leadership.
 
 use bytes::Bytes;
 
 use super::Releases;
 use crate::{
+    codec::Decode,
     members::NodeId,
     membership::Membership,
-    replica::{GroupCommand, Mutant, Opened, Replica},
+    replica::{EnvelopeRef, GroupCommand, Mutant, Replica},
     state_machine::StateMachine,
+    transaction::Call,
 };
 
-/// Why a leader does not put an entry into the log.
+/// The reason why a leader does not put an entry into the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAdmitted {
-    /// Its replica applies nothing more: another member is to lead.
-    #[error("this replica applies nothing more")]
+    /// The leader's replica has stopped applying entries, so another member must lead.
+    #[error("this replica has stopped applying entries; another member must lead")]
     Stopped,
     /// Some replica could not apply the command.
     #[error("{0}")]
     Unreadable(String),
 }
 
-/// What a leader is to do.
+/// An action that is due for a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Duty {
     /// Put this command into the log, in its own session.
     Raise(GroupCommand),
-    /// Let this member lead.
+    /// Transfer the leadership to this member.
     HandOver(NodeId),
 }
 
 impl Releases {
-    /// Looks whether the group takes a user's command. The node that a caller asks does so before
-    /// it sends the command anywhere: a leader of the first release does not.
+    /// Checks whether the group accepts a user's command. The node that a caller asks must do this
+    /// before it sends the command anywhere, since a leader of the first release does not check it.
     ///
     /// # Errors
-    /// Why it does not, in words.
+    /// The reason for the refusal, in words.
     pub fn accept<S: StateMachine>(
         &self,
         replica: &Replica<S>,
         membership: impl FnOnce() -> Membership,
         command: &[u8],
     ) -> Result<(), String> {
-        if GroupCommand::is_encoded_in(command) || replica.bugs().has(Mutant::ProposedUnchecked) {
+        if replica.bugs().has(Mutant::ProposedUnchecked) {
             return Ok(());
         }
-        replica.check_version(command)?;
+        check_each(command, |command| replica.check_version(command))?;
         if !self.has_disputes() {
             return Ok(());
         }
-        self.check(command, storing(&membership())).map_err(|unknown| unknown.to_string())
+        let membership = membership();
+        let known = |command: &[u8]| self.check(command, members_with_commands(&membership));
+        check_each(command, known).map_err(|unknown| unknown.to_string())
     }
 
-    /// Tells whether an entry may be sent to the leader: one of the first release puts whatever it
-    /// is sent into its log, and would pass over what it cannot read.
+    /// Tells whether an entry may be sent to the leader. A leader of the first release puts every
+    /// entry into its log, and would pass over an entry that it cannot read.
     ///
-    /// It is asked each time that a command is sent, since another node may lead by then, and the
-    /// membership that the command was accepted for may never have been committed.
+    /// Call this each time that a command is sent. Another node may lead by then, and the
+    /// membership for which the command was accepted may never have been committed.
     pub fn may_send(&self, leader: NodeId, entry: &Bytes) -> bool {
         if !self.has_disputes() {
             return true;
         }
-        let command = Opened::command(entry);
-        command.is_none_or(|command| self.check(&command, std::iter::once(leader)).is_ok())
+        let Some(command) = EnvelopeRef::command(entry) else { return true };
+        check_each(&command, |command| self.check(command, std::iter::once(leader))).is_ok()
     }
 
-    /// Looks whether the leader, which is this node, may put an entry into the log: all replicas
+    /// Checks whether the leader, which is this node, may put an entry into the log. All replicas
     /// must be able to apply it. Returns the user's command, for [`Replica::apply_read`].
     ///
     /// # Errors
@@ -83,9 +87,10 @@ impl Releases {
             return Err(NotAdmitted::Stopped);
         }
         if let Some(GroupCommand::Raise { to, .. }) = group_command {
-            let permitted = self.permits(to, here, replica.versions(), storing(&membership()));
+            let permitted =
+                self.permits(to, here, replica.versions(), members_with_commands(&membership()));
             if !permitted && !replica.bugs().has(Mutant::RaisedTooEarly) {
-                let reason = "not all members run a release that knows the versions";
+                let reason = "not all members run a release that supports these versions";
                 return Err(NotAdmitted::Unreadable(reason.to_owned()));
             }
             return replica.check(entry).map_err(NotAdmitted::Unreadable);
@@ -95,15 +100,15 @@ impl Releases {
         }
         let read = replica.check(entry).map_err(NotAdmitted::Unreadable)?;
         if self.has_disputes()
-            && let Some(command) = Opened::command(entry)
+            && let Some(command) = EnvelopeRef::command(entry)
         {
             self.accept(replica, membership, &command).map_err(NotAdmitted::Unreadable)?;
         }
         Ok(read)
     }
 
-    /// Returns what the leader, which is this node, is to do now. Other members can lead if they
-    /// are `reached`.
+    /// Returns the action that is due for the leader, which is this node. The leadership is only
+    /// transferred to members that are `reached`.
     pub fn duty<S: StateMachine>(
         &self,
         replica: &Replica<S>,
@@ -115,12 +120,30 @@ impl Releases {
             return self.successor(here, voters, is_reached).map(Duty::HandOver);
         }
         let is_early = replica.bugs().has(Mutant::RaisedTooEarly);
-        let members = storing(membership).filter(|member| !is_early || *member == here);
+        let members =
+            members_with_commands(membership).filter(|member| !is_early || *member == here);
         self.raise(here, replica.versions(), members).map(Duty::Raise)
     }
 }
 
+/// Checks a user's command, or each command of a transaction. Other commands of the framework need
+/// no check.
+fn check_each<E>(command: &[u8], mut check: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    if !GroupCommand::is_encoded_in(command) {
+        return check(command);
+    }
+    let Ok(GroupCommand::Transaction(transaction)) =
+        GroupCommand::decode_all(Bytes::copy_from_slice(command))
+    else {
+        return Ok(());
+    };
+    transaction.calls().iter().try_for_each(|call| match call {
+        Call::Command(command) => check(command),
+        Call::Query(_) => Ok(()),
+    })
+}
+
 /// Returns the members that store commands.
-fn storing(membership: &Membership) -> impl Iterator<Item = NodeId> + '_ {
+fn members_with_commands(membership: &Membership) -> impl Iterator<Item = NodeId> + '_ {
     membership.members().filter(|member| !membership.is_witness(*member))
 }

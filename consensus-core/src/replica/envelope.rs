@@ -1,5 +1,5 @@
-//! What an entry of the log carries around a command: when it was born, and under which identity it
-//! applies once.
+//! The envelope of a command in the log: the time when the command was created, and the identity by
+//! which it is applied only once.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::{
     time::WallTime,
 };
 
-/// How long before it is proposed a command may have been born, for the time in the log.
+/// The maximum age of a command when it is proposed. The leader replaces an earlier time with the
+/// current one.
 pub const STAMP_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// A client's session: the index of the entry that opened it.
@@ -28,17 +29,17 @@ impl From<Index> for SessionId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// A command as it stands in the log, encoded once where it was born.
+/// A command as it is stored in the log. It is encoded once, where it is created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// When the command was born, by the clocks of the voters: see
+    /// The time when the command was created, by the clocks of the voters: see
     /// [`VoterClocks`](super::VoterClocks).
     pub at: WallTime,
     /// The identity and the command.
     pub body: Body,
 }
 
-/// The identity under which a command applies once, and the command.
+/// A command with the identity by which it is applied only once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
     /// Opens a session; the reply is its id in eight bytes, little-endian.
@@ -49,16 +50,17 @@ pub enum Body {
         session: SessionId,
         /// The request.
         request: RequestId,
-        /// The oldest request that the client has no answer to; replies below may be dropped.
+        /// The oldest request for which the client has no reply yet. Replies to earlier requests
+        /// may be dropped.
         low: RequestId,
         /// The command in named MessagePack.
         command: Bytes,
     },
-    /// A command under an idempotency key.
+    /// A command with an idempotency key.
     Keyed {
         /// The key, at most [`KEY_BYTES_MAX`](super::KEY_BYTES_MAX) bytes.
         key: Bytes,
-        /// A hash of the command: the key stands for this body only.
+        /// A hash of the command: the key is valid for this command only.
         digest: u128,
         /// The command in named MessagePack.
         command: Bytes,
@@ -73,9 +75,9 @@ impl Envelope {
 
     /// Returns an encoded envelope whose time is `latest`, or up to [`STAMP_AGE_MAX`] earlier.
     ///
-    /// A leader does this to whatever it proposes: a client or node whose clock is wrong dates
-    /// nothing in the log, neither ahead nor so that time stands still. Most envelopes stay as they
-    /// are.
+    /// The leader does this with every envelope that it proposes. So a client or node with a wrong
+    /// clock can neither put a future time into the log nor keep the time in the log from
+    /// advancing. Most envelopes are returned unchanged.
     pub fn stamped(encoded: Bytes, latest: WallTime) -> Bytes {
         let earliest = latest.0.saturating_sub(STAMP_AGE_MAX.as_millis() as u64);
         Self::within(encoded, WallTime(earliest), latest)
@@ -96,46 +98,46 @@ impl Envelope {
 }
 
 impl Envelope {
-    fn opened(&self) -> Opened<'_> {
+    fn borrowed(&self) -> EnvelopeRef<'_> {
         let body = match &self.body {
-            Body::Open => OpenedBody::Open,
+            Body::Open => BodyRef::Open,
             Body::InSession { session, request, low, command } => {
-                OpenedBody::InSession { session: *session, request: *request, low: *low, command }
+                BodyRef::InSession { session: *session, request: *request, low: *low, command }
             }
             Body::Keyed { key, digest, command } => {
-                OpenedBody::Keyed { key, digest: *digest, command }
+                BodyRef::Keyed { key, digest: *digest, command }
             }
         };
-        Opened { at: self.at, body }
+        EnvelopeRef { at: self.at, body }
     }
 }
 
 impl Encode for Envelope {
     fn size_hint(&self) -> usize {
-        self.opened().size_hint()
+        self.borrowed().size_hint()
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        self.opened().encode(out);
+        self.borrowed().encode(out);
     }
 }
 
-impl Encode for Opened<'_> {
+impl Encode for EnvelopeRef<'_> {
     fn size_hint(&self) -> usize {
         match self.body {
-            OpenedBody::Open => 9,
-            OpenedBody::InSession { command, .. } => 33 + command.len(),
-            OpenedBody::Keyed { key, command, .. } => 29 + key.len() + command.len(),
+            BodyRef::Open => 9,
+            BodyRef::InSession { command, .. } => 33 + command.len(),
+            BodyRef::Keyed { key, command, .. } => 29 + key.len() + command.len(),
         }
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
         match self.body {
-            OpenedBody::Open => {
+            BodyRef::Open => {
                 out.push(1);
                 put_u64(out, self.at.0);
             }
-            OpenedBody::InSession { session, request, low, command } => {
+            BodyRef::InSession { session, request, low, command } => {
                 out.push(2);
                 put_u64(out, self.at.0);
                 put_u64(out, session.0);
@@ -143,7 +145,7 @@ impl Encode for Opened<'_> {
                 put_u64(out, low.0);
                 out.extend_from_slice(command);
             }
-            OpenedBody::Keyed { key, digest, command } => {
+            BodyRef::Keyed { key, digest, command } => {
                 out.push(3);
                 put_u64(out, self.at.0);
                 put_bytes(out, key);
@@ -154,22 +156,22 @@ impl Encode for Opened<'_> {
     }
 }
 
-/// An [`Envelope`] in place: somebody else keeps the bytes, the log or a caller.
+/// An [`Envelope`] that borrows its bytes from the log or from a caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Opened<'a> {
+pub(crate) struct EnvelopeRef<'a> {
     pub(crate) at: WallTime,
-    pub(crate) body: OpenedBody<'a>,
+    pub(crate) body: BodyRef<'a>,
 }
 
-/// What [`Body`] is, in place.
+/// A [`Body`] that borrows its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OpenedBody<'a> {
+pub(crate) enum BodyRef<'a> {
     Open,
     InSession { session: SessionId, request: RequestId, low: RequestId, command: &'a [u8] },
     Keyed { key: &'a [u8], digest: u128, command: &'a [u8] },
 }
 
-impl<'a> OpenedBody<'a> {
+impl<'a> BodyRef<'a> {
     /// Returns the command, if there is one.
     pub(crate) fn command(&self) -> Option<&'a [u8]> {
         match self {
@@ -179,24 +181,24 @@ impl<'a> OpenedBody<'a> {
     }
 }
 
-impl Opened<'_> {
-    /// Returns the command of an envelope, if it has one, as a slice of it.
+impl EnvelopeRef<'_> {
+    /// Returns the command of an encoded envelope as a slice of it, if it has one.
     pub(crate) fn command(envelope: &Bytes) -> Option<Bytes> {
-        let command = Opened::read(envelope).ok()?.body.command()?;
+        let command = EnvelopeRef::read(envelope).ok()?.body.command()?;
         Some(envelope.slice_ref(command))
     }
 }
 
-impl<'a> Opened<'a> {
-    /// Reads an envelope, which fills `envelope` to its end.
+impl<'a> EnvelopeRef<'a> {
+    /// Reads an envelope that must fill `envelope` to its end.
     ///
     /// # Errors
-    /// [`DecodeError`] when the bytes are none.
+    /// [`DecodeError`] when the bytes are not an envelope.
     pub(super) fn read(envelope: &'a [u8]) -> Result<Self, DecodeError> {
         let (tag, rest) = envelope.split_first().ok_or(DecodeError::Truncated)?;
         let (at, rest) = number(rest)?;
         let body = match tag {
-            1 if rest.is_empty() => OpenedBody::Open,
+            1 if rest.is_empty() => BodyRef::Open,
             1 => return Err(DecodeError::Trailing),
             2 => {
                 let (session, rest) = number(rest)?;
@@ -204,14 +206,14 @@ impl<'a> Opened<'a> {
                 let (low, command) = number(rest)?;
                 let (session, request, low) =
                     (SessionId(session), RequestId(request), RequestId(low));
-                OpenedBody::InSession { session, request, low, command }
+                BodyRef::InSession { session, request, low, command }
             }
             3 => {
                 let (length, rest) = chunk(rest)?;
                 let key = rest.split_at_checked(u32::from_le_bytes(length) as usize);
                 let (key, rest) = key.ok_or(DecodeError::Truncated)?;
                 let (digest, command) = chunk(rest)?;
-                OpenedBody::Keyed { key, digest: u128::from_le_bytes(digest), command }
+                BodyRef::Keyed { key, digest: u128::from_le_bytes(digest), command }
             }
             tag => return Err(DecodeError::UnknownTag { what: "envelope", tag: *tag }),
         };
@@ -229,16 +231,16 @@ fn chunk<const LENGTH: usize>(input: &[u8]) -> Result<([u8; LENGTH], &[u8]), Dec
 }
 
 impl Decode for Envelope {
-    /// Reads an envelope, which fills `input` to its end.
+    /// Reads an envelope that must fill `input` to its end.
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
         let all = std::mem::take(input);
-        let Opened { at, body } = Opened::read(&all)?;
+        let EnvelopeRef { at, body } = EnvelopeRef::read(&all)?;
         let body = match body {
-            OpenedBody::Open => Body::Open,
-            OpenedBody::InSession { session, request, low, command } => {
+            BodyRef::Open => Body::Open,
+            BodyRef::InSession { session, request, low, command } => {
                 Body::InSession { session, request, low, command: all.slice_ref(command) }
             }
-            OpenedBody::Keyed { key, digest, command } => {
+            BodyRef::Keyed { key, digest, command } => {
                 Body::Keyed { key: all.slice_ref(key), digest, command: all.slice_ref(command) }
             }
         };
@@ -250,9 +252,9 @@ impl Decode for Envelope {
 mod tests {
     use super::*;
 
-    // Goal: what is proposed has the leader's time, or was born shortly before.
+    // Goal: the leader replaces a time that is later than its own, or more than a second earlier.
     #[test]
-    fn leader_dates_what_others_dated_wrongly() {
+    fn leader_corrects_wrong_times() {
         let stamped = |at| {
             let envelope = Envelope { at: WallTime(at), body: Body::Open }.encoded();
             let stamped = Envelope::stamped(envelope.into(), WallTime(9_000));
@@ -263,9 +265,9 @@ mod tests {
         assert_eq!(Envelope::stamped(Bytes::from_static(b"short"), WallTime(1)), "short");
     }
 
-    // Goal: what is read in place is what is decoded, and no beginning of it is taken for it.
+    // Goal: borrowed and decoded envelopes are equal, and a truncated envelope is refused.
     #[test]
-    fn envelopes_are_read_in_place() {
+    fn borrowed_and_decoded_envelopes_are_equal() {
         let (session, request, low) = (SessionId(7), RequestId(300), RequestId(298));
         let (key, command) = (Bytes::from_static(b"key"), Bytes::from_static(b"command"));
         let digest = u128::MAX / 3;
@@ -278,16 +280,16 @@ mod tests {
             let encoded = envelope.encoded();
             let command_bytes = if envelope.body == Body::Open { 0 } else { 7 };
             assert_eq!(encoded.len(), envelope.size_hint());
-            assert_eq!(Opened::read(&encoded), Ok(envelope.opened()));
+            assert_eq!(EnvelopeRef::read(&encoded), Ok(envelope.borrowed()));
             assert_eq!(Envelope::decode_all(encoded.clone().into()), Ok(envelope.clone()));
             for length in 0..encoded.len() {
-                let opened = Opened::read(&encoded[..length]);
+                let borrowed = EnvelopeRef::read(&encoded[..length]);
                 let decoded = Envelope::decode_all(Bytes::copy_from_slice(&encoded[..length]));
-                assert_eq!(opened, decoded.as_ref().map(Envelope::opened).map_err(|it| *it));
-                // Only the command may end early: nothing says how long it is.
-                assert_eq!(opened.is_ok(), length >= encoded.len() - command_bytes, "{length}");
+                assert_eq!(borrowed, decoded.as_ref().map(Envelope::borrowed).map_err(|it| *it));
+                // A truncated command is not detected here, because its length is not encoded.
+                assert_eq!(borrowed.is_ok(), length >= encoded.len() - command_bytes, "{length}");
             }
         }
-        assert!(matches!(Opened::read(&[9; 40]), Err(DecodeError::UnknownTag { tag: 9, .. })));
+        assert!(matches!(EnvelopeRef::read(&[9; 40]), Err(DecodeError::UnknownTag { tag: 9, .. })));
     }
 }

@@ -1,7 +1,8 @@
-//! Commands of the framework itself, which stand in the log among users'.
+//! Commands of the framework itself, which are stored in the log between those of users.
 //!
-//! They travel as users' commands do: in a session, once, answered when they are applied. Their
-//! first byte is one that MessagePack never uses, so that no user's command is taken for one.
+//! They are handled like users' commands: they belong to a session, apply once, and are answered
+//! when they are applied. Their first byte never occurs in MessagePack, so that a user's command is
+//! never mistaken for one.
 
 use bytes::Bytes;
 
@@ -11,52 +12,55 @@ use crate::{
         take_u64,
     },
     log::Index,
-    replica::{Opened, Versions},
+    replica::{EnvelopeRef, Versions},
     time::WallTime,
+    transaction::TransactionCommand,
 };
 
 /// The first byte of an encoded [`GroupCommand`].
-const MARK: u8 = 0xc1;
+pub(super) const MARK: u8 = 0xc1;
 
-/// The most fields that [`GroupCommand::Raise`] names; no struct has so many.
+/// The maximum number of fields in [`GroupCommand::Raise`]; no struct has so many.
 const FIELDS_MAX: usize = 1 << 16;
 
 /// A command of the framework itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GroupCommand {
-    /// All replicas go by these versions from now on.
+    /// All replicas use these versions from this entry on.
     Raise {
-        /// The versions; a lower one than the present changes nothing.
+        /// The versions. A version below the current one changes nothing.
         to: Versions,
-        /// The fields that the state has in that version of the program. Those that a later program
-        /// adds keep their defaults until it is the group's.
+        /// The fields of the state in that version of the program. Fields that a later program adds
+        /// keep their defaults until the group uses that later version.
         fields: Vec<String>,
     },
-    /// All replicas pass over the entry at this index, which none of them can read.
+    /// All replicas skip the entry at this index, which none of them can read.
     PassOver {
         /// The index.
         index: Index,
     },
-    /// Time in the log goes forward, and what the group keeps grows no older by that: clocks by
-    /// which it went had been behind, and were set right.
+    /// Advances the time in the log without making keys and sessions older. It is used when clocks
+    /// that were behind have been corrected.
     Advance {
-        /// The time; one that is past changes nothing.
+        /// The new time. A time in the past changes nothing.
         to: WallTime,
     },
+    /// An entry of a transaction.
+    Transaction(TransactionCommand),
 }
 
 impl GroupCommand {
-    /// Returns the command of the framework itself that an entry of the log carries, if it does.
+    /// Returns the framework's command in an entry of the log, if the entry has one.
     pub fn in_entry(entry: &[u8]) -> Option<Self> {
-        let command = Opened::read(entry).ok()?.body.command()?;
+        let command = EnvelopeRef::read(entry).ok()?.body.command()?;
         if !Self::is_encoded_in(command) {
             return None;
         }
         Self::decode_all(Bytes::copy_from_slice(command)).ok()
     }
 
-    /// Tells whether an encoded command is one of the framework itself.
+    /// Returns whether an encoded command is one of the framework itself.
     pub fn is_encoded_in(command: &[u8]) -> bool {
         command.first() == Some(&MARK)
     }
@@ -80,6 +84,10 @@ impl Encode for GroupCommand {
                 out.push(3);
                 put_u64(out, to.0);
             }
+            Self::Transaction(command) => {
+                out.push(4);
+                command.encode(out);
+            }
         }
     }
 }
@@ -96,18 +104,19 @@ impl Decode for GroupCommand {
             }
             2 => Ok(Self::PassOver { index: Index(take_u64(input)?) }),
             3 => Ok(Self::Advance { to: WallTime(take_u64(input)?) }),
+            4 => TransactionCommand::decode(input).map(Self::Transaction),
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }
 }
 
-/// Appends names of fields.
+/// Appends the names of fields.
 pub(super) fn put_fields(out: &mut Vec<u8>, fields: &[String]) {
     put_u32(out, fields.len() as u32);
     fields.iter().for_each(|field| put_bytes(out, field.as_bytes()));
 }
 
-/// Reads names of fields.
+/// Reads the names of fields.
 pub(super) fn take_fields(input: &mut Bytes) -> Result<Vec<String>, DecodeError> {
     let count = take_u32(input)? as usize;
     if count > FIELDS_MAX {

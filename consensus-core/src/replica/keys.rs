@@ -1,9 +1,9 @@
-//! Idempotency keys: a repeated request of a client without a session applies once.
+//! Idempotency keys: a repeated request of a client without a session is applied only once.
 //!
-//! The key stands for one body. It is kept, with the reply, for a day by the time in the log; a
-//! client that repeats it later than that may apply it again, which is what HTTP's Idempotency-Key
-//! promises. Replies are kept up to a number of bytes in all; beyond, the oldest long ones go, and
-//! their keys stay.
+//! A key is valid for one command. It is kept for a day, by the time in the log, together with the
+//! reply. If a client repeats the request later than that, it may be applied again; this is what
+//! HTTP's Idempotency-Key promises. The total length of long replies is limited: beyond the limit
+//! the oldest long replies are dropped, but their keys are kept.
 
 use std::{
     borrow::Cow,
@@ -16,11 +16,11 @@ use bytes::Bytes;
 use super::{
     Rejection, Reply,
     mutant::Mutant,
-    saved::{put_all, put_reply, take_all, take_reply},
+    saved::{put_reply, take_reply},
 };
 use crate::{
-    codec::{DecodeError, put_bytes, put_u64, take_bytes, take_u64},
-    mutants::Bugs,
+    codec::{DecodeError, put_all, put_bytes, put_u64, take_all, take_bytes, take_u64, take_u128},
+    mutation::Bugs,
     time::WallTime,
 };
 
@@ -30,64 +30,68 @@ pub const KEY_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 255;
 
-/// How many keys a group keeps, unless its leader's settings say otherwise. Beyond, new ones are
-/// refused; in a group with members of the first release, the oldest is forgotten.
+/// The default maximum number of keys in a group; the leader's settings may change it. When it is
+/// reached, commands with new keys are refused. In a group with members of the first release, the
+/// oldest key is removed instead.
 pub const KEYS_MAX: usize = 1 << 20;
 
-/// A reply of up to so many bytes is kept as long as its key.
+/// The maximum length of a short reply, which is kept as long as its key.
 pub const SHORT_REPLY_BYTES: usize = 128;
 
-/// How many bytes of longer replies a group keeps; beyond, the oldest ones go.
+/// The maximum total length of the longer replies that a group keeps; beyond it, the oldest ones
+/// are dropped.
 pub const LONG_REPLIES_BYTES_MAX: usize = 32 << 20;
 
 /// The keys of a group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
     table: BTreeMap<Bytes, (u128, Reply)>,
-    /// The keys from the oldest on, since time in the log never goes back.
+    /// The keys with their times, oldest first. New keys are appended, since time in the log never
+    /// goes back.
     by_age: VecDeque<(WallTime, Bytes)>,
-    /// How many bytes the long replies take.
+    /// The total length of the long replies.
     long_bytes: usize,
-    /// How many of the oldest keys have no long reply any more.
-    stripped: usize,
+    /// The number of keys, from the oldest on, whose long replies were dropped.
+    dropped_replies: usize,
     pub(super) bugs: Bugs<Mutant>,
 }
 
 impl Keys {
-    /// Forgets the keys whose day is over.
+    /// Removes the keys that are older than a day.
     pub(super) fn expire(&mut self, now: WallTime) {
         while self.by_age.front().is_some_and(|(at, _)| now.since(*at) > KEY_LIFETIME) {
-            self.forget_oldest();
+            self.remove_oldest();
         }
     }
 
-    fn forget_oldest(&mut self) {
+    fn remove_oldest(&mut self) {
         let Some((_, key)) = self.by_age.pop_front() else { return };
-        self.stripped = self.stripped.saturating_sub(1);
+        self.dropped_replies = self.dropped_replies.saturating_sub(1);
         let known = self.table.remove(&key);
         self.long_bytes -= known.map_or(0, |(_, reply)| long_bytes(&reply));
     }
 
-    /// Lets all keys be younger by so many milliseconds.
-    pub(super) fn postpone(&mut self, milliseconds: u64) {
+    /// Makes all keys younger by `milliseconds`.
+    pub(super) fn extend_lifetime(&mut self, milliseconds: u64) {
         let ages = self.by_age.iter_mut();
         ages.for_each(|(at, _)| at.0 = at.0.saturating_add(milliseconds));
     }
 
-    /// Returns how many there are.
+    /// Returns the number of keys.
     pub(super) fn len(&self) -> usize {
         self.by_age.len()
     }
 
-    /// Returns what a known key answers to a body with this digest; `None` for a new key.
-    pub(super) fn recall(&self, key: &[u8], digest: u128) -> Option<Reply> {
+    /// Returns the reply for a known key and a command with this digest; `None` for a new key.
+    pub(super) fn find_reply(&self, key: &[u8], digest: u128) -> Option<Reply> {
         let (known, reply) = self.table.get(key)?;
         let same = *known == digest || self.bugs.has(Mutant::KeyAnswersAnotherBody);
         Some(if same { reply.clone() } else { Err(Rejection::KeyReused) })
     }
 
-    /// Tells whether a key is new, and `limit` others will not have expired by `now`.
-    pub(super) fn lack_room(&self, key: &[u8], limit: usize, now: WallTime) -> bool {
+    /// Returns whether a key is new and there is no room for it: at least `limit` other keys will
+    /// not have expired by `now`.
+    pub(super) fn is_full_for(&self, key: &[u8], limit: usize, now: WallTime) -> bool {
         if self.by_age.len() < limit || self.table.contains_key(key) {
             return false;
         }
@@ -95,16 +99,16 @@ impl Keys {
         self.by_age.len() - expired >= limit
     }
 
-    /// Keeps the reply of a new key, and drops the oldest long replies where there are too many.
+    /// Keeps the reply of a new key, and drops the oldest long replies beyond the limit.
     pub(super) fn remember(&mut self, key: &[u8], digest: u128, reply: Reply, now: WallTime) {
         self.insert(key, digest, reply, now);
         while self.long_bytes > LONG_REPLIES_BYTES_MAX {
-            let Some((_, oldest)) = self.by_age.get(self.stripped) else { return };
+            let Some((_, oldest)) = self.by_age.get(self.dropped_replies) else { return };
             if self.bugs.has(Mutant::KeyGoesWithReply) {
-                self.forget_oldest();
+                self.remove_oldest();
                 continue;
             }
-            self.stripped += 1;
+            self.dropped_replies += 1;
             let Some((_, reply)) = self.table.get_mut(oldest) else { continue };
             let bytes = long_bytes(reply);
             if bytes > 0 {
@@ -114,9 +118,20 @@ impl Keys {
         }
     }
 
-    /// Keeps the reply of a new key as the first release does: the oldest key goes where there are
-    /// too many.
-    pub(super) fn remember_as_first(
+    /// Removes a key.
+    pub(super) fn forget(&mut self, key: &[u8]) {
+        let Some((_, reply)) = self.table.remove(key) else { return };
+        self.long_bytes -= long_bytes(&reply);
+        // It is one of the latest keys.
+        if let Some(place) = self.by_age.iter().rposition(|(_, known)| known == key) {
+            self.by_age.remove(place);
+            self.dropped_replies -= usize::from(place < self.dropped_replies);
+        }
+    }
+
+    /// Keeps the reply of a new key as the first release does: at the limit, the oldest key is
+    /// removed.
+    pub(super) fn remember_in_first_release(
         &mut self,
         key: &[u8],
         digest: u128,
@@ -124,20 +139,20 @@ impl Keys {
         now: WallTime,
     ) {
         if self.table.len() >= KEYS_MAX {
-            self.forget_oldest();
+            self.remove_oldest();
         }
         self.insert(key, digest, reply, now);
     }
 
     fn insert(&mut self, key: &[u8], digest: u128, reply: Reply, now: WallTime) {
-        // A key must not hold the whole log record that it came in.
+        // The key is copied, so that it does not keep the whole log record in memory.
         let key = Bytes::copy_from_slice(key);
         self.long_bytes += long_bytes(&reply);
         self.by_age.push_back((now, key.clone()));
         self.table.insert(key, (digest, reply));
     }
 
-    /// Lets each key that was written in quotes be what is within them, unless that is a key too.
+    /// Replaces each key in quotes with the same key without quotes, unless that one exists too.
     pub(super) fn unquote(&mut self) {
         for (_, key) in &mut self.by_age {
             let Cow::Owned(plain) = unquoted(key) else { continue };
@@ -151,7 +166,7 @@ impl Keys {
         }
     }
 
-    /// Appends all keys from the oldest on, for a snapshot.
+    /// Appends all keys, oldest first, for a snapshot.
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         let known = |(at, key)| Some((at, key, self.table.get(key)?));
         let keys: Vec<_> =
@@ -168,21 +183,20 @@ impl Keys {
     pub(super) fn take(&mut self, input: &mut Bytes) -> Result<(), DecodeError> {
         take_all(input, |input| {
             let (at, key) = (WallTime(take_u64(input)?), take_bytes(input)?);
-            let digest = u128::from(take_u64(input)?) | u128::from(take_u64(input)?) << 64;
-            self.insert(&key, digest, take_reply(input)?, at);
+            self.insert(&key, take_u128(input)?, take_reply(input)?, at);
             Ok(())
         })
     }
 }
 
-/// Returns how many bytes a reply takes if it is a long one.
+/// Returns the length of a long reply, and 0 for a short one.
 fn long_bytes(reply: &Reply) -> usize {
     let bytes = reply.as_ref().map_or(0, Bytes::len);
     if bytes > SHORT_REPLY_BYTES { bytes } else { 0 }
 }
 
-/// Returns what is within the quotes of a key that is written as a string of an HTTP header
-/// (RFC 9651, section 3.3.3), and any other key as it is.
+/// Returns the content of a key that is written as a quoted string of an HTTP header (RFC 9651,
+/// section 3.3.3), and any other key unchanged.
 pub(super) fn unquoted(key: &[u8]) -> Cow<'_, [u8]> {
     let [b'"', quoted @ .., b'"'] = key else { return Cow::Borrowed(key) };
     let (mut plain, mut rest) = (Vec::with_capacity(quoted.len()), quoted.iter());
@@ -203,25 +217,25 @@ pub(super) fn unquoted(key: &[u8]) -> Cow<'_, [u8]> {
 mod tests {
     use super::*;
 
-    // Goal: a key answers its own body with the first reply, refuses another, and is free again
-    // after a day.
+    // Goal: a key returns the first reply for the same command, refuses another command, and can be
+    // used again after a day.
     #[test]
-    fn key_stands_for_one_body_for_a_day() {
+    fn key_is_valid_for_one_command_for_a_day() {
         let (key, morning) = (Bytes::from_static(b"k"), WallTime(1_000));
         let mut keys = Keys::default();
-        assert_eq!(keys.recall(&key, 1), None);
+        assert_eq!(keys.find_reply(&key, 1), None);
         keys.remember(&key, 1, Ok(Bytes::from_static(b"r")), morning);
         keys.expire(morning);
-        assert_eq!(keys.recall(&key, 1), Some(Ok(Bytes::from_static(b"r"))));
-        assert_eq!(keys.recall(&key, 2), Some(Err(Rejection::KeyReused)));
+        assert_eq!(keys.find_reply(&key, 1), Some(Ok(Bytes::from_static(b"r"))));
+        assert_eq!(keys.find_reply(&key, 2), Some(Err(Rejection::KeyReused)));
         keys.expire(WallTime(morning.0 + KEY_LIFETIME.as_millis() as u64 + 1));
-        assert_eq!(keys.recall(&key, 2), None);
+        assert_eq!(keys.find_reply(&key, 2), None);
     }
 
-    // Goal: a key in quotes is the same as without them, as headers have it; what is no such string
-    // stays as it is.
+    // Goal: a key in quotes, as in HTTP headers, equals the same key without quotes. A key that is
+    // not a valid quoted string stays unchanged.
     #[test]
-    fn quotes_of_a_key_are_taken_off() {
+    fn quotes_of_a_key_are_removed() {
         for (written, key) in [
             (r#""abc""#, "abc"),
             ("abc", "abc"),
@@ -240,14 +254,14 @@ mod tests {
         }
         keys.unquote();
         for (digest, key) in [(1, "a"), (2, r#""b""#), (3, "b")] {
-            assert!(matches!(keys.recall(key.as_bytes(), digest), Some(Ok(_))), "{key}");
+            assert!(matches!(keys.find_reply(key.as_bytes(), digest), Some(Ok(_))), "{key}");
         }
         keys.expire(WallTime(2 + KEY_LIFETIME.as_millis() as u64));
         assert!(keys.table.is_empty(), "{:?}", keys.table);
     }
 
-    // Goal: a new key is refused where there are as many as there may be, a known one is not, and
-    // there is room again when some have expired, though nothing was applied since.
+    // Goal: at the limit, a new key is refused and a known one is not. There is room again when
+    // keys have expired, even if nothing was applied since.
     #[test]
     fn new_key_is_refused_at_the_limit() {
         let mut keys = Keys::default();
@@ -255,10 +269,10 @@ mod tests {
         for (at, key) in [(1, b"a"), (2, b"b")] {
             keys.remember(key, 1, Err(Rejection::Panicked), WallTime(at));
         }
-        assert!(keys.lack_room(b"c", 2, WallTime(2)));
-        assert!(!keys.lack_room(b"c", 3, WallTime(2)));
-        assert!(!keys.lack_room(b"b", 2, WallTime(2)));
-        assert!(keys.lack_room(b"c", 2, WallTime(1 + day)));
-        assert!(!keys.lack_room(b"c", 2, WallTime(2 + day)));
+        assert!(keys.is_full_for(b"c", 2, WallTime(2)));
+        assert!(!keys.is_full_for(b"c", 3, WallTime(2)));
+        assert!(!keys.is_full_for(b"b", 2, WallTime(2)));
+        assert!(keys.is_full_for(b"c", 2, WallTime(1 + day)));
+        assert!(!keys.is_full_for(b"c", 2, WallTime(2 + day)));
     }
 }

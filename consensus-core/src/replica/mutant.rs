@@ -1,78 +1,82 @@
-//! Known bugs of what applies commands.
+//! Known bugs of the code that applies commands.
 
-crate::mutants::mutants! {
-    pinned by test, "the test in `replica.rs`";
+crate::mutation::mutants! {
+    // Simulations have short replies only, and short replies are never dropped.
+    pinned by test, "the test in `replica.rs`",
+        seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply;
 
-    /// Time in the log follows the clock of whoever stamped the entry, back as well.
+    /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
         "time in the log never goes back";
-    /// Only the replica that took a request keeps and consults its session.
-    SessionsNotReplicated = "sessions-not-replicated", "replicas_agree_whoever_took_a_request",
-        "sessions are kept on every replica alike (SES-P01; dissertation 6.3)";
-    /// A request that comes again is executed again.
+    /// Only the replica that received a request from the client uses the session.
+    SessionsNotReplicated = "sessions-not-replicated",
+        "sessions_do_not_depend_on_the_receiving_replica",
+        "all replicas keep the same sessions (SES-P01; dissertation 6.3)";
+    /// A repeated request is executed again.
     RepeatedRequestExecuted = "repeated-request-executed", "request_of_a_session_applies_once",
         "a request of a session executes once (SES-P01, T44)";
-    /// A request that was acknowledged, and whose reply is gone, is executed again.
+    /// An acknowledged request, whose reply was dropped, is executed again.
     AcknowledgedRequestExecuted = "acknowledged-request-executed",
         "refused_requests_change_nothing",
         "a request below what the client has acknowledged is refused (SES-P01)";
-    /// The reply to the oldest request that still waits is dropped with those before it.
+    /// The reply to the oldest unacknowledged request is dropped together with those before it.
     UnansweredReplyDropped = "unanswered-reply-dropped", "reply_is_kept_until_it_is_acknowledged",
         "a reply is kept until its client has acknowledged it (SES-P01)";
-    /// A request is executed though nothing is known of its session.
+    /// A request of an unknown session is executed.
     UnknownSessionExecuted = "unknown-session-executed", "refused_requests_change_nothing",
-        "without its session no request is executed (dissertation 6.3)";
-    /// An expired session begins anew under the same id.
+        "a request of an unknown session is not executed (dissertation 6.3)";
+    /// An expired session is started again with the same id.
     ExpiredSessionRevived = "expired-session-revived", "session_expires_by_the_time_in_the_log",
         "an expired session refuses its requests (dissertation 6.3)";
-    /// A command that panicked is not remembered, and executed again.
-    PanicForgotten = "panic-forgotten", "panic_is_an_outcome_like_any_other",
-        "a panic is the outcome of its command, and is kept like any";
-    /// A command under a key that is known is executed again.
-    KeyExecutedAgain = "key-executed-again", "key_stands_for_one_body",
-        "a command under a key executes once a day";
-    /// Another body under a known key gets the first one's reply.
-    KeyAnswersAnotherBody = "key-answers-another-body", "key_stands_for_one_body",
-        "a key stands for one body";
-    /// A snapshot leaves the sessions out: what is repeated after it is executed again.
-    SessionsNotSaved = "sessions-not-saved", "snapshot_remembers_what_was_executed",
+    /// A command that panicked is not remembered, and is executed again when it is repeated.
+    PanicForgotten = "panic-forgotten", "panic_is_the_result_of_the_command",
+        "a panic is the result of its command, and is stored like a reply";
+    /// A command with a known idempotency key is executed again.
+    KeyExecutedAgain = "key-executed-again", "key_is_valid_for_one_command",
+        "a command with an idempotency key executes once a day";
+    /// Another command with a known key gets the reply to the first one.
+    KeyAnswersAnotherBody = "key-answers-another-body", "key_is_valid_for_one_command",
+        "an idempotency key is valid for one command";
+    /// Snapshots do not contain the sessions, so repeated requests are executed again after a
+    /// restore.
+    SessionsNotSaved = "sessions-not-saved", "snapshot_contains_the_sessions",
         "the sessions are in a snapshot (SES-P02; dissertation 6.3)";
-    /// A snapshot leaves the idempotency keys out.
-    KeysNotSaved = "keys-not-saved", "snapshot_remembers_the_keys",
+    /// Snapshots do not contain the idempotency keys.
+    KeysNotSaved = "keys-not-saved", "snapshot_contains_the_keys",
         "the idempotency keys are in a snapshot (SES-P02)";
-    /// A replica goes on past an entry that it cannot read.
+    /// A replica skips an entry that it cannot read, and continues.
     #[doc(hidden)]
     UnreadableSkipped = "unreadable-skipped", "unreadable_command_stops_the_replica",
         "no replica skips a committed command";
-    /// A replica goes on in a group that goes by a later version than its program.
+    /// A replica continues although the group uses a later version than its program.
     #[doc(hidden)]
     OlderProgramGoesOn = "older-program-goes-on", "older_program_stops_where_the_group_is_raised",
-        "all replicas go by one version of the program";
-    /// A replica goes by the version of its own program, whatever the group's is.
+        "all replicas use the same version of the program";
+    /// A replica uses the version of its own program instead of the group's version.
     #[doc(hidden)]
     OwnVersionUsed = "own-version-used", "behaviour_changes_at_one_entry",
-        "commands change what they do at one entry of the log";
-    /// A leader raises the group's versions as soon as it knows them itself.
+        "commands change their behaviour at the same entry of the log on all replicas";
+    /// A leader raises the group's versions as soon as it supports them itself.
     #[doc(hidden)]
     RaisedTooEarly = "raised-too-early", "group_is_raised_when_all_members_know_the_version",
-        "a group is raised to what all its members know";
-    /// Commands are put into the log that some members do not know.
+        "a group uses a new version only when all its members know it";
+    /// Commands that some members do not know are put into the log.
     #[doc(hidden)]
-    ProposedUnchecked = "proposed-unchecked", "command_is_refused_that_a_member_does_not_know",
+    ProposedUnchecked = "proposed-unchecked", "command_unknown_to_a_member_is_refused",
         "no command is proposed that some replica cannot apply";
-    /// A snapshot is taken in a form that members of the former release cannot read.
+    /// A snapshot is taken in an encoding that members of the previous release cannot read.
     #[doc(hidden)]
     SnapshotUnreadable = "snapshot-unreadable", "snapshot_is_taken_when_all_members_can_read_it",
-        "a snapshot has a form that all members can read";
-    /// What is kept grows older when clocks that were behind are set right.
+        "a snapshot has an encoding that all members can read";
+    /// Keys and sessions grow older when clocks that were behind are corrected.
     #[doc(hidden)]
-    AdvanceAgesKeys = "advance-ages-keys", "clocks_set_right_let_nothing_expire",
-        "a key or session expires when its day has passed, whatever clocks were set to";
-    /// The leader stamps commands by its own clock.
+    AdvanceAgesKeys = "advance-ages-keys", "corrected_clocks_let_nothing_expire",
+        "a key or session expires after its day, even if clocks are corrected";
+    /// The leader stamps commands with the time of its own clock.
     #[doc(hidden)]
-    OwnClockStamped = "own-clock-stamped", "no_majority_of_clocks_is_overtaken",
+    OwnClockStamped = "own-clock-stamped", "time_never_passes_a_majority_of_clocks",
         "time in the log is no later than the clocks of a majority of the voters";
-    /// A key is forgotten together with its reply.
+    /// A key is removed together with its reply.
     #[doc(hidden)]
     KeyGoesWithReply = "key-goes-with-reply", "key_outlives_its_reply",
         "no idempotency key is forgotten within its day";

@@ -1,31 +1,35 @@
-//! What a program knows of a state machine, and how it reads what stands in the log.
+//! The properties of a program that matter to its replicas, and how it reads commands from the log.
 
 use crate::{
     encoding::{STATE_DEPTH_MAX, is_deeper, locate, single_arguments},
     interface::Operation,
+    keyed::without_key,
     state_machine::{StateMachine, operation_name},
 };
 
-/// The versions that all replicas of a group go by, from some entry of its log on.
+/// The versions that all replicas of a group use. They change at an entry of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub struct Versions {
-    /// Of this framework: which forms of entries and snapshots, and which rules, may be used.
+    /// The version of this framework. It determines which encodings of entries and snapshots, and
+    /// which rules, the group may use.
     pub framework: u32,
-    /// Of the program: [`StateMachine::VERSION`].
+    /// The version of the program: [`StateMachine::VERSION`].
     pub program: u32,
 }
 
 impl Versions {
-    /// What groups begin with, and what a node has that says nothing.
+    /// The versions of a new group, and of a node that reports none.
     pub const FIRST: Self = Self { framework: 0, program: 1 };
 
-    /// Returns what this build of the framework knows, with a program of this version.
+    /// Returns the versions that this build of the framework supports, with a program of version
+    /// `program`.
     pub const fn known(program: u32) -> Self {
         Self { framework: FRAMEWORK_VERSION, program }
     }
 
-    /// Returns the lower of both in each part: what two nodes know.
+    /// Returns the lower framework version and the lower program version: those that both nodes
+    /// support.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         Self {
@@ -37,19 +41,20 @@ impl Versions {
 
 /// The version of this framework's entries, snapshots and rules.
 ///
-/// What is new in a version is used in a group once all its members know the version: see
+/// A group uses a new version only when all its members support it: see
 /// [`GroupCommand::Raise`](super::GroupCommand).
-pub const FRAMEWORK_VERSION: u32 = 1;
+pub const FRAMEWORK_VERSION: u32 = 2;
 
-/// A program as far as a state machine goes: its version, and which commands it lacks.
+/// A release of a program, as far as its state machine matters: its version, and the commands that
+/// it lacks.
 ///
-/// Simulations have programs that lack commands and fields of the same state machine, as a former
+/// Simulations use programs that lack commands and fields of the same state machine, as an earlier
 /// release does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Program {
     version: u32,
     lacks: &'static [&'static str],
-    /// The fields that its state has, where that is not all.
+    /// The fields of its state; `None` for all.
     fields: Option<&'static [&'static str]>,
     /// [`StateMachine::FORM`].
     form: u32,
@@ -61,7 +66,7 @@ impl Program {
         Self { version: S::VERSION, lacks: &[], fields: None, form: S::FORM }
     }
 
-    /// Returns a former release: of an earlier version, and without these commands.
+    /// Returns an earlier release, with an earlier version and without the commands in `lacks`.
     #[must_use]
     pub fn former(version: u32, lacks: &'static [&'static str]) -> Self {
         Self { version, lacks, fields: None, form: 1 }
@@ -73,13 +78,13 @@ impl Program {
         Self { lacks: &[], ..self }
     }
 
-    /// Returns the same program with a state that has these fields only.
+    /// Returns the same program with a state that has only these fields.
     #[must_use]
     pub fn with_fields(self, fields: &'static [&'static str]) -> Self {
         Self { fields: Some(fields), ..self }
     }
 
-    /// Returns the same program with a state that is encoded as it is since version `form`.
+    /// Returns the same program with a state whose encoding last changed in version `form`.
     #[must_use]
     pub fn with_form(self, form: u32) -> Self {
         Self { form, ..self }
@@ -90,17 +95,23 @@ impl Program {
         self.fields.unwrap_or(S::FIELDS)
     }
 
-    /// Returns the version since which the program encodes the state as it does.
+    /// Returns the version in which the encoding of the state last changed.
     pub fn form(self) -> u32 {
         self.form
     }
 
-    /// Returns the fields that the state keeps in a group of this version; `None` for all.
+    /// Returns the fields of the state that keep their values in a group of version `group`; `None`
+    /// for all.
     ///
-    /// `named` are those of the group's version, where that is known. Where it is not, the state
-    /// machine may say since which version it has each.
-    pub(crate) fn kept<S: StateMachine>(self, group: u32, named: &[String]) -> Option<Vec<String>> {
-        // A state that was read from a former form has old data in new fields.
+    /// `named` are the fields of the state in the group's version. If it is empty, they are not
+    /// known, and [`StateMachine::field_since`] decides.
+    pub(crate) fn kept_fields<S: StateMachine>(
+        self,
+        group: u32,
+        named: &[String],
+    ) -> Option<Vec<String>> {
+        // If the state was converted from an earlier encoding, its new fields hold old data, so all
+        // fields are kept.
         let is_later = group < self.version && self.form <= group;
         let is_named = |field: &str| named.iter().any(|name| name == field);
         let keeps = |field: &&str| match (is_later, named.is_empty()) {
@@ -118,18 +129,18 @@ impl Program {
         self.version
     }
 
-    /// Tells whether the program knows a command of this name, if the state machine does.
+    /// Returns whether the program has this command, provided that the state machine has it.
     pub fn knows(self, command: &str) -> bool {
         !self.lacks.contains(&command)
     }
 
-    /// Reads a command as it stands in the log.
+    /// Reads a command from the log.
     ///
-    /// All of it must be understood: a part that is left out would make replicas of two releases
-    /// differ.
+    /// Every part of it must be known: if one release ignored a part, its replicas would differ
+    /// from those of another release.
     ///
     /// # Errors
-    /// What is not understood, in words.
+    /// The part that is not known, as text.
     pub fn read<S: StateMachine>(self, command: &[u8]) -> Result<S::Command, String> {
         if !self.lacks.is_empty()
             && let Some(name) = operation_name(command).filter(|name| !self.knows(name))
@@ -140,7 +151,7 @@ impl Program {
             let read = rmp_serde::from_slice(command);
             return read.map_err(|error| locate::<S::Command>(command, error).to_string());
         }
-        // Former releases wrote whatever their callers' threads had the stack for.
+        // Earlier releases had no limit but the stack of the calling thread.
         if is_deeper(command, STATE_DEPTH_MAX) {
             return Err(format!("it is nested deeper than {STATE_DEPTH_MAX} levels"));
         }
@@ -157,10 +168,10 @@ impl Program {
     }
 }
 
-/// Tells whether a command has known arguments only, without fields that could be unknown: most
-/// have, and need not be read with an eye on what is left out.
+/// Returns whether a command has known arguments only, and none with fields that could be unknown.
+/// This is true of most commands, and they can be read without a search for ignored fields.
 fn is_wholly_known(command: &[u8], known: &[Operation]) -> bool {
-    let Some((name, mut arguments)) = single_arguments(command) else { return false };
+    let Some((name, mut arguments)) = single_arguments(without_key(command)) else { return false };
     let operation = known.iter().find(|operation| operation.name.as_bytes() == name);
     operation.is_some_and(|operation| {
         let names = operation.arguments;
@@ -210,12 +221,11 @@ mod tests {
         fn answer(&self, (): ()) {}
     }
 
-    // Goal: nothing of a command is left out when it is read, whether it has plain arguments or
-    // not, and whatever bytes stand there instead.
-    // Method: two bytes of a command are changed, and a reader that notes what it leaves out
-    // decides.
+    // Goal: no part of a command is ignored when it is read, whatever its arguments are, and even
+    // if its bytes are damaged.
+    // Method: change two bytes of a command, and compare with a reader that reports ignored parts.
     #[test]
-    fn all_of_a_command_is_understood() {
+    fn no_part_of_a_command_is_ignored() {
         #[derive(Serialize)]
         enum Later {
             Put { name: &'static str, weight: Option<u64>, note: Note },

@@ -1,4 +1,4 @@
-//! How a replica reads what stands in the log, and which commands the leader lets into it.
+//! Reading of entries from the log, and the checks before the leader puts a command into it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     KEYS_STAY_FROM, Read, Replica,
-    envelope::{Opened, OpenedBody},
+    envelope::{BodyRef, EnvelopeRef},
     group_command::GroupCommand,
     keys::unquoted,
     mutant::Mutant,
@@ -17,32 +17,36 @@ use crate::{
     codec::{Decode, DecodeError},
     encoding::{COMMAND_DEPTH_MAX, is_deeper},
     state_machine::{StateMachine, operation_name},
+    transaction::TransactionCommand,
 };
 
 impl<S: StateMachine> Replica<S> {
-    /// Looks whether a command can be put into the log: every replica of this program could read
-    /// it, and the group takes it. Returns the user's command as it was read.
+    /// Checks whether a command can be put into the log: every replica of this program must be able
+    /// to read it, and the group's version must accept it. Returns the decoded command of the user.
     ///
     /// # Errors
-    /// Why it cannot, in words.
+    /// The reason why it cannot, as text.
     pub fn check(&self, envelope: &[u8]) -> Result<Option<S::Command>, String> {
-        let opened = Opened::read(envelope).map_err(|error| error.to_string())?;
-        let Some(command) = opened.body.command() else { return Ok(None) };
+        let envelope = EnvelopeRef::read(envelope).map_err(|error| error.to_string())?;
+        let Some(command) = envelope.body.command() else { return Ok(None) };
         self.check_command(command)
     }
 
-    /// Looks whether a command without an envelope can be put into the log, as [`Self::check`]
+    /// Checks whether a command without an envelope can be put into the log, as [`Self::check`]
     /// does.
     ///
     /// # Errors
-    /// Why it cannot, in words.
+    /// The reason why it cannot, as text.
     pub fn check_command(&self, command: &[u8]) -> Result<Option<S::Command>, String> {
         if let Some(Ok(GroupCommand::PassOver { index })) = group_command(command)
             && self.stopped.as_ref().is_none_or(|stopped| stopped.index != index)
         {
             return Err(format!(
-                "the leader's program can read entry {index}, or is not there yet"
+                "entry {index} cannot be skipped: the leader's replica has not stopped at it"
             ));
+        }
+        if let Some(Ok(GroupCommand::Transaction(transaction))) = group_command(command) {
+            return self.check_transaction(&transaction).map(|()| None);
         }
         self.check_version(command)?;
         if is_deeper(command, COMMAND_DEPTH_MAX) {
@@ -52,23 +56,24 @@ impl<S: StateMachine> Replica<S> {
         match read {
             Ok(Ok(Read::User(command))) => Ok(Some(command)),
             Ok(Err(reason)) => Err(reason.to_string()),
-            // What panics does so on every replica alike.
+            // A command that panics while it is read does so on every replica, so it may be put
+            // into the log.
             Ok(Ok(Read::Session | Read::Group(_) | Read::Panics)) | Err(_) => Ok(None),
         }
     }
 
-    /// Looks whether the group goes by the version from which on a command is taken.
+    /// Checks whether the group's version of the program accepts a command.
     ///
     /// # Errors
-    /// That it does not, in words.
+    /// The version that the command needs, as text.
     pub fn check_version(&self, command: &[u8]) -> Result<(), String> {
         if self.versions.program < self.program.version()
             && let Some(name) = operation_name(command)
             && S::since(name) > self.versions.program
         {
             return Err(format!(
-                "the group goes by version {} of its program, and {name:?} is taken from version {} \
-                 on; it is raised once all members run a release of that version",
+                "the group uses version {} of its program, and {name:?} needs version {}; the \
+                 group uses that version once all members that store commands run a release with it",
                 self.versions.program,
                 S::since(name)
             ));
@@ -76,29 +81,24 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Reads an entry, and looks whether this replica does what the others do.
+    /// Reads an entry, and checks that this replica would apply it as all others do.
     pub(super) fn read<'a>(
         &self,
         entry: &'a [u8],
         command_read: Option<S::Command>,
-    ) -> Result<(Opened<'a>, Read<S::Command>), StopReason> {
-        let opened = Opened::read(entry).map_err(StopReason::UnreadableEntry)?;
+    ) -> Result<(EnvelopeRef<'a>, Read<S::Command>), StopReason> {
+        let envelope = EnvelopeRef::read(entry).map_err(StopReason::UnreadableEntry)?;
         if let Some(command) = command_read {
-            return Ok((opened, Read::User(command)));
+            return Ok((envelope, Read::User(command)));
         }
-        let Some(command) = opened.body.command() else { return Ok((opened, Read::Session)) };
+        let Some(command) = envelope.body.command() else { return Ok((envelope, Read::Session)) };
         let read = catch_unwind(AssertUnwindSafe(|| self.read_command(command)));
-        Ok((opened, read.unwrap_or(Ok(Read::Panics))?))
+        Ok((envelope, read.unwrap_or(Ok(Read::Panics))?))
     }
 
     pub(super) fn read_command(&self, command: &[u8]) -> Result<Read<S::Command>, StopReason> {
         let Some(group_command) = group_command(command) else {
-            let read = self.program.read::<S>(command).map(Read::User);
-            return read.map_err(|reason| {
-                let command = operation_name(command).unwrap_or("without a name").to_owned();
-                let (version, known) = (self.versions.program, self.program.version());
-                StopReason::UnreadableCommand { command, version, known, reason }
-            });
+            return self.read_users_command(command);
         };
         let group_command = group_command.map_err(StopReason::UnreadableEntry)?;
         match &group_command {
@@ -108,12 +108,29 @@ impl<S: StateMachine> Replica<S> {
                     return Err(StopReason::PassedOver { passed: *passed });
                 }
             }
-            GroupCommand::Advance { .. } => {}
+            GroupCommand::Advance { .. } | GroupCommand::Transaction(_) => {}
         }
-        Ok(Read::Group(group_command))
+        match group_command {
+            GroupCommand::Transaction(transaction) if self.knows_transactions() => {
+                self.read_transaction(transaction)
+            }
+            group_command => Ok(Read::Group(group_command)),
+        }
     }
 
-    /// Looks whether this program can go by these versions.
+    pub(super) fn read_users_command(
+        &self,
+        command: &[u8],
+    ) -> Result<Read<S::Command>, StopReason> {
+        let read = self.program.read::<S>(command).map(Read::User);
+        read.map_err(|reason| {
+            let command = operation_name(command).unwrap_or("without a name").to_owned();
+            let (version, known) = (self.versions.program, self.program.version());
+            StopReason::UnreadableCommand { command, version, known, reason }
+        })
+    }
+
+    /// Checks whether this program supports these versions.
     pub(super) fn check_versions(&self, needed: Versions) -> Result<(), StopReason> {
         let known = Versions::known(self.program.version());
         if needed.framework > known.framework {
@@ -127,21 +144,27 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Tells whether an entry brings a new key to a group that keeps `limit` already: no key is
-    /// forgotten within its day.
+    /// Returns whether an entry has a new idempotency key although the group already keeps `limit`
+    /// keys. Such an entry must be refused, since no key is removed within its day.
     pub fn lacks_room_for_key(&self, entry: &[u8], limit: usize) -> bool {
         let are_keys_many = self.keys.len() >= limit && self.versions.framework >= KEYS_STAY_FROM;
         if !are_keys_many && self.machine.keys_kept(self.now) < limit {
             return false;
         }
-        let Ok(Opened { at, body }) = Opened::read(entry) else { return false };
+        let Ok(EnvelopeRef { at, body }) = EnvelopeRef::read(entry) else { return false };
         let now = self.now.max(at);
-        let Some(command) = body.command().filter(|it| !GroupCommand::is_encoded_in(it)) else {
-            return false;
-        };
-        if let OpenedBody::Keyed { key, .. } = &body
+        let Some(command) = body.command() else { return false };
+        if let Some(group_command) = group_command(command) {
+            let Ok(GroupCommand::Transaction(TransactionCommand::Begin { key, .. })) =
+                group_command
+            else {
+                return false;
+            };
+            return are_keys_many && self.keys.is_full_for(&unquoted(&key.key), limit, now);
+        }
+        if let BodyRef::Keyed { key, .. } = &body
             && are_keys_many
-            && self.keys.lack_room(&unquoted(key), limit, now)
+            && self.keys.is_full_for(&unquoted(key), limit, now)
         {
             return true;
         }
@@ -153,7 +176,7 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-/// Reads a command of the framework itself, if it is one.
+/// Reads a command of the framework itself; `None` if it is a user's command.
 fn group_command(command: &[u8]) -> Option<Result<GroupCommand, DecodeError>> {
     let is_one = GroupCommand::is_encoded_in(command);
     is_one.then(|| GroupCommand::decode_all(Bytes::copy_from_slice(command)))

@@ -1,12 +1,14 @@
-//! A replica as a snapshot has it: the user's state, and with it the sessions, the keys and the
-//! time that decide whether a command executes.
+//! The encoding of a replica in a snapshot: the user's state, and the sessions, keys and time that
+//! decide whether a command is executed.
 //!
 //! ```text
-//! length u32 | tables: group, index, time, sessions, keys, versions | the state in named MessagePack
+//! length u32 | tables: group, index, time, sessions, keys, versions, transactions
+//! state in named MessagePack
 //! ```
 //!
-//! The versions are left out while the group goes by the first ones. Builds that know no others
-//! leave what follows the keys unread.
+//! The versions are omitted while the group uses the first ones. Builds that support only the first
+//! versions ignore the bytes after the keys. The transactions are there from version 2 of the
+//! framework on.
 
 use std::io::{self, BufRead, Read, Write};
 
@@ -14,12 +16,15 @@ use bytes::Bytes;
 use rmp_serde::decode::Error;
 
 use super::{
-    Program, Rejection, Replica, Reply, StopReason, Versions,
+    Program, Rejection, Replica, Reply, StopReason, TRANSACTIONS_FROM, Versions,
     group_command::{put_fields, take_fields},
     mutant::Mutant,
 };
 use crate::{
-    codec::{DecodeError, put_bytes, put_u32, put_u64, take_bytes, take_u8, take_u32, take_u64},
+    codec::{
+        DecodeError, put_all, put_bytes, put_u32, put_u64, take_all, take_bytes, take_u8, take_u32,
+        take_u64,
+    },
     encoding::{EncodeError, Nils, compare, is_reordered, locate, write_state},
     log::Index,
     process::GroupId,
@@ -27,54 +32,53 @@ use crate::{
     time::WallTime,
 };
 
-/// Why what was saved is no replica.
+/// The reason why a replica cannot be restored from a snapshot.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// It cannot be read, or its chunks do not verify.
+    /// The snapshot cannot be read, or its chunks do not match their checksums.
     #[error("the snapshot cannot be read: {0}")]
     Unreadable(#[from] io::Error),
-    /// The tables around the state make no sense.
-    #[error("the snapshot makes no sense: {0}")]
+    /// The tables before the state are invalid.
+    #[error("the snapshot is invalid: {0}")]
     Malformed(#[from] DecodeError),
-    /// It is of another group.
-    #[error("the snapshot is of another group")]
+    /// The snapshot belongs to another group.
+    #[error("the snapshot belongs to another group")]
     OtherGroup,
-    /// The state is none of this state machine: its type has changed.
+    /// The state does not match this state machine: its type has changed.
     #[error(
-        "this program has another type for the state than the one that saved it: {0}; give a field \
-         that is new `#[serde(default)]`, or convert the former struct: `#[replica(version = 2, \
-         upcast = ..)]`"
+        "the state was saved with another type than this program has: {0}; add `#[serde(default)]` \
+         to a new field, or convert the former struct: `#[replica(version = 2, upcast = ..)]`"
     )]
     OtherState(#[from] Error),
-    /// It is of a group that goes by later versions than this program.
+    /// The group of the snapshot uses later versions than this program supports.
     #[error(transparent)]
     OtherVersion(StopReason),
 }
 
-/// Why a replica cannot be saved.
+/// The reason why a replica cannot be saved.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SaveError {
-    /// It cannot be written.
+    /// The snapshot cannot be written.
     #[error("the snapshot cannot be written: {0}")]
     Unwritable(#[from] io::Error),
-    /// The state refuses to be encoded, or has what reads back as something else.
+    /// The state cannot be encoded, or contains a value that decodes to another one.
     #[error("the state cannot be encoded: {0}")]
     Unencodable(#[from] rmp_serde::encode::Error),
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Writes all that decides what the replica will answer.
+    /// Writes everything that determines the replica's future replies.
     ///
     /// # Errors
-    /// [`SaveError`], also for `Some(None)` in the state, which most types read back as `None`.
-    /// [`Draft::save`](crate::snapshot::Draft::save) looks whether they do.
+    /// [`SaveError`], also for `Some(None)` in the state, because most types decode it as `None`.
+    /// [`Draft::save`](crate::snapshot::Draft::save) checks whether they do.
     pub fn save(&self, out: &mut impl Write) -> Result<(), SaveError> {
         self.write(out, Nils::Refused).map(drop)
     }
 
-    /// Writes it as [`save`](Self::save) does; returns what has become of `nils`.
+    /// Writes the replica as [`save`](Self::save) does; returns `nils` as updated by the encoder.
     pub(crate) fn write(&self, out: &mut impl Write, nils: Nils) -> Result<Nils, SaveError> {
         out.write_all(&self.tables()?)?;
         let nils = write_state(out, &self.machine, nils);
@@ -83,7 +87,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(nils)
     }
 
-    /// Returns what stands before the state, with its length.
+    /// Returns the tables before the state, preceded by their length.
     fn tables(&self) -> io::Result<Vec<u8>> {
         let mut tables = vec![0; LENGTH_BYTES];
         put_u64(&mut tables, self.group.0);
@@ -108,7 +112,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(tables)
     }
 
-    /// Rebuilds the replica of `group` that was saved.
+    /// Restores the replica of `group` from a snapshot.
     ///
     /// # Errors
     /// [`RestoreError`].
@@ -116,7 +120,7 @@ impl<S: StateMachine> Replica<S> {
         Self::restore_with(Program::of::<S>(), group, input)
     }
 
-    /// Rebuilds the replica of `group` that was saved, as another release of the program does.
+    /// Restores the replica of `group` from a snapshot, as another release of the program does.
     ///
     /// # Errors
     /// [`RestoreError`].
@@ -125,9 +129,10 @@ impl<S: StateMachine> Replica<S> {
         group: GroupId,
         input: &mut impl Read,
     ) -> Result<Self, RestoreError> {
-        let (mut replica, form) = Self::open(program, group, input)?;
+        let (mut replica, form) = Self::restore_tables(program, group, input)?;
         replica.machine = S::restore(form, input).map_err(|error| match error {
-            // Where the state ends too early, its type is another; all else is the disk's.
+            // If the input ends within the state, the type of the state differs. All other read
+            // errors come from the disk.
             Error::InvalidMarkerRead(error) | Error::InvalidDataRead(error)
                 if error.kind() != io::ErrorKind::UnexpectedEof =>
             {
@@ -135,12 +140,13 @@ impl<S: StateMachine> Replica<S> {
             }
             error => RestoreError::OtherState(error),
         })?;
-        replica.look_at_fields();
+        replica.update_kept_fields();
         Ok(replica)
     }
 
-    /// Reads all but the state; returns the form of that.
-    fn open(
+    /// Reads everything before the state; returns the version in which the encoding of the state
+    /// last changed.
+    fn restore_tables(
         program: Program,
         group: GroupId,
         input: &mut impl Read,
@@ -164,33 +170,39 @@ impl<S: StateMachine> Replica<S> {
         Ok((replica, form))
     }
 
-    /// Says at which field the state cannot be read that was saved, as far as that can be told.
-    pub(crate) fn explain(group: GroupId, input: &mut impl Read, error: Error) -> RestoreError {
-        match Self::open(Program::of::<S>(), group, input) {
+    /// Adds to `error` the field of the saved state that cannot be read, if it can be found.
+    pub(crate) fn locate_error(
+        group: GroupId,
+        input: &mut impl Read,
+        error: Error,
+    ) -> RestoreError {
+        match Self::restore_tables(Program::of::<S>(), group, input) {
             Ok((_, form)) if form == S::FORM => locate::<S>(input, error).into(),
             Ok(_) | Err(_) => error.into(),
         }
     }
 
-    /// Looks whether `saved` is this replica, which was read from it; its `nils` were noted.
+    /// Checks that this replica, which was restored from `saved`, equals it. `nils` were noted when
+    /// it was saved.
     ///
     /// # Errors
-    /// [`EncodeError`] with the first field that is another.
+    /// [`EncodeError`] with the first field that differs.
     pub(crate) fn compare(&self, saved: &mut impl BufRead, nils: &Nils) -> Result<(), EncodeError> {
         let former = read_tables(saved).map_err(|error| EncodeError::unreadable(&error))?;
         let present = self.tables().map_err(|error| EncodeError::unreadable(&error))?;
         if present.get(LENGTH_BYTES..) != Some(&former) {
-            return Err(EncodeError::unreadable(&"sessions and keys are others"));
+            return Err(EncodeError::unreadable(&"the sessions or keys differ"));
         }
         compare(&self.machine, saved, nils)
     }
 
-    /// Tells whether the state is the one that is `saved`, but for the order of what has none.
+    /// Returns whether the state equals the `saved` one, apart from the order of items in unordered
+    /// collections.
     pub(crate) fn is_reordered(&self, saved: &mut impl Read, nils: &Nils) -> bool {
         read_tables(saved).is_ok() && is_reordered(&self.machine, saved, nils)
     }
 
-    /// Appends what the group goes by, unless that is what all groups begin with.
+    /// Appends the versions of the group, unless they are the first ones.
     fn put_versions(&self, out: &mut Vec<u8>) {
         let Self { versions, fields, passed_over, .. } = self;
         if *versions == Versions::FIRST && passed_over.is_empty() && self.program.form() == 1 {
@@ -201,9 +213,13 @@ impl<S: StateMachine> Replica<S> {
         put_u32(out, self.program.form());
         put_fields(out, fields);
         put_all(out, passed_over.iter(), |out, index| put_u64(out, index.0));
+        if versions.framework >= TRANSACTIONS_FROM {
+            self.transactions.put(out);
+        }
     }
 
-    /// Reads what [`Self::put_versions`] wrote; returns the form of the state.
+    /// Reads what [`Self::put_versions`] wrote; returns the version in which the encoding of the
+    /// state last changed.
     fn take_versions(&mut self, input: &mut Bytes) -> Result<u32, DecodeError> {
         if input.is_empty() {
             return Ok(1);
@@ -215,25 +231,28 @@ impl<S: StateMachine> Replica<S> {
             self.passed_over.insert(Index(take_u64(input)?));
             Ok(())
         })?;
+        if self.versions.framework >= TRANSACTIONS_FROM && !input.is_empty() {
+            self.transactions.take::<S>(input, (self.group, self.applied))?;
+        }
         Ok(form)
     }
 }
 
-/// How many bytes say how long the tables are.
+/// The number of bytes that encode the length of the tables.
 const LENGTH_BYTES: usize = 4;
 
 /// Reads the tables before the state, without their length.
 fn read_tables(input: &mut impl Read) -> io::Result<Vec<u8>> {
     let mut length = [0; LENGTH_BYTES];
     input.read_exact(&mut length)?;
-    // It grows as it is read: what a damaged length promises is not allocated.
+    // The buffer grows while it is read, so that a damaged length does not cause a huge allocation.
     let mut tables = Vec::new();
     input.take(u64::from(u32::from_le_bytes(length))).read_to_end(&mut tables)?;
     Ok(tables)
 }
 
-/// Appends a reply that is kept.
-pub(super) fn put_reply(out: &mut Vec<u8>, reply: &Reply) {
+/// Appends a kept reply.
+pub(crate) fn put_reply(out: &mut Vec<u8>, reply: &Reply) {
     match reply {
         Ok(bytes) => {
             out.push(0);
@@ -249,14 +268,15 @@ pub(super) fn put_reply(out: &mut Vec<u8>, reply: &Reply) {
             Rejection::RequestReused => 7,
             Rejection::KeyReused => 8,
             Rejection::ReplyDropped => 9,
+            Rejection::Locked => 10,
         }),
     }
 }
 
 /// Reads what [`put_reply`] wrote.
-pub(super) fn take_reply(input: &mut Bytes) -> Result<Reply, DecodeError> {
+pub(crate) fn take_reply(input: &mut Bytes) -> Result<Reply, DecodeError> {
     Ok(Err(match take_u8(input)? {
-        // A copy: a kept reply must not hold all the tables.
+        // The reply is copied, so that it does not keep all the tables in memory.
         0 => return Ok(Ok(Bytes::copy_from_slice(&take_bytes(input)?))),
         1 => Rejection::Panicked,
         2 => Rejection::ReplyTooLarge,
@@ -267,24 +287,7 @@ pub(super) fn take_reply(input: &mut Bytes) -> Result<Reply, DecodeError> {
         7 => Rejection::RequestReused,
         8 => Rejection::KeyReused,
         9 => Rejection::ReplyDropped,
+        10 => Rejection::Locked,
         tag => return Err(DecodeError::UnknownTag { what: "reply", tag }),
     }))
-}
-
-/// Appends how many items there are, then each.
-pub(super) fn put_all<T>(
-    out: &mut Vec<u8>,
-    items: impl ExactSizeIterator<Item = T>,
-    mut put: impl FnMut(&mut Vec<u8>, T),
-) {
-    put_u32(out, items.len() as u32);
-    items.for_each(|item| put(out, item));
-}
-
-/// Reads what [`put_all`] wrote, and hands each item on.
-pub(super) fn take_all(
-    input: &mut Bytes,
-    mut take: impl FnMut(&mut Bytes) -> Result<(), DecodeError>,
-) -> Result<(), DecodeError> {
-    (0..take_u32(input)?).try_for_each(|_| take(input))
 }

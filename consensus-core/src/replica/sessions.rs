@@ -1,10 +1,10 @@
-//! Client sessions: a retried request applies once (dissertation 6.3).
+//! Client sessions: a retried request is applied only once (dissertation 6.3).
 //!
-//! A session is opened through the log and its id is the index of that entry, so it is never
-//! reused. Requests of a session may arrive in any order, since its client has many in flight: the
-//! table keeps the reply of every request that the client has not acknowledged yet, and executes a
-//! request only if it has none. An expired session is forgotten, and what comes for it later is
-//! refused, never executed anew.
+//! A session is opened by an entry of the log, and its id is the index of that entry, so it is
+//! never reused. A client may have many requests in flight, so they may arrive in any order. The
+//! session keeps the reply of every request that the client has not acknowledged yet, and a request
+//! is executed only if it has no reply. An expired session is removed; its later requests are
+//! refused, never executed again.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,22 +16,24 @@ use bytes::Bytes;
 use super::{
     Rejection, Reply, RequestId, SessionId,
     mutant::Mutant,
-    saved::{put_all, put_reply, take_all, take_reply},
+    saved::{put_reply, take_reply},
 };
 use crate::{
-    codec::{DecodeError, put_u64, take_u64},
+    codec::{DecodeError, put_all, put_u64, take_all, take_u64},
     log::Index,
-    mutants::Bugs,
+    mutation::Bugs,
     time::WallTime,
 };
 
-/// How long a session lives after its last request, by the time in the log.
+/// The time after its last request at which a session expires, by the time in the log.
 pub const SESSION_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How many sessions a group keeps; beyond, the one that was idle longest is forgotten.
+/// The maximum number of sessions in a group; beyond it, the session that was idle longest is
+/// removed.
 pub const SESSIONS_MAX: usize = 65_536;
 
-/// How far a request may lie beyond the oldest unanswered one: it bounds the replies that are kept.
+/// The maximum distance of a request from the oldest unanswered one. It limits the number of
+/// replies that are kept.
 pub const SESSION_WINDOW: u64 = 16_384;
 
 /// The sessions of a group.
@@ -44,20 +46,21 @@ pub(super) struct Sessions {
 #[derive(Clone, Debug)]
 struct Session {
     last_active: WallTime,
-    /// Requests below were answered and acknowledged.
+    /// The client has acknowledged the replies to all requests below this one.
     low: RequestId,
-    /// From that on: a digest of each request's command, and its reply, where it has one.
+    /// For each request from `low` on: a digest of its command, and its reply. `None` if it has not
+    /// been executed.
     replies: VecDeque<Option<(u64, Reply)>>,
 }
 
-/// How a request stands to what its session has seen.
+/// The result of checking a request against its session.
 #[derive(Debug)]
-pub(super) enum Standing {
-    /// It is to be executed.
+pub(super) enum RequestCheck {
+    /// The request must be executed.
     Fresh,
-    /// It was executed, with this reply.
+    /// The request was executed before, with this reply.
     Repeated(Reply),
-    /// It is not to be executed.
+    /// The request must not be executed.
     Refused(Rejection),
 }
 
@@ -66,10 +69,11 @@ impl Session {
         Self { last_active: now, low: RequestId(1), replies: VecDeque::new() }
     }
 
-    /// Returns the place of a request among the replies; `None` beyond the window, or below `low`.
-    fn place(&self, request: RequestId) -> Option<usize> {
-        let place = request.0.checked_sub(self.low.0).filter(|place| *place < SESSION_WINDOW)?;
-        usize::try_from(place).ok()
+    /// Returns the position of a request in `replies`; `None` beyond the window, or below `low`.
+    fn position(&self, request: RequestId) -> Option<usize> {
+        let position =
+            request.0.checked_sub(self.low.0).filter(|position| *position < SESSION_WINDOW)?;
+        usize::try_from(position).ok()
     }
 
     /// Drops the replies to requests below `low`, which were acknowledged.
@@ -80,12 +84,12 @@ impl Session {
     }
 
     fn remember(&mut self, request: RequestId, digest: u64, reply: Reply) -> Option<()> {
-        let place = self.place(request)?;
-        while self.replies.len() < place {
+        let position = self.position(request)?;
+        while self.replies.len() < position {
             self.replies.push_back(None);
         }
         let reply = Some((digest, reply));
-        match self.replies.get_mut(place) {
+        match self.replies.get_mut(position) {
             Some(known) => *known = reply,
             None => self.replies.push_back(reply),
         }
@@ -94,14 +98,15 @@ impl Session {
 }
 
 impl Sessions {
-    /// Lets all sessions be active later by so many milliseconds.
-    pub(super) fn postpone(&mut self, milliseconds: u64) {
+    /// Makes the last activity of all sessions later by `milliseconds`.
+    pub(super) fn extend_lifetime(&mut self, milliseconds: u64) {
         for session in self.table.values_mut() {
             session.last_active.0 = session.last_active.0.saturating_add(milliseconds);
         }
     }
 
-    /// Opens a session by the entry at `index`, and forgets those that have expired by `now`.
+    /// Opens a session for the entry at `index`, and removes the sessions that have expired by
+    /// `now`.
     pub(super) fn open(&mut self, index: Index, now: WallTime) -> SessionId {
         self.table.retain(|_, session| now.since(session.last_active) <= SESSION_LIFETIME);
         if self.table.len() >= SESSIONS_MAX {
@@ -115,26 +120,27 @@ impl Sessions {
         id
     }
 
-    /// Judges a request, and drops the replies that its client has acknowledged.
-    pub(super) fn standing(
+    /// Checks whether a request must be executed, and drops the replies that its client has
+    /// acknowledged.
+    pub(super) fn check(
         &mut self,
         id: SessionId,
         request: RequestId,
         low: RequestId,
         command: &[u8],
         now: WallTime,
-    ) -> Standing {
+    ) -> RequestCheck {
         let bugs = self.bugs;
         let Some(session) = self.table.get_mut(&id) else {
             if bugs.has(Mutant::UnknownSessionExecuted) {
-                return Standing::Fresh;
+                return RequestCheck::Fresh;
             }
-            return Standing::Refused(Rejection::UnknownSession);
+            return RequestCheck::Refused(Rejection::UnknownSession);
         };
         if now.since(session.last_active) > SESSION_LIFETIME {
             if !bugs.has(Mutant::ExpiredSessionRevived) {
                 self.table.remove(&id);
-                return Standing::Refused(Rejection::UnknownSession);
+                return RequestCheck::Refused(Rejection::UnknownSession);
             }
             *session = Session::new(now);
         }
@@ -150,18 +156,20 @@ impl Sessions {
         }
         if request < session.low {
             if bugs.has(Mutant::AcknowledgedRequestExecuted) {
-                return Standing::Fresh;
+                return RequestCheck::Fresh;
             }
-            return Standing::Refused(Rejection::AlreadyAnswered);
+            return RequestCheck::Refused(Rejection::AlreadyAnswered);
         }
-        let Some(place) = session.place(request) else {
-            return Standing::Refused(Rejection::SessionWindow);
+        let Some(position) = session.position(request) else {
+            return RequestCheck::Refused(Rejection::SessionWindow);
         };
-        match session.replies.get(place).and_then(Option::as_ref) {
-            None => Standing::Fresh,
-            Some(_) if bugs.has(Mutant::RepeatedRequestExecuted) => Standing::Fresh,
-            Some((known, reply)) if *known == digest(command) => Standing::Repeated(reply.clone()),
-            Some(_) => Standing::Refused(Rejection::RequestReused),
+        match session.replies.get(position).and_then(Option::as_ref) {
+            None => RequestCheck::Fresh,
+            Some(_) if bugs.has(Mutant::RepeatedRequestExecuted) => RequestCheck::Fresh,
+            Some((known, reply)) if *known == digest(command) => {
+                RequestCheck::Repeated(reply.clone())
+            }
+            Some(_) => RequestCheck::Refused(Rejection::RequestReused),
         }
     }
 
@@ -228,44 +236,44 @@ mod tests {
         sessions.remember(id, RequestId(request), b"x", Ok(Bytes::from_static(b"r")));
     }
 
-    fn standing(sessions: &mut Sessions, id: SessionId, request: u64, low: u64) -> Standing {
-        sessions.standing(id, RequestId(request), RequestId(low), b"x", NOON)
+    fn check(sessions: &mut Sessions, id: SessionId, request: u64, low: u64) -> RequestCheck {
+        sessions.check(id, RequestId(request), RequestId(low), b"x", NOON)
     }
 
-    // Goal: a request executes once, in whatever order requests come; a repeat gets the first reply
-    // (SES-P01).
+    // Goal: a request is executed once, in whatever order requests arrive; a repeated one gets the
+    // first reply (SES-P01).
     #[test]
     fn request_executes_once_in_any_order() {
         let mut sessions = Sessions::default();
         let id = sessions.open(Index(7), NOON);
         for request in [3, 1, 2] {
-            assert!(matches!(standing(&mut sessions, id, request, 1), Standing::Fresh));
+            assert!(matches!(check(&mut sessions, id, request, 1), RequestCheck::Fresh));
             replied(&mut sessions, id, request);
-            assert!(matches!(standing(&mut sessions, id, request, 1), Standing::Repeated(Ok(_))));
+            assert!(matches!(check(&mut sessions, id, request, 1), RequestCheck::Repeated(Ok(_))));
         }
     }
 
-    // Goal: an acknowledged request ends in a definite refusal, never in a second execution.
+    // Goal: an acknowledged request is refused with a definite error, never executed again.
     #[test]
     fn acknowledged_request_is_refused() {
         let mut sessions = Sessions::default();
         let id = sessions.open(Index(7), NOON);
         replied(&mut sessions, id, 1);
-        assert!(matches!(standing(&mut sessions, id, 2, 2), Standing::Fresh));
+        assert!(matches!(check(&mut sessions, id, 2, 2), RequestCheck::Fresh));
         assert!(matches!(
-            standing(&mut sessions, id, 1, 1),
-            Standing::Refused(Rejection::AlreadyAnswered)
+            check(&mut sessions, id, 1, 1),
+            RequestCheck::Refused(Rejection::AlreadyAnswered)
         ));
     }
 
-    // Goal: the same number with another command is refused loudly (SES-P03).
+    // Goal: a request number that was used with another command is refused (SES-P03).
     #[test]
     fn reused_number_is_refused() {
         let mut sessions = Sessions::default();
         let id = sessions.open(Index(7), NOON);
         replied(&mut sessions, id, 1);
-        let standing = sessions.standing(id, RequestId(1), RequestId(1), b"y", NOON);
-        assert!(matches!(standing, Standing::Refused(Rejection::RequestReused)));
+        let checked = sessions.check(id, RequestId(1), RequestId(1), b"y", NOON);
+        assert!(matches!(checked, RequestCheck::Refused(Rejection::RequestReused)));
     }
 
     // Goal: a session expires by the time in the log, and its retries are refused, not executed.
@@ -274,19 +282,19 @@ mod tests {
         let mut sessions = Sessions::default();
         let id = sessions.open(Index(7), NOON);
         let later = WallTime(NOON.0 + SESSION_LIFETIME.as_millis() as u64 + 1);
-        let standing = sessions.standing(id, RequestId(1), RequestId(1), b"x", later);
-        assert!(matches!(standing, Standing::Refused(Rejection::UnknownSession)));
+        let checked = sessions.check(id, RequestId(1), RequestId(1), b"x", later);
+        assert!(matches!(checked, RequestCheck::Refused(Rejection::UnknownSession)));
     }
 
-    // Goal: the replies kept for a session are bounded.
+    // Goal: the number of replies kept for a session is limited.
     #[test]
-    fn window_bounds_a_session() {
+    fn request_beyond_the_window_is_refused() {
         let mut sessions = Sessions::default();
         let id = sessions.open(Index(7), NOON);
-        assert!(matches!(standing(&mut sessions, id, SESSION_WINDOW, 1), Standing::Fresh));
+        assert!(matches!(check(&mut sessions, id, SESSION_WINDOW, 1), RequestCheck::Fresh));
         assert!(matches!(
-            standing(&mut sessions, id, SESSION_WINDOW + 1, 1),
-            Standing::Refused(Rejection::SessionWindow)
+            check(&mut sessions, id, SESSION_WINDOW + 1, 1),
+            RequestCheck::Refused(Rejection::SessionWindow)
         ));
     }
 }

@@ -1,66 +1,68 @@
-//! Why a replica applies nothing more, and what to do about it.
+//! The reasons why a replica stops applying entries, and how to continue.
 
 use crate::{codec::DecodeError, log::Index};
 
-/// A replica that applies nothing more: it does not know what the others do at an entry.
+/// The point at which a replica stopped applying entries. It cannot read an entry, so it cannot do
+/// the same as the other replicas.
 ///
-/// It goes on from that entry when a program that knows it is started, or when the group
-/// [passes over](super::GroupCommand::PassOver) the entry.
+/// It continues from that entry when a program that can read it is started, or when the group
+/// [skips](super::GroupCommand::PassOver) the entry.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("entry {index}: {reason}")]
 pub struct Stopped {
-    /// The entry that is to be applied next.
+    /// The first entry that was not applied.
     pub index: Index,
-    /// Why it is not.
+    /// The reason why it was not applied.
     pub reason: StopReason,
 }
 
-/// Why an entry is not applied.
+/// The reason why an entry is not applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopReason {
-    /// The program lacks a command, or means something else by it.
+    /// The program lacks a command, or expects other arguments for it.
     #[error(
-        "it has the command {command:?} of a program of version {version}, and this program, of version \
-         {known}, cannot read it ({reason}); start a release that can"
+        "it has the command {command:?} of version {version} of the program, which this program, \
+         of version {known}, cannot read ({reason}); start a release that can"
     )]
     UnreadableCommand {
-        /// The command's name, as far as it can be told.
+        /// The name of the command, if it can be read.
         command: String,
-        /// The version of the program that the group goes by.
+        /// The version of the program that the group uses.
         version: u32,
-        /// This program's.
+        /// The version of this program.
         known: u32,
-        /// What is not understood.
+        /// The part that cannot be read.
         reason: String,
     },
-    /// The entry has another form than this build of the framework knows.
+    /// The entry has an encoding that this build of the framework does not know.
     #[error("this build cannot read the entry ({0}); start the release that wrote it")]
     UnreadableEntry(DecodeError),
-    /// The group goes by a later version of its program.
+    /// The group uses a later version of its program.
     #[error(
-        "the group goes by version {needed} of its program from here on, and this program is of \
-         version {known}; start a release of version {needed} or later"
+        "from this entry on, the group uses version {needed} of its program, and this program has \
+         version {known}; start a release with version {needed} or later"
     )]
     OlderProgram {
         /// The group's version.
         needed: u32,
-        /// This program's.
+        /// The version of this program.
         known: u32,
     },
-    /// The group goes by a later version of the framework.
+    /// The group uses a later version of the framework.
     #[error(
-        "the group goes by version {needed} of the framework from here on, and this build knows \
-         {known}; start a later release"
+        "from this entry on, the group uses version {needed} of the framework, and this build has \
+         version {known}; start a later release"
     )]
     OlderFramework {
         /// The group's version.
         needed: u32,
-        /// This build's.
+        /// The version of this build.
         known: u32,
     },
-    /// The group passed over an entry that this replica has applied: its state is another.
-    #[error("the group passed over entry {passed}, which this replica has applied")]
+    /// The group skipped an entry that this replica has applied, so its state differs from that of
+    /// the others.
+    #[error("the group skipped entry {passed}, which this replica has applied")]
     PassedOver {
         /// The entry.
         passed: Index,

@@ -1,21 +1,23 @@
-//! The time that commands are stamped with: no later than the clocks of a majority of the voters.
+//! The time with which commands are stamped. It is never later than the clocks of a majority of the
+//! voters.
 //!
-//! A leader that went by its own clock would let everybody's idempotency keys and sessions expire
-//! when that clock is wrong. Each node says what its clocks show, and the node that stamps a
-//! command takes the latest time that a majority of the voters has reached. Of three clocks that is
-//! the middle one; of two, the slower.
+//! If a leader used its own clock and that clock was wrong, the idempotency keys and sessions of
+//! all clients could expire. So each node reports its clocks, and the node that stamps a command
+//! uses the latest time that a majority of the voters has reached. Of three clocks that is the
+//! middle one; of two, the slower one.
 //!
-//! * What a peer said grows by the monotonic time since it came, also when the peer is down.
-//! * A voter that has said nothing, since it runs the first release or was down all the time,
-//!   counts as the slowest clock that is known. Where no other voter has said anything this node's
-//!   own clock decides.
-//! * Witnesses vote, so their clocks count. Those of learners do not.
-//! * Where one of two voters or the only one is wrong no majority is right. In groups of one or
-//!   two, a clock that is set forward while its node runs counts as if it had not been. When it has
-//!   stayed so for [`SETTLED`], the leader puts time in the log forward by an entry that ages
-//!   nothing.
-//! * Where time in the log is ahead of the clocks already, it goes on at half their speed until
-//!   they have caught up. So it never stands still, and nothing expires early by it.
+//! * The clock reading of a peer is advanced by the monotonic time since it was received, also
+//!   while the peer is down.
+//! * A voter may have reported no reading, because it runs the first release or was always down. It
+//!   counts as the slowest known clock. If no other voter has reported a reading, this node's own
+//!   clock is used.
+//! * Witnesses vote, so their clocks count. The clocks of learners do not.
+//! * With one or two voters, no majority is right if one clock is wrong. In such groups, a clock
+//!   that is set forward while its node runs counts as if it had not been changed. If it stays so
+//!   for [`SETTLED`], the leader advances the time in the log with an entry that makes no key or
+//!   session older.
+//! * If the time in the log is already ahead of the clocks, it advances at half their speed until
+//!   they have caught up. So it never stops, and nothing expires early because of it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -23,54 +25,57 @@ use super::mutant::Mutant;
 use crate::{
     members::NodeId,
     membership::Membership,
-    mutants::Bugs,
+    mutation::Bugs,
     time::{Time, WallTime},
 };
 
-/// How long clocks that were set forward must stay so before a small group goes by them.
+/// How long clocks that were set forward must stay so before a group of one or two voters uses
+/// their time.
 pub const SETTLED: Duration = Duration::from_secs(300);
 
-/// How far behind them time in the log may stay.
+/// The maximum by which time in the log may stay behind such clocks.
 const BEHIND_MAX: Duration = Duration::from_secs(1);
 
-/// What the clocks of a node show at one moment.
+/// The clocks of a node at one moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockReading {
     /// The wall clock.
     pub wall: WallTime,
-    /// What the wall clock showed when the process started, and the monotonic time since.
+    /// The wall clock at the start of the process, plus the monotonic time since then.
     pub steady: WallTime,
 }
 
-/// What a node knows of the clocks of a group's voters.
+/// The clocks of a group's voters, as far as a node knows them.
 #[derive(Clone, Debug)]
 pub struct VoterClocks {
     node: NodeId,
     membership: Membership,
     peers: BTreeMap<NodeId, Origins>,
-    /// The wall clocks of the voters.
-    walls: Middle,
-    /// The same in groups of one or two, without what clocks were set forward.
-    steady: Option<Middle>,
-    /// The time that was returned last, in nanoseconds, and when, while that is ahead of the
-    /// clocks.
+    /// The time that the wall clocks of a majority have reached.
+    walls: MajorityClock,
+    /// The same without the changes of clocks that were set forward; `None` in groups of more than
+    /// two voters.
+    steady: Option<MajorityClock>,
+    /// The last time that was returned, in nanoseconds, and when it was returned; `None` unless it
+    /// is ahead of the clocks.
     ahead: Option<(i64, Time)>,
-    /// Since when clocks that were set forward have been ahead of it.
-    behind: Option<Time>,
+    /// Since when time in the log has been behind clocks that were set forward.
+    behind_since: Option<Time>,
     bugs: Bugs<Mutant>,
 }
 
-/// What a clock showed when this host's monotonic clock began, in nanoseconds since 1970.
+/// The time that a clock showed when this host's monotonic clock started, in nanoseconds since
+/// 1970.
 type Origin = i64;
 
-/// How many there are in a millisecond.
+/// The number of nanoseconds in a millisecond.
 const NANOSECONDS: i64 = 1_000_000;
 
 /// The origins of a node's clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Origins {
     wall: Origin,
-    /// That of the clock that shows less.
+    /// The lower one of the origins of the steady clock and the wall clock.
     steady: Origin,
 }
 
@@ -82,39 +87,39 @@ impl Origins {
     }
 }
 
-/// What a majority of the voters has reached, by what this node's own clock shows: that, but
-/// neither less than `least` nor more than `most`.
+/// The time that a majority of the voters has reached, as a function of this node's own clock: the
+/// own clock's time, limited to the range from `earliest` to `latest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Middle {
-    least: Origin,
-    most: Origin,
+struct MajorityClock {
+    earliest: Origin,
+    latest: Origin,
 }
 
-impl Middle {
-    /// Of this node's own clock alone.
-    const OWN: Self = Self { least: Origin::MIN, most: Origin::MAX };
+impl MajorityClock {
+    /// Uses this node's own clock without a limit.
+    const OWN: Self = Self { earliest: Origin::MIN, latest: Origin::MAX };
 
-    fn of(self, own: Origin) -> Origin {
-        own.clamp(self.least, self.most)
+    fn with_own(self, own: Origin) -> Origin {
+        own.clamp(self.earliest, self.latest)
     }
 }
 
 impl VoterClocks {
-    /// Makes what `node` knows before it has heard of anybody.
+    /// Creates the clocks of `node` before it has received a reading from any peer.
     pub fn new(node: NodeId) -> Self {
         Self {
             node,
             membership: Membership::default(),
             peers: BTreeMap::new(),
-            walls: Middle::OWN,
+            walls: MajorityClock::OWN,
             steady: None,
             ahead: None,
-            behind: None,
+            behind_since: None,
             bugs: Bugs::default(),
         }
     }
 
-    /// Puts a known bug back, for tests that must find it.
+    /// Enables a known bug, for tests that must detect it.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn with_mutant(mut self, mutant: Mutant) -> Self {
@@ -122,55 +127,57 @@ impl VoterClocks {
         self
     }
 
-    /// Notes which nodes vote, and what each peer said last, with when that came.
+    /// Sets the voters, and the last clock reading of each peer with the time when it was received.
     ///
-    /// Between two calls clocks are taken to run on, so a host calls it several times in an
-    /// election timeout, and when another node leads.
+    /// Between two calls the clocks are assumed to run on. So a host calls this several times per
+    /// election timeout, and when another node becomes leader.
     pub fn update(
         &mut self,
         membership: &Membership,
-        said: impl IntoIterator<Item = (NodeId, ClockReading, Time)>,
+        readings: impl IntoIterator<Item = (NodeId, ClockReading, Time)>,
     ) {
         self.membership = membership.clone();
-        let said = said.into_iter().filter(|(peer, ..)| membership.is_voter(*peer));
-        self.peers = said.map(|(peer, said, at)| (peer, Origins::new(said, at))).collect();
+        let readings = readings.into_iter().filter(|(peer, ..)| membership.is_voter(*peer));
+        self.peers =
+            readings.map(|(peer, reading, at)| (peer, Origins::new(reading, at))).collect();
         self.peers.remove(&self.node);
 
         let halves = [membership.voters(), membership.outgoing()];
         let is_small = halves.iter().any(|half| (1..=2).contains(&half.voters().len()));
-        self.walls = self.middle(|origins| origins.wall);
-        self.steady = is_small.then(|| self.middle(|origins| origins.steady));
+        self.walls = self.majority_clock(|origins| origins.wall);
+        self.steady = is_small.then(|| self.majority_clock(|origins| origins.steady));
     }
 
-    fn middle(&self, of: impl Fn(&Origins) -> Origin) -> Middle {
+    fn majority_clock(&self, of: impl Fn(&Origins) -> Origin) -> MajorityClock {
         if self.membership.voters().is_empty() {
-            return Middle::OWN;
+            return MajorityClock::OWN;
         }
-        // The middle of several clocks depends on one of them in no other way than this.
+        // This node's own clock can move the result only within a fixed range. Its limits are the
+        // results for the lowest and the highest possible own clock.
         let slowest = self.peers.values().map(&of).min();
         let reached = |own: Origin| {
             let votes = self.membership.is_voter(self.node);
-            let silent =
+            let unreported =
                 slowest.map_or(own, |slowest| if votes { slowest.min(own) } else { slowest });
             self.membership.reached_by_majority(|voter| match self.peers.get(&voter) {
                 Some(origins) => of(origins),
                 None if voter == self.node => own,
-                None => silent,
+                None => unreported,
             })
         };
-        Middle { least: reached(Origin::MIN), most: reached(Origin::MAX) }
+        MajorityClock { earliest: reached(Origin::MIN), latest: reached(Origin::MAX) }
     }
 
-    /// Returns the time to stamp a command with at `now`, which is the latest that it may have:
-    /// `own` is what this node's clocks show, and `log` is the time in the log.
+    /// Returns the time with which to stamp a command at `now`; no command may have a later time.
+    /// `own` is the reading of this node's clocks, and `log` is the time in the log.
     pub fn stamp(&mut self, now: Time, own: ClockReading, log: WallTime) -> WallTime {
         if self.bugs.has(Mutant::OwnClockStamped) {
             return own.wall;
         }
         let own = Origins::new(own, now);
-        let walls = self.walls.of(own.wall).saturating_add(nanoseconds(now));
+        let walls = self.walls.with_own(own.wall).saturating_add(nanoseconds(now));
         let shown = match self.steady {
-            Some(steady) => steady.of(own.steady).saturating_add(nanoseconds(now)),
+            Some(steady) => steady.with_own(own.steady).saturating_add(nanoseconds(now)),
             None => walls,
         };
         let log = since_1970(log);
@@ -181,34 +188,36 @@ impl VoterClocks {
 
         let (last, at) = self.ahead.unwrap_or((log, now));
         let passed = nanoseconds(now) - nanoseconds(at);
-        // It keeps the clocks' speed while it is behind what they were set forward to.
+        // While the time is behind clocks that were set forward, it advances at full speed.
         let next = last.saturating_add(passed).min(walls);
         let next = next.max(last.saturating_add(passed / 2)).max(log);
         self.ahead = Some((next, now));
         wall_time(next)
     }
 
-    /// Tells whether the wall clocks of a majority of the voters show this time, or a later one.
+    /// Returns whether the wall clocks of a majority of the voters have reached `time`.
     pub fn have_reached(&self, time: WallTime, now: Time, own: ClockReading) -> bool {
-        let walls = self.walls.of(Origins::new(own, now).wall).saturating_add(nanoseconds(now));
+        let walls =
+            self.walls.with_own(Origins::new(own, now).wall).saturating_add(nanoseconds(now));
         time <= wall_time(walls)
     }
 
-    /// Returns the time that the log is to be [put forward](super::GroupCommand::Advance) to, if it
-    /// is: the group is small, and its clocks were set forward [`SETTLED`] ago.
+    /// Returns the time to which the leader must [advance](super::GroupCommand::Advance) the log.
+    /// `None` unless the group has one or two voters whose clocks were set forward [`SETTLED`] ago.
     ///
-    /// The host of a leader asks now and then, with what [`stamp`](Self::stamp) takes.
+    /// The leader's host calls this regularly, with the same arguments as [`stamp`](Self::stamp).
     pub fn advance(&mut self, now: Time, own: ClockReading, log: WallTime) -> Option<WallTime> {
         let stamped = self.stamp(now, own, log);
-        let walls = self.walls.of(Origins::new(own, now).wall).saturating_add(nanoseconds(now));
+        let walls =
+            self.walls.with_own(Origins::new(own, now).wall).saturating_add(nanoseconds(now));
         let walls = wall_time(walls);
         if self.steady.is_none() || walls.since(stamped) <= BEHIND_MAX {
-            self.behind = None;
+            self.behind_since = None;
             return None;
         }
-        let since = *self.behind.get_or_insert(now);
+        let since = *self.behind_since.get_or_insert(now);
         (now.since(since) >= SETTLED).then(|| {
-            self.behind = None;
+            self.behind_since = None;
             walls
         })
     }
@@ -218,7 +227,7 @@ fn nanoseconds(time: Time) -> i64 {
     i64::try_from(time.since(Time::ZERO).as_nanos()).unwrap_or(i64::MAX)
 }
 
-/// Returns it in nanoseconds; what lies beyond the year 2262 counts as that.
+/// Returns `time` in nanoseconds since 1970; a time after the year 2262 is limited to that year.
 fn since_1970(time: WallTime) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX).saturating_mul(NANOSECONDS)
 }

@@ -1,5 +1,5 @@
-//! What a participant remembers, so that each step and each compensation is carried out once and in
-//! its order, whatever the network does to requests.
+//! The memory of a participant. It makes sure that each step and each compensation is executed once
+//! and in the right order, even if requests are lost, repeated or reordered.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -12,24 +12,24 @@ use super::{
     mutant::Mutant,
     record::{Age, Epoch, Place},
 };
-use crate::mutants::Bugs;
+use crate::mutation::Bugs;
 
-/// Which saga; unique among all of a coordinator, for good.
+/// The id of a saga. It is unique among all sagas that its coordinator ever runs.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct SagaId(pub u128);
 
-/// What a participant is asked for: the same for all attempts.
+/// The key of an effect that is requested from a participant. It is the same for all attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EffectKey {
     /// The saga.
     pub saga: SagaId,
     /// The step.
     pub step: StepId,
-    /// Whether it is to be carried out or undone.
+    /// Whether the step is to be executed or undone.
     pub op: Op,
-    /// Which of several such effects: a step that was refused is asked for anew.
+    /// The number of the round: a step that was rejected may be requested again as a new effect.
     pub round: u32,
 }
 
@@ -40,15 +40,19 @@ impl fmt::Display for EffectKey {
     }
 }
 
-/// Says that a text is no [`EffectKey`].
+/// The error for a text that is not an [`EffectKey`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no key of an effect: it has the form `saga-step-action-round`, or `undo`")]
+#[error(
+    "{0:?} is not the key of an effect; a key has the form `saga-step-action-round` or \
+     `saga-step-undo-round`"
+)]
 pub struct NoEffectKey(String);
 
 impl FromStr for EffectKey {
     type Err = NoEffectKey;
 
-    /// Reads what [`Display`](fmt::Display) writes, and nothing else: one effect has one text.
+    /// Parses the output of [`Display`](fmt::Display), and accepts no other form, so that each key
+    /// has exactly one text.
     fn from_str(text: &str) -> Result<Self, NoEffectKey> {
         let key = || {
             let mut parts = text.split('-');
@@ -62,143 +66,144 @@ impl FromStr for EffectKey {
     }
 }
 
-/// Which coordinator: a group of executors that succeed one another. Each counts its own epochs.
+/// The id of a coordinator, which is a group of executors of which one is active at a time. Each
+/// coordinator counts its own epochs.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct CoordinatorId(pub u64);
 
-/// Which effect is asked for, and on whose behalf.
+/// A request for an effect, with its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// The effect; all attempts have the same.
+    /// The key of the effect, which is the same for all attempts.
     pub key: EffectKey,
-    /// Whose saga it is.
+    /// The coordinator of the saga.
     pub coordinator: CoordinatorId,
     /// The epoch of the coordinator's executor.
     pub epoch: Epoch,
-    /// How old the saga is.
+    /// The age of the saga.
     pub age: Age,
 }
 
 impl Request {
-    /// Returns whose step it concerns.
+    /// Returns the key of the row for the step of this request.
     fn row(self) -> (CoordinatorId, Place, u16) {
         (self.coordinator, self.age.place, self.key.step.0)
     }
 }
 
-/// What a participant answered, for good.
+/// The final answer of a participant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// It was carried out.
+    /// The operation was done.
     Done(Bytes),
-    /// It was refused, and has changed nothing.
+    /// The operation was rejected, and has changed nothing.
     Rejected(Bytes),
 }
 
-/// What a participant does about a request.
+/// The decision of a participant about a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Carry it out, then [`Barrier::finish`] it. A compensation gets what the step brought.
+    /// Execute it, then call [`Barrier::finish`]. For a compensation, this contains the output of
+    /// the step.
     Run(Option<Bytes>),
-    /// Answer this, and do nothing.
+    /// Send this answer again, and execute nothing.
     Replay(Answer),
-    /// It is being carried out; whoever asks again later finds the answer.
+    /// It is already being executed. A later attempt will get the answer.
     Busy,
-    /// The compensation of the step came before it: refuse it.
+    /// Refuse it: the compensation of the step arrived before it, or its saga has ended.
     Sealed,
-    /// Another executor commands by now: refuse it.
+    /// Refuse it: another executor has taken over.
     Stale {
-        /// The latest epoch that the participant has heard of.
+        /// The latest epoch that the participant knows.
         epoch: Epoch,
     },
 }
 
-/// What became of a request.
+/// The progress of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    /// It never came, or has changed nothing and may be tried again.
+    /// It never arrived, or it has changed nothing and may be tried again.
     #[default]
     Absent,
-    /// It is being carried out.
+    /// It is being executed.
     Running,
     /// It was answered.
     Answered(Answer),
 }
 
-/// What a participant knows of a step.
+/// The state of a step, as a participant knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// Which round of the step it has heard of.
+    /// The latest known round of the step.
     pub round: u32,
-    /// What became of the step in that round.
+    /// The progress of the step in that round.
     pub action: Progress,
-    /// Which round of the compensation it has heard of.
+    /// The latest known round of the compensation.
     pub undo_round: u32,
-    /// What became of the compensation.
+    /// The progress of the compensation.
     pub undo: Progress,
 }
 
-/// What a participant has heard from a coordinator.
+/// The latest information that a participant has received from a coordinator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
     /// The latest epoch.
     pub epoch: Epoch,
-    /// Before this place all sagas have ended.
+    /// All sagas before this position have ended.
     pub oldest: Place,
 }
 
 impl Heard {
-    /// Takes in what a request says.
+    /// Returns this information, updated from a request.
     #[must_use]
     pub fn and(self, Request { epoch, age, .. }: Request) -> Self {
         Self { epoch: epoch.max(self.epoch), oldest: age.oldest.max(self.oldest) }
     }
 }
 
-/// What a participant that keeps rows in a database reads of them before it decides about a
-/// request.
+/// The data that a participant with a database must read before it decides about a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recalled {
-    /// What it has heard from the request's coordinator.
+    /// The latest information from the coordinator of the request.
     pub heard: Heard,
-    /// What it knows of the step.
+    /// The state of the step.
     pub row: Row,
 }
 
-/// The memory of a participant. What it says must be durable together with the effects that it
-/// guards: in the same replicated state, or the same transaction.
+/// The memory of a participant. It must be made durable together with the effects that it protects:
+/// in the same replicated state, or in the same transaction.
 ///
-/// It forgets what sagas have done that ended: each request says before which place all of its
-/// coordinator's have, and what comes for those is refused from then on. So it remembers no more
-/// than the oldest saga that goes on has seen begin.
+/// The memory of ended sagas is removed. Each request contains the position before which all sagas
+/// of its coordinator have ended, and later requests for those sagas are refused. So the barrier
+/// remembers only steps of sagas that began no earlier than the oldest saga that is still running.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Barrier {
-    /// What two coordinators say tells nothing of one another.
+    /// The latest information from each coordinator. Coordinators are independent of each other.
     heard: BTreeMap<CoordinatorId, Heard>,
-    /// By the places of the sagas, and the steps.
+    /// The steps, by the position of the saga and the number of the step.
     rows: BTreeMap<(CoordinatorId, Place, u16), Row>,
     #[serde(skip)]
     bugs: Bugs<Mutant>,
 }
 
 impl Barrier {
-    /// Puts a known bug back.
+    /// Enables a known bug.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn with_mutant(self, mutant: Mutant) -> Self {
         Self { bugs: Bugs::only(mutant), ..self }
     }
 
-    /// Makes one that has known bugs, if any were put back.
+    /// Creates a barrier with the known bugs that are enabled, if any.
     pub(crate) fn with_bugs(bugs: Bugs<Mutant>) -> Self {
         Self { bugs, ..Self::default() }
     }
 
-    /// Makes one that knows what a request's decision rests on, and nothing else: for who keeps the
-    /// memory in rows of a database. What it makes of the [`row`](Self::row) is to be written there
-    /// in the transaction of the effect.
+    /// Creates a barrier with only the data that is needed for one request. This is for
+    /// participants that keep their memory in rows of a database. They must write the changed
+    /// [`row`](Self::row) back in the same transaction as the effect.
     pub fn recall(of: Request, Recalled { heard, row }: Recalled) -> Self {
         Self {
             heard: BTreeMap::from([(of.coordinator, heard)]),
@@ -207,17 +212,17 @@ impl Barrier {
         }
     }
 
-    /// Returns what it knows of the step of a request.
+    /// Returns the state of the step of a request.
     pub fn row(&self, of: Request) -> Option<&Row> {
         self.rows.get(&of.row())
     }
 
-    /// Returns what it has heard from a coordinator.
+    /// Returns the latest information from a coordinator.
     pub fn heard(&self, coordinator: CoordinatorId) -> Heard {
         self.heard.get(&coordinator).copied().unwrap_or_default()
     }
 
-    /// Decides about a request.
+    /// Decides what to do about a request.
     pub fn admit(&mut self, of: Request) -> Admission {
         let (key, before) = (of.key, self.heard(of.coordinator));
         if of.epoch < before.epoch && !self.bugs.has(Mutant::BarrierIgnoresEpoch) {
@@ -226,7 +231,7 @@ impl Barrier {
         let heard = before.and(of);
         self.heard.insert(of.coordinator, heard);
         if heard.oldest > before.oldest {
-            self.forget(of.coordinator, heard.oldest);
+            self.remove_before(of.coordinator, heard.oldest);
         }
         if of.age.place < heard.oldest {
             return Admission::Sealed;
@@ -267,7 +272,7 @@ impl Barrier {
                     Progress::Absent | Progress::Running | Progress::Answered(_) => {}
                 }
                 match &row.action {
-                    // Nobody knows yet what there is to undo.
+                    // The step is still being executed, so it is not known yet what must be undone.
                     Progress::Running => Admission::Busy,
                     Progress::Answered(Answer::Done(output)) => {
                         row.undo = Progress::Running;
@@ -279,7 +284,7 @@ impl Barrier {
                         row.undo = Progress::Running;
                         Admission::Run(None)
                     }
-                    // There is nothing, and nothing will follow.
+                    // The step has changed nothing, and later requests for it are refused.
                     Progress::Absent | Progress::Answered(Answer::Rejected(_)) => {
                         let nothing = Answer::Done(Bytes::new());
                         row.undo = Progress::Answered(nothing.clone());
@@ -290,8 +295,8 @@ impl Barrier {
         }
     }
 
-    /// Notes what became of a request that was let through; `None` if it has changed nothing and
-    /// may be tried again.
+    /// Records the result of a request that was admitted; `None` if it has changed nothing and may
+    /// be tried again.
     pub fn finish(&mut self, of: Request, answer: Option<Answer>) {
         let Some(row) = self.rows.get_mut(&of.row()) else { return };
         let progress = match of.key.op {
@@ -303,7 +308,8 @@ impl Barrier {
         }
     }
 
-    /// Forgets what was under way when the participant stopped: none of it was made durable.
+    /// Resets requests that were being executed when the participant stopped: none of them became
+    /// durable.
     pub fn restart(&mut self) {
         for row in self.rows.values_mut() {
             for progress in [&mut row.action, &mut row.undo] {
@@ -314,20 +320,20 @@ impl Barrier {
         }
     }
 
-    /// Forgets what sagas before a place have done, which have ended.
-    fn forget(&mut self, coordinator: CoordinatorId, before: Place) {
+    /// Removes the steps of all sagas before a position. These sagas have ended.
+    fn remove_before(&mut self, coordinator: CoordinatorId, before: Place) {
         let before =
             if self.bugs.has(Mutant::BarrierForgetsOldest) { before.next() } else { before };
         let ended = (coordinator, Place::default(), 0)..(coordinator, before, 0);
         self.rows.extract_if(ended, |_, _| true).for_each(drop);
     }
 
-    /// Returns how many steps it remembers.
+    /// Returns the number of steps in memory.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Tells whether it remembers nothing.
+    /// Returns whether no steps are in memory.
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

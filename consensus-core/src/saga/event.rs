@@ -1,4 +1,4 @@
-//! What a planner is told, and what it asks for.
+//! The input and output of the planner.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,17 +9,17 @@ use super::{
     state::Verdict,
 };
 
-/// What a participant is asked to do about a step.
+/// The operation that a participant is requested to do for a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Op {
-    /// To carry it out.
+    /// Execute the step.
     Action,
-    /// To undo it.
+    /// Undo the step.
     Undo,
 }
 
 impl Op {
-    /// Returns the word that keys and logs have for it.
+    /// Returns the name that is used in keys and logs.
     pub fn name(self) -> &'static str {
         match self {
             Self::Action => "action",
@@ -28,55 +28,56 @@ impl Op {
     }
 }
 
-/// What came of an attempt.
+/// The outcome of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was carried out, by this attempt or an earlier one.
+    /// The operation was done, by this attempt or an earlier one.
     Done(Bytes),
-    /// It was refused, and has changed nothing. Of a compensation: it cannot be done.
+    /// The step was rejected, and has changed nothing. For a compensation: it cannot be done.
     Rejected(Bytes),
-    /// Nobody can say: it took too long, the reply was lost, or whoever did it broke off.
+    /// The outcome is unknown: the request timed out, the reply was lost, or the participant
+    /// stopped while it worked on it.
     Unknown,
 }
 
-/// What happened.
+/// An event for the planner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// All records up to here are durable.
+    /// All records up to this one are durable.
     Appended(Seq),
     /// An attempt has an outcome.
     Replied {
-        /// What was asked for.
+        /// The key of the requested effect.
         key: EffectKey,
-        /// Which attempt of this executor.
+        /// The number of the attempt, as counted by this executor.
         attempt: u32,
-        /// What came of it.
+        /// The outcome.
         outcome: Outcome,
     },
     /// Time has passed.
     Tick,
 }
 
-/// What is to be done.
+/// An instruction from the planner to its host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Append this to the log, behind the record before it.
+    /// Append this record to the log, after the previous one.
     Append(Entry),
-    /// Ask a participant.
+    /// Send this request to a participant.
     Call(Call),
-    /// It has ended, durably.
+    /// The saga has ended, and its log is durable.
     Ended(Verdict),
 }
 
 /// A request to a participant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// What is asked for: the same for all attempts.
+    /// The key of the requested effect, which is the same for all attempts.
     pub key: EffectKey,
-    /// On whose behalf.
+    /// The epoch of the executor.
     pub epoch: Epoch,
-    /// Which attempt of this executor, from one on.
+    /// The number of the attempt, as counted by this executor; from 1.
     pub attempt: u32,
-    /// What the step brought, of a compensation, if that is known.
+    /// For a compensation: the output of the step, if it is known.
     pub output: Option<Bytes>,
 }

@@ -1,4 +1,4 @@
-//! What a saga consists of: its steps, and which must wait for which.
+//! The definition of a saga: its steps and their order.
 
 use std::{collections::BTreeSet, fmt, fmt::Write as _, time::Duration};
 
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::retry::Retry;
 
-/// The most steps that a saga has.
+/// The maximum number of steps in a saga.
 pub const STEPS_MAX: usize = 256;
 
-/// A step, by its place in the graph.
+/// The id of a step: its position in the graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StepId(pub u16);
 
@@ -19,71 +19,76 @@ impl StepId {
     }
 }
 
-/// What is to be done about a step when the saga cannot go on.
+/// How a step is handled when the saga must be undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Nothing: it has changed nothing.
+    /// The step changes nothing, so there is nothing to undo.
     NoEffect,
-    /// It is undone by its compensation.
+    /// The step is undone by its compensation.
     Compensatable,
-    /// It decides: it begins when all steps before it are done, and once it is done the saga is
-    /// carried to its end.
+    /// The step decides about the saga. It begins when all steps before it are done. Once it is
+    /// done, the saga is always completed.
     Pivot,
-    /// It comes after the pivot, and is tried until it succeeds.
+    /// The step comes after the pivot, and is retried until it succeeds.
     Retriable,
 }
 
 /// A step of a saga.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Its name, unique in the saga.
+    /// The name of the step, unique in the saga.
     pub name: String,
-    /// What is done about it when the saga cannot go on.
+    /// How the step is handled when the saga must be undone.
     pub class: Class,
-    /// The steps whose end it waits for; all of them stand before it.
+    /// The steps that must be done before this one begins. All of them must have a lower position
+    /// in the graph.
     pub after: Vec<StepId>,
-    /// How long an attempt may take before its outcome is unknown.
+    /// The time after which the outcome of an attempt counts as unknown.
     pub timeout: Duration,
-    /// How often it is asked for, and at which intervals.
+    /// How often the step is requested, and at which intervals.
     pub retry: Retry,
 }
 
-/// Why steps make no saga.
+/// The reason why steps are not a valid saga.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GraphError {
-    /// There is none.
+    /// There is no step.
     #[error("a saga has at least one step")]
     Empty,
-    /// There are too many.
+    /// There are too many steps.
     #[error("a saga has {STEPS_MAX} steps at most")]
     TooMany,
-    /// Two have one name.
+    /// Two steps have the same name.
     #[error("two steps are called {0:?}")]
     Duplicate(String),
-    /// One waits for itself, or for one behind it.
-    #[error("step {0:?} waits for a step that does not stand before it")]
-    Cycle(String),
-    /// A second step decides.
-    #[error("step {0:?} is a second pivot")]
-    TwoPivots(String),
-    /// A step is retried to its end before anything is decided.
-    #[error("step {0:?} is retriable, but no pivot stands before it")]
-    RetriableBeforePivot(String),
-    /// A step could fail after the pivot.
+    /// A step waits for itself, or for a later one.
     #[error(
-        "step {0:?} stands behind the pivot, where only retriable steps can: nothing is undone there"
+        "step {0:?} waits for itself or for a later step; define it after the steps that it waits \
+         for"
+    )]
+    Cycle(String),
+    /// There is a second pivot.
+    #[error("step {0:?} is a second pivot; a saga has one pivot at most")]
+    TwoPivots(String),
+    /// There is a retriable step without a pivot before it.
+    #[error("step {0:?} is retriable, but there is no pivot before it")]
+    RetriableBeforePivot(String),
+    /// There is a step after the pivot that could fail.
+    #[error(
+        "step {0:?} comes after the pivot, where only retriable steps are allowed, because \
+         nothing is undone there"
     )]
     BehindPivot(String),
-    /// An attempt without any time.
-    #[error("step {0:?} has no time: its timeout is zero")]
+    /// The timeout of a step is zero.
+    #[error("the timeout of step {0:?} is zero")]
     NoTime(String),
 }
 
-/// The steps of a saga. One that exists can be carried out.
+/// The steps of a saga. A graph is always valid: [`Graph::new`] checks it.
 ///
-/// The steps before the pivot run in parallel where no edge forbids it, then the pivot runs alone,
-/// then the retriable steps, in parallel again.
+/// The steps before the pivot run in parallel, unless one must wait for another. Then the pivot
+/// runs alone. Then the retriable steps run, again in parallel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Graph {
     name: String,
@@ -91,13 +96,14 @@ pub struct Graph {
     deadline: Option<Duration>,
     steps: Vec<Step>,
     pivot: Option<StepId>,
-    /// Of each step all that it waits for, perhaps through others.
-    behind: Vec<BTreeSet<StepId>>,
+    /// For each step, all steps that it waits for, directly or indirectly.
+    ancestors: Vec<BTreeSet<StepId>>,
 }
 
 impl Graph {
-    /// Makes the graph of the steps, which must stand in an order in which they could run one by
-    /// one. A saga that is not decided within `deadline` is undone.
+    /// Creates a graph. Each step must come after all steps that it waits for. A saga is undone if
+    /// its pivot has not been requested within `deadline`; without a pivot, if it has not completed
+    /// by then.
     ///
     /// # Errors
     /// [`GraphError`] names the step that breaks a rule.
@@ -134,13 +140,13 @@ impl Graph {
                 (Class::Retriable, Some(_)) | (Class::NoEffect | Class::Compensatable, None) => {}
             }
         }
-        let (name, behind) = (name.to_owned(), Vec::new());
-        let mut graph = Self { name, version, deadline, steps, pivot, behind };
+        let (name, ancestors) = (name.to_owned(), Vec::new());
+        let mut graph = Self { name, version, deadline, steps, pivot, ancestors };
         for at in 0..graph.steps.len() {
             let direct: BTreeSet<StepId> = graph.before(StepId(at as u16)).collect();
-            let through = direct.iter().filter_map(|step| graph.behind.get(step.place()));
+            let through = direct.iter().filter_map(|step| graph.ancestors.get(step.place()));
             let all = through.flatten().chain(&direct).copied().collect();
-            graph.behind.push(all);
+            graph.ancestors.push(all);
         }
         Ok(graph)
     }
@@ -150,12 +156,13 @@ impl Graph {
         &self.name
     }
 
-    /// Returns which version of the saga this is.
+    /// Returns the version of the saga's definition.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// Returns within which time the saga must be decided.
+    /// Returns the time within which the pivot must have been requested or, without a pivot, the
+    /// saga completed.
     pub fn deadline(&self) -> Option<Duration> {
         self.deadline
     }
@@ -165,17 +172,18 @@ impl Graph {
         self.steps.iter().enumerate().map(|(at, step)| (StepId(at as u16), step))
     }
 
-    /// Returns a step, if there is one of this id.
+    /// Returns the step with this id, if there is one.
     pub fn step(&self, id: StepId) -> Option<&Step> {
         self.steps.get(id.place())
     }
 
-    /// Returns the step that decides, if one does.
+    /// Returns the pivot, if there is one.
     pub fn pivot(&self) -> Option<StepId> {
         self.pivot
     }
 
-    /// Returns the steps that a step waits for: those that it names, and those that its class does.
+    /// Returns the steps that a step waits for: those in its `after`, and those that its class
+    /// implies.
     pub fn before(&self, id: StepId) -> impl Iterator<Item = StepId> + '_ {
         let step = self.step(id);
         let named = step.map(|step| step.after.as_slice()).unwrap_or_default();
@@ -185,18 +193,18 @@ impl Graph {
         named.iter().copied().chain(all).chain(pivot)
     }
 
-    /// Returns the fingerprint of all that a running saga rests on: a definition of the same
-    /// version must keep it. Times and retries may change.
+    /// Returns a digest of everything that must not change while sagas of this version are running.
+    /// Timeouts and retries are not included, so they may change.
     pub fn digest(&self) -> u128 {
         let mut text = format!("{:?}.{}", self.name, self.version);
         for step in &self.steps {
             write!(text, ";{:?}:{:?}:{:?}", step.name, step.class, step.after)
-                .expect("a string takes whatever it is given");
+                .expect("writing to a string cannot fail");
         }
         twox_hash::XxHash3_128::oneshot(text.as_bytes())
     }
 
-    /// Returns the graph as Mermaid draws it.
+    /// Returns the graph in the syntax of Mermaid.
     pub fn mermaid(&self) -> String {
         let mut text = "flowchart LR\n".to_owned();
         for (id, step) in self.steps() {
@@ -208,14 +216,14 @@ impl Graph {
                 Class::Retriable => format!("{name}[/{name}/]"),
             };
             text += &format!("    {node}\n");
-            for before in self.drawn(id) {
+            for before in self.edge_sources(id) {
                 text += &format!("    {before} --> {name}\n");
             }
         }
         text
     }
 
-    /// Returns the graph in the language of Graphviz.
+    /// Returns the graph in the syntax of Graphviz.
     pub fn dot(&self) -> String {
         let mut text = format!("digraph {:?} {{\n    rankdir=LR;\n", self.name);
         for (id, step) in self.steps() {
@@ -226,16 +234,16 @@ impl Graph {
                 Class::Retriable => "parallelogram",
             };
             text += &format!("    {:?} [shape={shape}];\n", step.name);
-            for before in self.drawn(id) {
+            for before in self.edge_sources(id) {
                 text += &format!("    {before:?} -> {:?};\n", step.name);
             }
         }
         text + "}\n"
     }
 
-    /// Returns the names of the steps before one from which an edge is drawn: not where another
-    /// path leads there.
-    fn drawn(&self, id: StepId) -> impl Iterator<Item = &str> {
+    /// Returns the names of the steps from which an edge to this step is drawn. Edges that follow
+    /// from other edges are omitted.
+    fn edge_sources(&self, id: StepId) -> impl Iterator<Item = &str> {
         let before: BTreeSet<StepId> = self.before(id).collect();
         let direct: Vec<StepId> = before
             .iter()
@@ -245,9 +253,9 @@ impl Graph {
         direct.into_iter().filter_map(|id| Some(self.step(id)?.name.as_str()))
     }
 
-    /// Tells whether `to` waits for `from`, perhaps through others.
+    /// Returns whether `to` waits for `from`, directly or indirectly.
     pub fn leads(&self, from: StepId, to: StepId) -> bool {
-        self.behind.get(to.place()).is_some_and(|behind| behind.contains(&from))
+        self.ancestors.get(to.place()).is_some_and(|ancestors| ancestors.contains(&from))
     }
 }
 

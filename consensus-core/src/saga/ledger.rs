@@ -1,7 +1,7 @@
 //! The logs of all sagas: the state that a coordinator replicates.
 //!
-//! An executor claims an epoch before it appends anything. From then on nothing of an earlier epoch
-//! is taken, so that an executor which was replaced, and does not know it, can do no harm.
+//! An executor claims an epoch before it appends anything. From then on records of earlier epochs
+//! are refused. So an executor that was replaced, and does not know it, can do no harm.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,33 +13,33 @@ use super::{
     mutant::Mutant,
     record::{Entry, Epoch, Place, Record, Seq},
 };
-use crate::mutants::Bugs;
+use crate::mutation::Bugs;
 
-/// Why a record is not appended.
+/// The reason why a record is not appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AppendError {
-    /// Another executor has claimed a later epoch: stop.
+    /// Another executor has claimed this later epoch. The executor must stop.
     #[error("another executor has taken over, in epoch {}", .0.0)]
     Stale(Epoch),
-    /// It does not stand behind the record before it.
-    #[error("the log of the saga goes on at record {}", .0.0)]
+    /// The record does not follow the last one. The log continues at this position.
+    #[error("the record does not follow the last one; the log continues at record {}", .0.0)]
     OutOfPlace(Seq),
 }
 
-/// The log of a saga, and its place among all.
+/// The log of a saga, and the saga's position among all sagas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Log {
     place: Place,
     entries: Vec<Entry>,
 }
 
-/// The logs of sagas that have not been put away.
+/// The logs of all sagas that have not been removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     epoch: Epoch,
     sagas: BTreeMap<SagaId, Log>,
-    /// By their places among all that were ever begun, the last of which is `last`.
+    /// The sagas by their positions. `last` is the position of the newest saga that ever began.
     places: BTreeMap<Place, SagaId>,
     last: Place,
     #[serde(skip)]
@@ -47,19 +47,19 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Puts a known bug back.
+    /// Enables a known bug.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn with_mutant(self, mutant: Mutant) -> Self {
         Self { bugs: Bugs::only(mutant), ..self }
     }
 
-    /// Makes one that has known bugs, if any were put back.
+    /// Creates a ledger with the known bugs that are enabled, if any.
     pub(crate) fn with_bugs(bugs: Bugs<Mutant>) -> Self {
         Self { bugs, ..Self::default() }
     }
 
-    /// Begins an epoch: all executors of earlier ones are out.
+    /// Begins a new epoch. Executors of earlier epochs can no longer append.
     pub fn claim(&mut self) -> Epoch {
         self.epoch = Epoch(self.epoch.0 + 1);
         self.epoch
@@ -70,11 +70,11 @@ impl Ledger {
         self.epoch
     }
 
-    /// Takes a saga in that is to be carried out, by its first record; tells whether it is new. One
-    /// that is there stays as it is, so that to ask twice begins it once.
+    /// Adds a saga by writing its first record; returns whether the saga is new. An existing saga
+    /// does not change, so that a repeated request begins it only once.
     ///
-    /// It takes no executor: a saga that has only begun commands nobody. Whoever executes goes on
-    /// with it as with any other, and whoever was replaced cannot.
+    /// This needs no executor, because the first record sends no requests to participants. The
+    /// current executor continues the saga like any other.
     pub fn enqueue(
         &mut self,
         saga: SagaId,
@@ -90,7 +90,7 @@ impl Ledger {
         is_new
     }
 
-    /// Returns the log of a saga, which begins now if there is none.
+    /// Returns the log of a saga; creates it if there is none.
     fn log_of(&mut self, saga: SagaId) -> &mut Vec<Entry> {
         let (last, places) = (&mut self.last, &mut self.places);
         let log = self.sagas.entry(saga).or_insert_with(|| {
@@ -101,7 +101,7 @@ impl Ledger {
         &mut log.entries
     }
 
-    /// Appends a record to the log of a saga. One that is there already is appended once.
+    /// Appends a record to the log of a saga. A record that is already there is not appended again.
     ///
     /// # Errors
     /// [`AppendError`]; then nothing has changed.
@@ -111,12 +111,12 @@ impl Ledger {
         }
         let log = self.log(saga);
         let next = log.last().map_or(Seq(1), |last| last.seq.next());
-        let misplaces = self.bugs.has(Mutant::AppendIgnoresSeq);
+        let ignores_seq = self.bugs.has(Mutant::AppendIgnoresSeq);
         let place = entry.seq.0.checked_sub(1).and_then(|at| usize::try_from(at).ok());
-        if place.and_then(|at| log.get(at)) == Some(&entry) && !misplaces {
+        if place.and_then(|at| log.get(at)) == Some(&entry) && !ignores_seq {
             return Ok(());
         }
-        if entry.seq != next && !misplaces {
+        if entry.seq != next && !ignores_seq {
             return Err(AppendError::OutOfPlace(next));
         }
         self.log_of(saga).push(entry);
@@ -128,27 +128,27 @@ impl Ledger {
         self.sagas.iter().map(|(id, log)| (*id, log.entries.as_slice()))
     }
 
-    /// Returns the log of a saga; empty where there is none.
+    /// Returns the log of a saga; empty if there is none.
     pub fn log(&self, saga: SagaId) -> &[Entry] {
         self.sagas.get(&saga).map(|log| log.entries.as_slice()).unwrap_or_default()
     }
 
-    /// Returns the place of a saga among all that were ever begun.
+    /// Returns the position of a saga among all sagas that ever began.
     pub fn place(&self, saga: SagaId) -> Option<Place> {
         self.sagas.get(&saga).map(|log| log.place)
     }
 
-    /// Returns the sagas behind a place, in the order in which they were begun.
+    /// Returns the sagas after a position, in the order in which they began.
     pub fn behind(&self, place: Place) -> impl Iterator<Item = (Place, SagaId)> {
         self.places.range(place.next()..).map(|(place, saga)| (*place, *saga))
     }
 
-    /// Returns the place of the saga that was begun last.
+    /// Returns the position of the newest saga.
     pub fn last(&self) -> Place {
         self.last
     }
 
-    /// Puts a saga away that has ended, and returns its log.
+    /// Removes a saga that has ended, and returns its log.
     ///
     /// # Errors
     /// [`AppendError::Stale`] for all but the latest executor.
@@ -183,10 +183,10 @@ mod tests {
         Arc::new(Graph::new(("one", 1), None, vec![step]).unwrap())
     }
 
-    // Goal: a saga that anybody enqueued begins once, goes on in the hands of the executor of any
-    // later epoch, and lends no executor an epoch that it lost.
+    // Goal: an enqueued saga begins once. The executor of a later epoch can continue it, and an
+    // executor that was replaced cannot.
     #[test]
-    fn what_is_enqueued_begins_once() {
+    fn enqueued_saga_begins_once() {
         let (mut ledger, graph, saga) = (Ledger::default(), graph(), SagaId(7));
         let input = Bytes::from_static(b"input");
         let former = ledger.claim();

@@ -1,75 +1,82 @@
-//! Who holds which keys, and who waits for them: semantic locks, which keep other sagas from what
-//! one has half done (Garcia-Molina and Salem, "Sagas", 1987; Frank and Zahle, 1998).
+//! The locks of sagas, with a queue for each key. They are semantic locks: they prevent other sagas
+//! from using data that a saga has only partly changed (Garcia-Molina and Salem, "Sagas", 1987;
+//! Frank and Zahle, 1998).
 //!
-//! A saga enters the queues of all its keys at once, in the order of the log, and holds them when
-//! it is the first in each: sagas that name their keys when they begin never wait for each other in
-//! a circle. The steps of a saga that are sagas hold what they name for it, until it has ended;
-//! such a one comes later, and if it closed a circle it does not enter.
+//! A saga enters the queues of all its keys at once, in the order of the log. It holds its keys
+//! when it is the first in each of these queues. So sagas that name all their keys when they begin
+//! never deadlock. The keys of a nested saga are held by its root saga, until that has ended. Since
+//! a nested saga enters the queues later, it could cause a deadlock; then it is refused.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
 use super::{barrier::SagaId, mutant::Mutant};
-use crate::mutants::Bugs;
+use crate::mutation::Bugs;
 
-/// The queue of each key: the first holds it.
+/// The queue of each key. The first saga in a queue holds the key.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Queues {
+pub(super) struct LockQueues {
     queues: BTreeMap<String, VecDeque<SagaId>>,
     keys: BTreeMap<SagaId, BTreeSet<String>>,
     #[serde(skip)]
     bugs: Bugs<Mutant>,
 }
 
-impl Queues {
-    /// Makes them with known bugs, if any were put back.
+impl LockQueues {
+    /// Creates empty queues with the known bugs that are enabled, if any.
     pub(super) fn with_bugs(bugs: Bugs<Mutant>) -> Self {
         Self { bugs, ..Self::default() }
     }
 
-    /// Tells whether nobody holds anything.
+    /// Returns whether no saga holds a key.
     pub(super) fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// Returns which of these keys others hold or wait for, and who holds it.
-    pub(super) fn taken<'a>(&self, saga: SagaId, keys: &'a [String]) -> Option<(&'a str, SagaId)> {
+    /// Returns the first of these keys that another saga holds or waits for, and the saga that
+    /// holds it.
+    pub(super) fn first_locked<'a>(
+        &self,
+        saga: SagaId,
+        keys: &'a [String],
+    ) -> Option<(&'a str, SagaId)> {
         keys.iter().find_map(|key| {
             let mut ahead = self.ahead(saga, key);
             Some((key.as_str(), ahead.next()?))
         })
     }
 
-    /// Returns a key that it waits for, and who holds it.
-    pub(super) fn waits(&self, saga: SagaId) -> Option<(&str, SagaId)> {
+    /// Returns a key that a saga waits for, and the saga that holds it.
+    pub(super) fn waits_for(&self, saga: SagaId) -> Option<(&str, SagaId)> {
         let keys = self.keys.get(&saga)?;
-        // Whoever is ahead counts, also where it waits for another key itself (29).
+        // Every saga ahead in the queue counts, even if it waits for another key itself (29).
         let counts =
             |other: &SagaId| !self.bugs.has(Mutant::Overtakes) || self.is_first_for_all(*other);
         keys.iter().find_map(|key| Some((key.as_str(), self.ahead(saga, key).find(counts)?)))
     }
 
-    /// Tells whether nobody comes before it for any key.
+    /// Returns whether a saga is the first in the queues of all its keys.
     fn is_first_for_all(&self, saga: SagaId) -> bool {
         let mut keys = self.keys.get(&saga).into_iter().flatten();
         keys.all(|key| self.ahead(saga, key).next().is_none())
     }
 
-    /// Returns all who come before it for its keys.
+    /// Returns all sagas that are ahead of a saga in the queues of its keys.
     pub(super) fn all_ahead(&self, saga: SagaId) -> BTreeSet<SagaId> {
         let keys = self.keys.get(&saga).into_iter().flatten();
         keys.flat_map(|key| self.ahead(saga, key)).collect()
     }
 
-    /// Returns who comes before it for a key.
+    /// Returns the sagas that are ahead of a saga in the queue of a key.
     fn ahead(&self, saga: SagaId, key: &str) -> impl Iterator<Item = SagaId> {
         let queue = self.queues.get(key).into_iter().flatten();
         queue.copied().take_while(move |other| *other != saga)
     }
 
-    /// Tells whether it waited for itself if it waited for these keys, too.
-    pub(super) fn closes_circle(&self, saga: SagaId, keys: &[String]) -> bool {
+    /// Returns whether a saga would wait for itself, through other sagas, if it also waited for
+    /// these keys.
+    pub(super) fn causes_deadlock(&self, saga: SagaId, keys: &[String]) -> bool {
         if self.bugs.has(Mutant::CircleUnseen) {
             return false;
         }
@@ -87,7 +94,7 @@ impl Queues {
         false
     }
 
-    /// Adds it to the queues of keys in which it is not yet.
+    /// Adds a saga to the queues of these keys, unless it is already there.
     pub(super) fn enter(&mut self, saga: SagaId, keys: Vec<String>) {
         for key in keys {
             let queue = self.queues.entry(key.clone()).or_default();
@@ -97,7 +104,7 @@ impl Queues {
         }
     }
 
-    /// Takes it out of all; returns who was behind it.
+    /// Removes a saga from all queues; returns the sagas that were behind it.
     pub(super) fn leave(&mut self, saga: SagaId) -> BTreeSet<SagaId> {
         let mut behind = BTreeSet::new();
         for key in self.keys.remove(&saga).unwrap_or_default() {
@@ -120,42 +127,43 @@ mod tests {
         text.split(' ').map(str::to_owned).collect()
     }
 
-    // Goal: who comes first for all its keys holds them, and who waits for any of them holds none
-    // back that it does not wait for.
+    // Goal: the first saga in the queues of all its keys holds them. A waiting saga delays only
+    // sagas that need one of its keys.
     #[test]
     fn keys_are_held_in_the_order_of_arrival() {
         let [a, b, c] = [1, 2, 3].map(SagaId);
-        let mut queues = Queues::default();
+        let mut queues = LockQueues::default();
         queues.enter(a, keys("x y"));
         queues.enter(b, keys("y z"));
         queues.enter(c, keys("z"));
-        assert_eq!(queues.waits(a), None);
-        assert_eq!(queues.waits(b), Some(("y", a)));
-        assert_eq!(queues.waits(c), Some(("z", b)), "nobody overtakes");
+        assert_eq!(queues.waits_for(a), None);
+        assert_eq!(queues.waits_for(b), Some(("y", a)));
+        assert_eq!(queues.waits_for(c), Some(("z", b)), "nobody overtakes");
         assert_eq!(queues.leave(a), BTreeSet::from([b]));
-        assert_eq!(queues.waits(b), None);
+        assert_eq!(queues.waits_for(b), None);
         assert_eq!(queues.leave(b), BTreeSet::from([c]));
-        assert_eq!(queues.waits(c), None);
+        assert_eq!(queues.waits_for(c), None);
         assert_eq!(queues.leave(c), BTreeSet::new());
         assert!(queues.queues.is_empty() && queues.keys.is_empty());
     }
 
-    // Goal: a circle is seen, through any number of others, and none where there is none.
+    // Goal: a deadlock is detected across any number of sagas, and none is reported where there is
+    // none.
     #[test]
-    fn circles_are_seen() {
+    fn deadlocks_are_detected() {
         let [a, b, c] = [1, 2, 3].map(SagaId);
-        let mut queues = Queues::default();
+        let mut queues = LockQueues::default();
         for (saga, key) in [(a, "x"), (b, "y"), (c, "z")] {
             queues.enter(saga, keys(key));
         }
         for (saga, key) in [(a, "y"), (b, "z")] {
-            assert!(!queues.closes_circle(saga, &keys(key)));
+            assert!(!queues.causes_deadlock(saga, &keys(key)));
             queues.enter(saga, keys(key));
         }
-        assert!(queues.closes_circle(c, &keys("x")));
-        assert!(queues.closes_circle(c, &keys("y")));
-        assert!(!queues.closes_circle(c, &keys("z w")), "what it holds already");
+        assert!(queues.causes_deadlock(c, &keys("x")));
+        assert!(queues.causes_deadlock(c, &keys("y")));
+        assert!(!queues.causes_deadlock(c, &keys("z w")), "what it holds already");
         queues.leave(b);
-        assert!(!queues.closes_circle(c, &keys("y")));
+        assert!(!queues.causes_deadlock(c, &keys("y")));
     }
 }

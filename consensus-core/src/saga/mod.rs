@@ -1,28 +1,29 @@
-//! Sagas: transactions across services that always end, carried out or undone (Garcia-Molina and
-//! Salem, "Sagas", 1987).
+//! Sagas: transactions across services that always end, either completed or undone (Garcia-Molina
+//! and Salem, "Sagas", 1987).
 //!
-//! * [`Graph`]: the steps, which of them must wait for which, and what is done about each when the
-//!   saga cannot go on.
-//! * [`Saga`]: the planner of one saga. It is told what happened and says what to append and whom
-//!   to ask.
-//! * [`Ledger`]: the logs of all sagas, which lets the latest executor append and no other.
-//! * [`Families`]: which sagas are steps of others, who holds which keys, and who waits for them.
-//! * [`Barrier`]: what a participant remembers, so that each effect comes about once and in its
+//! * [`Graph`]: the steps of a saga, their order, and how each is handled when the saga must be
+//!   undone.
+//! * [`Saga`]: the planner of one saga. It takes events, and returns the records to append and the
+//!   requests to send.
+//! * [`Ledger`]: the logs of all sagas. Only the latest executor may append to them.
+//! * [`NestedSagas`]: the sagas that are steps of other sagas, and the locks that sagas hold or
+//!   wait for.
+//! * [`Barrier`]: the memory of a participant, so that each effect happens once and in the right
 //!   order.
 //!
-//! # What holds
+//! # Guarantees
 //!
-//! * A step is in the log before anybody is asked for it, and its compensation needs no
-//!   registration of its own: whatever may have been carried out is undone.
-//! * An outcome is done, rejected or unknown. What is unknown is asked for again under the same
-//!   key, and nothing is undone before everything that was asked for is resolved.
-//! * Compensations run after those of all steps that rest on theirs. One that fails leaves the saga
-//!   stuck, visibly, while the others go on.
-//! * Once the pivot has been asked for, the saga goes on to its end or waits for an operator.
-//! * A step that is a saga is one saga, which is undone with it; two sagas that name one key are
-//!   not under way at the same time, and none wait for each other in a circle.
-//! * Deadlines are measured by monotonic clocks, and each record says how much was spent: clocks
-//!   that jump make none come early.
+//! * A step is in the log before it is requested from a participant. Its compensation needs no
+//!   registration of its own: every step that may have been executed is undone.
+//! * The outcome of a step is done, rejected or unknown. If it is unknown, the step is requested
+//!   again with the same key. Nothing is undone before all requests are resolved.
+//! * A step is undone only after all steps that depend on it. If a compensation fails, the saga is
+//!   stuck and reports this, while its other compensations continue.
+//! * Once the pivot was requested, the saga continues to its end or waits for an operator.
+//! * A step that is itself a saga starts exactly one saga, which is undone together with the outer
+//!   one. Two sagas that lock the same key do not run at the same time, and sagas never deadlock.
+//! * Deadlines are measured by monotonic clocks, and each record contains the time spent so far. So
+//!   a clock that jumps never causes an early deadline.
 
 mod barrier;
 mod event;
@@ -48,11 +49,15 @@ pub use ledger::{AppendError, Ledger};
 pub(crate) use mutant::Mutant;
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
-pub use nested::{Families, Parent, Start, StartError};
+#[allow(deprecated, reason = "the former name")]
+pub use nested::Families;
+pub use nested::{NestedSagas, Parent, Start, StartError};
 pub use pending_requests::{Phase, UnderWay};
 pub use planner::Saga;
 pub use record::{Age, Entry, Epoch, Order, Place, Reason, Record, Seq};
 pub use retry::Retry;
+#[allow(deprecated, reason = "the former name")]
+pub use state::Course;
 pub use state::{
-    Contradiction, Course, OrderError, RESUMES_MAX, Standing, State, StepState, Verdict,
+    Contradiction, Direction, OrderError, RESUMES_MAX, Standing, State, StepState, Verdict,
 };

@@ -1,106 +1,112 @@
-//! Known bugs of sagas: those that published coordinators had, and those that samples teach.
+//! Known bugs of sagas: those of published coordinators, and those that are typical of examples.
 //!
-//! Each is put back at the guard that prevents it. None disturbs a saga without faults that holds
-//! no keys.
+//! Each is enabled at the check that prevents it. None of them affects a saga that has no faults
+//! and holds no keys.
 
-crate::mutants::mutants! {
+crate::mutation::mutants! {
     pinned by test, "the test";
 
     // The log.
 
-    /// A participant is asked before the log says that it will be, and after a crash nobody undoes
-    /// it.
+    /// A participant receives a request before the step is in the log. After a crash, the step is
+    /// not undone.
     CallBeforeRecord = "saga-call-before-record", "s06_intent_before_call",
-        "what is asked for is in the log before (6)";
-    /// An executor that was replaced appends to the log all the same.
-    AppendIgnoresEpoch = "saga-append-ignores-epoch", "s34_old_executor_cannot_append",
+        "a step is in the log before it is requested (6)";
+    /// An executor that was replaced can still append to the log.
+    AppendIgnoresEpoch = "saga-append-ignores-epoch", "s34_replaced_executor_cannot_append",
         "only the executor of the latest epoch appends (34)";
-    /// A record is appended wherever the log ends.
+    /// A record is appended even if it does not follow the last one.
     AppendIgnoresSeq = "saga-append-ignores-seq", "s08_gap_is_refused",
-        "a record is appended behind the one before it, once (8)";
+        "a record is appended once, directly after the previous one (8)";
 
     // The plan.
 
-    /// What was done is undone while nobody knows what became of another step.
+    /// Steps are undone while the outcome of another step is unknown.
     UndoBeforeResolved = "saga-undo-before-resolved", "s19_unknown_is_resolved_first",
-        "nothing is undone before all that was asked for is resolved (19)";
-    /// A compensation counts from when its step is known to be done.
+        "nothing is undone before all requests are resolved (19)";
+    /// Only steps that are known to be done are undone.
     UndoOnlyKnown = "saga-undo-only-known", "s19_lost_step_is_undone",
-        "a step that may have been carried out is undone (19)";
-    /// Compensations run as soon as they can.
+        "a step that may have been executed is undone (19)";
+    /// Compensations run in any order.
     UndoInAnyOrder = "saga-undo-in-any-order", "s02_undo_runs_backwards",
-        "a step is undone after those that rest on it (2)";
-    /// The saga turns back, though its pivot may have decided.
+        "a step is undone after all steps that depend on it (2)";
+    /// The saga is undone although its pivot may have succeeded.
     TurnsBackBehindPivot = "saga-turns-back-behind-pivot", "s25_cancel_before_pivot_only",
-        "behind the pivot nothing is undone (24, 25)";
-    /// The pivot begins while other steps may fail.
+        "nothing is undone after the pivot (24, 25)";
+    /// The pivot begins while other steps may still fail.
     PivotBeforeAll = "saga-pivot-before-all", "s24_pivot_waits_for_all",
-        "the pivot begins when all before it is done (24)";
-    /// Each attempt is an effect of its own.
+        "the pivot begins when all steps before it are done (24)";
+    /// Each attempt has its own key, and so its own effect.
     KeyOfAttempt = "saga-key-of-attempt", "s15_retry_has_the_same_key",
-        "all attempts at a step are one effect (15)";
-    /// A step of which nothing was heard is taken for refused.
+        "all attempts at a step have one effect (15)";
+    /// A step with an unknown outcome counts as rejected.
     UnknownIsRejected = "saga-unknown-is-rejected", "s20_unknown_is_not_rejected",
-        "what is unknown is asked for again, and is no refusal (20)";
+        "a step with an unknown outcome is requested again, and is not rejected (20)";
 
     // Sagas as steps.
 
-    /// A step that is asked for again begins its saga again.
-    BegunAnew = "saga-begun-anew", "s31_step_asked_for_again_begins_nothing",
-        "a step begins its saga once, however often it is asked for (31)";
-    /// A request that is late begins a saga, though its step is settled or its executor replaced.
-    BegunLate = "saga-begun-late", "s31_late_request_begins_nothing",
-        "a step begins its saga while it is asked for, and at no other time (31)";
-    /// A step that was refused begins its saga for an earlier attempt that comes later.
-    RefusalIsForgotten = "saga-refusal-is-forgotten", "s31_what_is_refused_stays_so",
-        "all attempts at a step that is refused are told the same (31)";
-    /// A saga that was a step is forgotten when it has ended, and begun anew or never undone.
-    EndedIsForgotten = "saga-ended-is-forgotten", "s31_ended_step_is_kept_for_its_saga",
-        "a saga that is a step is kept until the one whose step it is has ended (31)";
+    /// A repeated request for a step starts its saga again.
+    BegunAnew = "saga-begun-anew", "s31_repeated_request_starts_no_second_saga",
+        "a step starts its saga once, however often it is requested (31)";
+    /// A late request starts a saga, although its step is resolved or its executor was replaced.
+    BegunLate = "saga-begun-late", "s31_late_request_starts_no_saga",
+        "a step starts its saga only while the step is requested (31)";
+    /// An earlier attempt at a rejected step arrives late and starts the step's saga.
+    RefusalIsForgotten = "saga-refusal-is-forgotten", "s31_refused_step_stays_refused",
+        "all attempts at a refused step get the same error (31)";
+    /// A nested saga is removed when it has ended. So it may be started again, or never undone.
+    EndedIsForgotten = "saga-ended-is-forgotten", "s31_ended_nested_saga_is_kept_for_its_parent",
+        "a nested saga is kept until its parent has ended (31)";
 
-    // What sagas hold.
+    // Keys.
 
-    /// What a saga holds is free when it begins to undo what it has done.
-    KeysFreedOnTheWayBack = "saga-keys-freed-on-the-way-back", "s29_keys_are_held_on_the_way_back",
-        "a saga holds its keys until it has ended, whichever way (29)";
-    /// A saga begins before one that came earlier and waits for another key, too.
-    Overtakes = "saga-overtakes", "s29_nobody_overtakes",
-        "sagas get their keys in the order in which they came (29)";
-    /// Two sagas wait for each other, each with a step that wants what the other holds.
-    CircleUnseen = "saga-circle-unseen", "s29_circle_is_refused",
-        "a step whose saga would wait in a circle is refused (29)";
-    /// What a saga that is a step holds is free when it has ended.
-    KeysFreedByStep = "saga-keys-freed-by-step", "s29_keys_of_a_step_are_held_for_its_saga",
-        "what a step's saga holds it holds for the one whose step it is, and as long (29)";
-    /// What a saga held is free when it is given up, though a step of it goes on.
-    KeysFreedByAbandoning = "saga-keys-freed-by-abandoning", "s29_keys_outlive_a_saga_given_up",
-        "keys are free when all are over for whom they are held (29)";
-    /// What was cancelled while it waited begins when its keys are free.
-    CancelledBegins = "saga-cancelled-begins", "s29_what_is_cancelled_does_not_begin",
-        "a saga that is cancelled before it begins never does (29)";
+    /// The keys of a saga are released when it begins to undo its steps.
+    KeysFreedOnTheWayBack = "saga-keys-freed-on-the-way-back", "s29_keys_are_held_during_undo",
+        "a saga holds its keys until it has ended, completed or undone (29)";
+    /// A saga begins before an earlier one that waits for the same key, because the earlier one
+    /// also waits for another key.
+    Overtakes = "saga-overtakes", "s29_keys_are_granted_in_order",
+        "sagas get their keys in the order in which they requested them (29)";
+    /// Two sagas wait for each other, each with a step that needs a key of the other.
+    CircleUnseen = "saga-circle-unseen", "s29_deadlock_is_refused",
+        "a step whose saga would cause a deadlock is refused (29)";
+    /// The keys of a nested saga are released when it has ended.
+    KeysFreedByStep = "saga-keys-freed-by-step",
+        "s29_keys_of_a_nested_saga_are_held_for_its_parent",
+        "the keys of a nested saga are held until its parent has ended (29)";
+    /// The keys of a saga are released when an operator abandons it, although one of its steps
+    /// continues.
+    KeysFreedByAbandoning = "saga-keys-freed-by-abandoning",
+        "s29_keys_stay_locked_after_the_parent_is_abandoned",
+        "keys are released when all sagas that need them have ended (29)";
+    /// A saga that was cancelled while it waited begins when its keys are free.
+    CancelledBegins = "saga-cancelled-begins", "s29_cancelled_saga_does_not_begin",
+        "a saga that is cancelled before it begins never begins (29)";
 
     // The participant.
 
-    /// Each request is carried out, however often it comes.
+    /// Every request is executed, even a repeated one.
     NoBarrier = "saga-no-barrier", "s15_reply_lost_effect_once",
-        "a step is carried out once, however often it is asked for (15, 16)";
-    /// Requests of an executor that was replaced are carried out.
-    BarrierIgnoresEpoch = "saga-barrier-ignores-epoch", "s34_old_executor_cannot_command",
-        "a participant obeys the latest executor that it has heard of (34)";
-    /// What the oldest saga that goes on has done is forgotten.
-    BarrierForgetsOldest = "saga-barrier-forgets-oldest", "s15_what_goes_on_is_not_forgotten",
-        "a participant forgets what sagas have done that ended, and no other (15)";
-    /// A step is carried out though its compensation came before it.
+        "a step is executed once, however often it is requested (15, 16)";
+    /// Requests of an executor that was replaced are executed.
+    BarrierIgnoresEpoch = "saga-barrier-ignores-epoch",
+        "s34_replaced_executor_is_refused_by_participants",
+        "a participant accepts requests only from the latest executor that it knows (34)";
+    /// The participant forgets the steps of the oldest saga that is still running.
+    BarrierForgetsOldest = "saga-barrier-forgets-oldest",
+        "s15_steps_of_running_sagas_are_remembered",
+        "a participant forgets only the steps of sagas that have ended (15)";
+    /// A step is executed although its compensation arrived before it.
     ActionAfterUndo = "saga-action-after-undo", "s16_action_after_undo_is_refused",
-        "a step that comes after its compensation is refused (16, 17)";
-    /// A compensation is carried out though there is nothing to undo.
+        "a step is refused if it arrives after its compensation (16, 17)";
+    /// A compensation is executed although there is nothing to undo.
     UndoOfNothing = "saga-undo-of-nothing", "s17_undo_before_action_undoes_nothing",
-        "what was never done is not undone (17)";
+        "a step that was never executed is not undone (17)";
 
-    // The way back.
+    // Undoing.
 
-    /// A saga that turns back asks again for steps whose outcome is unknown.
+    /// A saga that is being undone requests steps with an unknown outcome again.
     #[doc(hidden)]
-    AskedOnTheWayBack = "saga-asked-on-the-way-back", "s25_cancelled_saga_asks_for_nothing_new",
-        "a saga that turns back asks for no step any more (25)";
+    AskedOnTheWayBack = "saga-asked-on-the-way-back", "s25_cancelled_saga_requests_no_more_steps",
+        "a saga that is being undone requests no more steps (25)";
 }

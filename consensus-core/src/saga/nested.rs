@@ -1,10 +1,9 @@
-//! Sagas that wait for what others hold, and sagas that are steps of others: when they begin, and
-//! when they are over.
+//! Nested sagas and sagas that wait for keys: when they begin, and when they are removed.
 //!
-//! A saga and those that are steps of it, of any depth, are a family. What any of them holds it
-//! holds for the one that all come down from, until the last of them is over. One that is a step is
-//! kept with its log when it has ended, until the one whose step it is has: it may have to be
-//! undone.
+//! A step of a saga can itself be a saga. The outer saga is called its parent. A saga with all its
+//! nested sagas, at any depth, is a family, and the outermost saga is the root. The root holds the
+//! keys of the whole family, until the last saga of the family is removed. A nested saga that has
+//! ended is kept with its log until its parent has ended, because it may have to be undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,17 +14,18 @@ use super::{
     barrier::{EffectKey, SagaId},
     event::Op,
     ledger::{AppendError, Ledger},
-    lock_queues::Queues,
+    lock_queues::LockQueues,
     mutant::Mutant,
     record::{Entry, Epoch, Order, Record},
 };
-use crate::mutants::Bugs;
+use crate::mutation::Bugs;
 
 impl SagaId {
-    /// Returns the saga that a step is, the same for all attempts and all executors.
+    /// Returns the id of the saga that executes a step. It is the same for all attempts and all
+    /// executors.
     ///
-    /// A compensation names the saga that its step was: what can be undone is asked for in one
-    /// round only.
+    /// For a compensation, this is the saga that executed the step. The step's round is always 0
+    /// then, since steps that can be undone are never requested in a second round.
     pub fn of_step(key: EffectKey) -> Self {
         let action = match key.op {
             Op::Action => key,
@@ -35,7 +35,7 @@ impl SagaId {
     }
 }
 
-/// The step that a saga is, and the epoch of the executor that asks for it.
+/// The step that a nested saga executes, and the epoch of the executor that requests it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parent {
     /// The step.
@@ -44,52 +44,53 @@ pub struct Parent {
     pub epoch: Epoch,
 }
 
-/// A saga that is to be carried out.
+/// A request to start a saga.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
-    /// Its definition's fingerprint.
+    /// The digest of its definition.
     pub digest: u128,
-    /// What it is started with.
+    /// Its input.
     pub input: Bytes,
-    /// The keys that it holds while it is under way.
+    /// The keys that it locks while it is running.
     pub keys: Vec<String>,
-    /// Whether it is refused where it would have to wait for one of them.
+    /// Whether the saga is refused instead of waiting when a key is locked.
     pub refuses: bool,
-    /// The step that it is, if it is one.
+    /// The step that the saga executes, if it is nested.
     pub parent: Option<Parent>,
 }
 
-/// Why a saga is not taken in.
+/// The reason why a saga is not started.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum StartError {
-    /// A saga holds this key, or waits for it.
-    #[error("saga {:032x} holds {key:?}", holder.0)]
+    /// Another saga holds this key, or waits for it.
+    #[error("saga {:032x} holds the key {key:?}", holder.0)]
     Held {
         /// The key.
         key: String,
         /// The saga that holds it.
         holder: SagaId,
     },
-    /// A saga that it would wait for waits for it.
-    #[error("a saga that this one would wait for waits for it")]
+    /// The saga would wait for another saga that waits for it, which is a deadlock.
+    #[error("deadlock: the saga would wait for a saga that waits for it")]
     Circle,
-    /// The saga whose step it is asks for that step no more.
-    #[error("the saga whose step this is asks for that step no more")]
+    /// The parent saga no longer requests this step.
+    #[error("the parent saga no longer requests this step")]
     Late,
 }
 
-/// A saga that is not over.
+/// A saga that has not been removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Member {
-    /// The saga whose step it is.
+    /// The parent saga, if it is nested.
     parent: Option<SagaId>,
-    /// The one that it comes down from.
+    /// The root saga of its family.
     root: SagaId,
-    /// Whether it has ended, and is kept because the one whose step it is may turn back.
-    rests: bool,
+    /// Whether it has ended, but is kept because its parent may have to undo it.
+    #[serde(rename = "rests")]
+    has_ended: bool,
 }
 
-/// A saga that waits for what others hold.
+/// A saga that waits for keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Waiting {
     digest: u128,
@@ -97,42 +98,47 @@ struct Waiting {
     parent: Option<EffectKey>,
 }
 
-/// Which sagas are steps of which, who holds which keys, and who waits for them.
+/// The former name of [`NestedSagas`].
+#[deprecated(note = "renamed to `NestedSagas`")]
+pub type Families = NestedSagas;
+
+/// The nesting of sagas, the keys that they hold, and the sagas that wait for keys.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Families {
+pub struct NestedSagas {
     members: BTreeMap<SagaId, Member>,
-    /// The sagas that are steps of one.
+    /// The nested sagas of each saga.
     children: BTreeMap<SagaId, BTreeSet<SagaId>>,
-    /// How many there are of each family, by the saga that all come down from.
+    /// The number of sagas in each family, by the root saga.
     sizes: BTreeMap<SagaId, u64>,
-    queues: Queues,
-    /// By the saga that they come down from, which holds the keys.
+    queues: LockQueues,
+    /// The sagas that wait for keys, by their root saga and their own id.
     waiting: BTreeMap<(SagaId, SagaId), Waiting>,
-    /// Steps of a saga that were refused: an earlier attempt that comes later is told the same.
+    /// The nested sagas that were refused, by their parent. An earlier attempt that arrives late
+    /// gets the same error.
     refused: BTreeMap<SagaId, BTreeMap<SagaId, StartError>>,
     #[serde(skip)]
     bugs: Bugs<Mutant>,
 }
 
-impl Families {
-    /// Puts a known bug back.
+impl NestedSagas {
+    /// Enables a known bug.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn with_mutant(self, mutant: Mutant) -> Self {
         let bugs = Bugs::only(mutant);
-        Self { queues: Queues::with_bugs(bugs), bugs, ..self }
+        Self { queues: LockQueues::with_bugs(bugs), bugs, ..self }
     }
 
-    /// Makes them with known bugs, if any were put back.
+    /// Creates an empty value with the known bugs that are enabled, if any.
     pub(crate) fn with_bugs(bugs: Bugs<Mutant>) -> Self {
-        Self { queues: Queues::with_bugs(bugs), bugs, ..Self::default() }
+        Self { queues: LockQueues::with_bugs(bugs), bugs, ..Self::default() }
     }
 
-    /// Takes a saga in, which begins as soon as nobody comes before it for the keys that it names.
-    /// One that is there stays as it is, so that to ask twice begins it once.
+    /// Adds a saga. It begins as soon as no earlier saga holds or waits for its keys. An existing
+    /// saga does not change, so that a repeated request begins it only once.
     ///
     /// # Errors
-    /// [`StartError`]; then nothing has changed.
+    /// [`StartError`]; then the saga was not added.
     pub fn start(
         &mut self,
         ledger: &mut Ledger,
@@ -143,32 +149,32 @@ impl Families {
             return Ok(());
         }
         let Start { digest, input, keys, refuses, parent } = start;
-        if parent.is_some_and(|parent| !self.is_asked_for(ledger, parent)) {
+        if parent.is_some_and(|parent| !self.is_requested(ledger, parent)) {
             return Err(StartError::Late);
         }
         let step = parent.map(|parent| parent.step);
         let parent = step.map(|step| step.saga);
         let root = parent.map_or(saga, |parent| self.root(parent));
-        if let Err(error) = self.may_enter((saga, root), &keys, (refuses, parent)) {
+        if let Err(error) = self.check_keys((saga, root), &keys, (refuses, parent)) {
             if let Some(parent) = parent {
                 self.refused.entry(parent).or_default().insert(saga, error.clone());
             }
             return Err(error);
         }
         self.queues.enter(root, keys);
-        if self.members.insert(saga, Member { parent, root, rests: false }).is_none() {
+        if self.members.insert(saga, Member { parent, root, has_ended: false }).is_none() {
             *self.sizes.entry(root).or_default() += 1;
         }
         if let Some(parent) = parent {
             self.children.entry(parent).or_default().insert(saga);
         }
         self.waiting.insert((root, saga), Waiting { digest, input, parent: step });
-        self.let_begin(ledger, root);
+        self.begin_waiting(ledger, root);
         Ok(())
     }
 
-    /// Says why a saga is not to wait for keys, if it is not.
-    fn may_enter(
+    /// Checks whether a saga may lock its keys or wait for them.
+    fn check_keys(
         &self,
         (saga, root): (SagaId, SagaId),
         keys: &[String],
@@ -178,19 +184,19 @@ impl Families {
         if let Some(error) = before.filter(|_| !self.bugs.has(Mutant::RefusalIsForgotten)) {
             return Err(error.clone());
         }
-        if refuses && let Some((key, holder)) = self.queues.taken(root, keys) {
+        if refuses && let Some((key, holder)) = self.queues.first_locked(root, keys) {
             return Err(StartError::Held { key: key.to_owned(), holder });
         }
-        // Only what comes later than its saga has begun can close one.
-        if parent.is_some() && self.queues.closes_circle(root, keys) {
+        // Only a nested saga can cause a deadlock, because its family already holds keys.
+        if parent.is_some() && self.queues.causes_deadlock(root, keys) {
             return Err(StartError::Circle);
         }
         Ok(())
     }
 
-    /// Begins all of a family that wait, if nobody holds what they wait for.
-    fn let_begin(&mut self, ledger: &mut Ledger, root: SagaId) {
-        if self.queues.waits(root).is_some() {
+    /// Begins all waiting sagas of a family, if the family holds all its keys.
+    fn begin_waiting(&mut self, ledger: &mut Ledger, root: SagaId) {
+        if self.queues.waits_for(root).is_some() {
             return;
         }
         let all = (root, SagaId(0))..=(root, SagaId(u128::MAX));
@@ -200,39 +206,41 @@ impl Families {
         }
     }
 
-    /// Tells whether an executor asks for a step that is a saga, by what is in the log: a request
-    /// that comes when the step is being undone, or for an executor that was replaced, begins none.
-    fn is_asked_for(&self, ledger: &Ledger, Parent { step: key, epoch }: Parent) -> bool {
+    /// Returns whether the log shows that the parent still requests this step. A request that
+    /// arrives while the step is being undone, or that comes from an executor that was replaced,
+    /// must not start a saga.
+    fn is_requested(&self, ledger: &Ledger, Parent { step: key, epoch }: Parent) -> bool {
         if self.bugs.has(Mutant::BegunLate) {
             return !ledger.log(key.saga).is_empty();
         }
         if epoch != ledger.epoch() {
             return false;
         }
-        let (mut asked, mut turned, mut round) = (false, false, 0);
+        let (mut requested, mut is_undoing, mut round) = (false, false, 0);
         for entry in ledger.log(key.saga) {
             match &entry.record {
-                Record::Intended(step) if *step == key.step => asked = true,
+                Record::Intended(step) if *step == key.step => requested = true,
                 Record::Done { step, .. } | Record::Unresolved { step, .. }
                     if *step == key.step =>
                 {
-                    asked = false;
+                    requested = false;
                 }
-                // Whoever asks for it anew does so in another round.
+                // The next request for the step has a higher round.
                 Record::Rejected { step, .. } if *step == key.step => round += 1,
                 Record::Undone { step, .. } => {
-                    turned = true;
-                    asked &= *step != key.step;
+                    is_undoing = true;
+                    requested &= *step != key.step;
                 }
-                Record::UndoFailed { .. } => turned = true,
+                Record::UndoFailed { .. } => is_undoing = true,
                 Record::Ordered { order: Order::Skip(step), .. } if *step == key.step => {
-                    asked = false;
+                    requested = false;
                 }
-                // On the way back an operator has compensations tried again, no steps.
+                // While the saga is being undone, an operator's retry concerns compensations, not
+                // steps.
                 Record::Ordered { order: Order::Retry(step), .. }
                     if step.is_none_or(|step| step == key.step) =>
                 {
-                    asked = !turned;
+                    requested = !is_undoing;
                 }
                 Record::Begun { .. }
                 | Record::Intended(_)
@@ -244,10 +252,10 @@ impl Families {
                 | Record::Ordered { .. } => {}
             }
         }
-        asked && round == key.round
+        requested && round == key.round
     }
 
-    /// Appends a record to the log of a saga, and takes note of what it says.
+    /// Appends a record to the log of a saga, and updates the state from it.
     ///
     /// # Errors
     /// As [`Ledger::append`]; then nothing has changed.
@@ -261,23 +269,23 @@ impl Families {
         let undoes = matches!(entry.record, Record::Undone { .. });
         let before = ledger.log(saga).len();
         ledger.append(saga, entry)?;
-        // One that was there says nothing new.
+        // The record was already in the log.
         if ledger.log(saga).len() == before {
             return Ok(());
         }
-        // It is undone though it had ended, as the one turns back whose step it is.
+        // The saga had ended, and must now be undone together with its parent.
         if let Some(member) = self.members.get_mut(&saga).filter(|_| revokes) {
-            member.rests = false;
+            member.has_ended = false;
         }
         if undoes && self.bugs.has(Mutant::KeysFreedOnTheWayBack) {
-            self.free(ledger, self.root(saga));
+            self.release_keys(ledger, self.root(saga));
         }
         Ok(())
     }
 
-    /// Takes note that a saga has ended, or that one which waits is not to begin. Returns those
-    /// that are over with it, itself first, with their logs: nothing of them is kept here. None
-    /// are, if it is a step of another that may turn back.
+    /// Records that a saga has ended, or that a waiting saga will not begin. Returns the sagas that
+    /// are removed because of that, with their logs, this saga first. Returns none if the saga's
+    /// parent still exists, because the parent may have to undo it.
     ///
     /// # Errors
     /// [`AppendError::Stale`] for all but the latest executor.
@@ -290,9 +298,9 @@ impl Families {
         if epoch != ledger.epoch() {
             return Err(AppendError::Stale(ledger.epoch()));
         }
-        let mut over = Vec::new();
+        let mut removed = Vec::new();
         let Some(Member { parent, root, .. }) = self.members.get(&saga).cloned() else {
-            return Ok(over);
+            return Ok(removed);
         };
         if !self.bugs.has(Mutant::CancelledBegins) {
             self.waiting.remove(&(root, saga));
@@ -300,32 +308,32 @@ impl Families {
         let is_kept = parent.is_some_and(|parent| self.members.contains_key(&parent));
         if is_kept && !self.bugs.has(Mutant::EndedIsForgotten) {
             if let Some(member) = self.members.get_mut(&saga) {
-                member.rests = true;
+                member.has_ended = true;
             }
             if self.bugs.has(Mutant::KeysFreedByStep) {
-                self.free(ledger, root);
+                self.release_keys(ledger, root);
             }
-            return Ok(over);
+            return Ok(removed);
         }
-        self.remove_tree(ledger, (saga, epoch), &mut over)?;
+        self.remove_tree(ledger, (saga, epoch), &mut removed)?;
         if !self.sizes.contains_key(&root)
             || (saga == root && self.bugs.has(Mutant::KeysFreedByAbandoning))
         {
-            self.free(ledger, root);
+            self.release_keys(ledger, root);
         }
-        Ok(over)
+        Ok(removed)
     }
 
-    /// Keeps nothing of a saga, nor of its steps that were sagas.
+    /// Removes a saga, and its nested sagas that have ended or not begun.
     fn remove_tree(
         &mut self,
         ledger: &mut Ledger,
         (saga, epoch): (SagaId, Epoch),
-        over: &mut Vec<(SagaId, Vec<Entry>)>,
+        removed: &mut Vec<(SagaId, Vec<Entry>)>,
     ) -> Result<(), AppendError> {
         let log = ledger.put_away(saga, epoch)?;
         let Some(Member { root, .. }) = self.members.remove(&saga) else { return Ok(()) };
-        over.push((saga, log));
+        removed.push((saga, log));
         self.waiting.remove(&(root, saga));
         self.refused.remove(&saga);
         if let Some(size) = self.sizes.get_mut(&root) {
@@ -337,10 +345,10 @@ impl Families {
         for child in self.children.remove(&saga).unwrap_or_default() {
             let waits = self.waiting.contains_key(&(root, child));
             match self.members.get_mut(&child) {
-                Some(member) if member.rests || waits => {
-                    self.remove_tree(ledger, (child, epoch), over)?
+                Some(member) if member.has_ended || waits => {
+                    self.remove_tree(ledger, (child, epoch), removed)?
                 }
-                // An operator gave its saga up: it goes on by itself.
+                // An operator abandoned the parent. The nested saga continues without it.
                 Some(member) => member.parent = None,
                 None => {}
             }
@@ -348,45 +356,45 @@ impl Families {
         Ok(())
     }
 
-    /// Lets go of what a family holds, for those that wait.
-    fn free(&mut self, ledger: &mut Ledger, root: SagaId) {
+    /// Releases the keys of a family, and begins the sagas that waited for them.
+    fn release_keys(&mut self, ledger: &mut Ledger, root: SagaId) {
         for freed in self.queues.leave(root) {
-            self.let_begin(ledger, freed);
+            self.begin_waiting(ledger, freed);
         }
     }
 
-    /// Returns the saga that holds the keys of this one.
+    /// Returns the root saga, which holds the keys of this saga.
     fn root(&self, saga: SagaId) -> SagaId {
         self.members.get(&saga).map_or(saga, |member| member.root)
     }
 
-    /// Tells whether a saga waits and has not begun.
+    /// Returns whether a saga waits for keys and has not begun.
     pub fn is_waiting(&self, saga: SagaId) -> bool {
         self.waiting.contains_key(&(self.root(saga), saga))
     }
 
-    /// Returns the key that a saga waits for before it begins, and who holds it.
+    /// Returns a key that a saga waits for before it begins, and the saga that holds the key.
     pub fn waits(&self, saga: SagaId) -> Option<(&str, SagaId)> {
-        self.queues.waits(self.root(saga)).filter(|_| self.is_waiting(saga))
+        self.queues.waits_for(self.root(saga)).filter(|_| self.is_waiting(saga))
     }
 
-    /// Tells whether a saga has been taken in and is not over.
+    /// Returns whether a saga was added and has not been removed.
     pub fn contains(&self, saga: SagaId) -> bool {
         self.members.contains_key(&saga)
     }
 
-    /// Tells whether a saga has ended, and is kept because the one whose step it is may turn back.
+    /// Returns whether a saga has ended, but is kept because its parent may have to undo it.
     pub fn rests(&self, saga: SagaId) -> bool {
-        self.members.get(&saga).is_some_and(|member| member.rests)
+        self.members.get(&saga).is_some_and(|member| member.has_ended)
     }
 
-    /// Returns of each saga that waits the ones that come before it, all by those that hold their
-    /// keys.
+    /// Returns for each waiting saga those before it in the queues of its keys. All are identified
+    /// by their root sagas.
     pub(crate) fn ahead(&self) -> BTreeMap<SagaId, BTreeSet<SagaId>> {
         self.waiting.keys().map(|(root, _)| (*root, self.queues.all_ahead(*root))).collect()
     }
 
-    /// Tells whether all are over: nobody waits, and all keys are free.
+    /// Returns whether no sagas are left: none is waiting, and all keys are free.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
             && self.children.is_empty()

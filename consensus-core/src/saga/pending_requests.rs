@@ -1,41 +1,42 @@
-//! Requests to participants, as the executor that makes them knows them.
+//! Requests to participants, as the executor that sends them tracks them.
 
 use super::{barrier::EffectKey, event::Op, graph::StepId, record::Seq};
 use crate::time::Time;
 
-/// A request that is under way, or about to be.
+/// A request that was sent, or is about to be.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PendingRequest {
     pub(super) key: EffectKey,
     pub(super) attempt: u32,
-    /// The record that it rests on.
+    /// The record that must be durable before the request is sent.
     pub(super) after: Seq,
     pub(super) phase: Phase,
 }
 
-/// Where a request is.
+/// The state of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It is made when this time has come and the record that it rests on is durable.
+    /// The request will be sent at this time, or later when the record that it depends on is
+    /// durable.
     Resting(Time),
-    /// It was made, and has no answer.
+    /// The request was sent, and has no answer.
     Asked {
-        /// When it was made.
+        /// The time when it was sent.
         since: Time,
-        /// From then on its outcome is unknown.
+        /// The time at which its outcome counts as unknown.
         until: Time,
     },
 }
 
-/// What an executor asks for, for who looks at its saga: it is in no log.
+/// A request of an executor, for the status display of a saga. It is not stored in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnderWay {
     /// The step.
     pub step: StepId,
-    /// Whether it is to be carried out or undone.
+    /// Whether the step is to be executed or undone.
     pub op: Op,
-    /// How often that was asked for, as [`Record`](super::Record) counts it.
+    /// How often this was requested, as counted in [`Record`](super::Record).
     pub attempts: u32,
-    /// Where the request is.
+    /// The state of the request.
     pub phase: Phase,
 }

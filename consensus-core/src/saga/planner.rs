@@ -1,8 +1,8 @@
-//! The planner: what to do next about one saga.
+//! The planner: decides what to do next for one saga.
 //!
-//! It is told what happened, and says what is to be done; it knows no clock, network or disk. All
-//! that it decides becomes a record first, and nothing leaves that rests on a record before that is
-//! durable: so a saga goes on from its log wherever its executor stopped.
+//! It takes events and returns instructions. It uses no clock, network or disk. Each decision is
+//! first written as a record, and a request is sent only when the records that it depends on are
+//! durable. So another executor can continue the saga from its log at any point.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,27 +19,28 @@ use super::{
     mutant::Mutant,
     pending_requests::{PendingRequest, Phase, UnderWay},
     record::{Entry, Epoch, Order, Reason, Record, Seq},
-    state::{Contradiction, Course, OrderError, Standing, State},
+    state::{Contradiction, Direction, OrderError, Standing, State},
 };
-use crate::{mutants::Bugs, time::Time};
+use crate::{mutation::Bugs, time::Time};
 
-/// A saga in the hands of an executor.
+/// A saga that is run by an executor.
 #[derive(Clone, Debug)]
 pub struct Saga {
     id: SagaId,
     graph: Arc<Graph>,
     epoch: Epoch,
-    /// How it stands once all records are durable.
+    /// The state of the saga after all written records, including those that are not durable yet.
     state: State,
     last: Seq,
     durable: Seq,
     pending_requests: BTreeMap<StepId, PendingRequest>,
-    /// How often each effect was asked for, as far as the log and this executor know.
-    asked: BTreeMap<(StepId, Op), u32>,
-    /// When this executor took it up, and how long it had been at work before.
+    /// How often each effect was requested, as far as the log and this executor know.
+    requested: BTreeMap<(StepId, Op), u32>,
+    /// The time when this executor started or resumed the saga. `spent_before` is the time that
+    /// earlier executors spent on it.
     since: Time,
     spent_before: Duration,
-    draw: ChaCha8Rng,
+    rng: ChaCha8Rng,
     has_ended: bool,
     bugs: Bugs<Mutant>,
 }
@@ -54,14 +55,14 @@ impl Saga {
         out: &mut Vec<Effect>,
     ) -> Self {
         let saga = Self::open((id, graph), (epoch, Bugs::default()), (&[], input), now, out);
-        saga.expect("there is no log that could contradict")
+        saga.expect("a saga without a log can begin")
     }
 
-    /// Goes on with a saga where its log ends.
+    /// Continues a saga from its log.
     ///
     /// # Errors
-    /// [`Contradiction`] when the log is none of this definition, or has a gap. Other sagas are not
-    /// concerned.
+    /// [`Contradiction`] when the log does not match this definition, or has a gap. Other sagas are
+    /// not affected.
     pub fn resume(
         (id, graph): (SagaId, Arc<Graph>),
         epoch: Epoch,
@@ -70,12 +71,12 @@ impl Saga {
         out: &mut Vec<Effect>,
     ) -> Result<Self, Contradiction> {
         if log.is_empty() {
-            return Err(Contradiction { seq: Seq(1), reason: "there is no record" });
+            return Err(Contradiction { seq: Seq(1), reason: "the log is empty" });
         }
         Self::open((id, graph), (epoch, Bugs::default()), (log, Bytes::new()), now, out)
     }
 
-    /// Goes on with a saga, or begins it where there is no log.
+    /// Continues a saga from its log, or begins it if the log is empty.
     pub(crate) fn open(
         (id, graph): (SagaId, Arc<Graph>),
         (epoch, bugs): (Epoch, Bugs<Mutant>),
@@ -89,19 +90,20 @@ impl Saga {
             saga.write(now, Record::Begun { digest, input, parent: None }, out);
         } else {
             saga.replay(log)?;
-            // What waits for an operator would only grow with every executor.
+            // If the saga waits for an operator, nothing is written: otherwise the log would grow
+            // with every new executor.
             if saga.has_work() {
                 saga.write(now, Record::Resumed, out);
             }
         }
         saga.advance(now, out);
-        saga.end(out);
+        saga.report_end(out);
         Ok(saga)
     }
 
     fn new((id, graph): (SagaId, Arc<Graph>), epoch: Epoch, now: Time, bugs: Bugs<Mutant>) -> Self {
-        let mut draw = ChaCha8Rng::seed_from_u64(id.0 as u64 ^ (id.0 >> 64) as u64);
-        draw.set_stream(epoch.0);
+        let mut rng = ChaCha8Rng::seed_from_u64(id.0 as u64 ^ (id.0 >> 64) as u64);
+        rng.set_stream(epoch.0);
         Self {
             id,
             state: State::new(&graph, bugs),
@@ -110,10 +112,10 @@ impl Saga {
             last: Seq::default(),
             durable: Seq::default(),
             pending_requests: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            requested: BTreeMap::new(),
             since: now,
             spent_before: Duration::ZERO,
-            draw,
+            rng,
             has_ended: false,
             bugs,
         }
@@ -128,14 +130,14 @@ impl Saga {
                 });
             }
             self.state.apply(&self.graph, entry)?;
-            self.asked.extend(entry.record.attempts());
+            self.requested.extend(entry.record.attempts());
             (self.last, self.spent_before) = (entry.seq, entry.spent);
         }
         self.durable = self.last;
         Ok(())
     }
 
-    /// Puts a known bug back.
+    /// Enables a known bug.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn with_mutant(mut self, mutant: Mutant) -> Self {
@@ -144,7 +146,7 @@ impl Saga {
         self
     }
 
-    /// Returns which saga it is.
+    /// Returns the id of the saga.
     pub fn id(&self) -> SagaId {
         self.id
     }
@@ -154,12 +156,14 @@ impl Saga {
         &self.graph
     }
 
-    /// Returns how it stands once all records are durable.
+    /// Returns the state of the saga after all written records, including those that are not
+    /// durable yet.
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// Returns when it must hear of the time next, unless something happens before.
+    /// Returns the time at which the saga needs an [`Event::Tick`], unless another event comes
+    /// first.
     pub fn due(&self) -> Option<Time> {
         let pending_requests =
             self.pending_requests.values().filter_map(|pending| match pending.phase {
@@ -169,7 +173,7 @@ impl Saga {
         pending_requests.chain(self.deadline()).min()
     }
 
-    /// Returns what it is asking for, or is about to ask for.
+    /// Returns the requests that were sent and not answered, or are about to be sent.
     pub fn under_way(&self) -> impl Iterator<Item = UnderWay> {
         self.pending_requests.values().map(|PendingRequest { key, phase, .. }| {
             let attempts = self.attempts(key.step, key.op);
@@ -177,12 +181,12 @@ impl Saga {
         })
     }
 
-    /// Returns how often something was asked for, as far as the log and this executor know.
+    /// Returns how often something was requested, as far as the log and this executor know.
     fn attempts(&self, step: StepId, op: Op) -> u32 {
-        self.asked.get(&(step, op)).copied().unwrap_or_default()
+        self.requested.get(&(step, op)).copied().unwrap_or_default()
     }
 
-    /// Consumes one event.
+    /// Handles one event.
     pub fn step(&mut self, now: Time, event: Event, out: &mut Vec<Effect>) {
         match event {
             Event::Appended(upto) => self.durable = self.durable.max(upto.min(self.last)),
@@ -192,13 +196,13 @@ impl Saga {
             Event::Tick => self.on_tick(now, out),
         }
         self.advance(now, out);
-        self.end(out);
+        self.report_end(out);
     }
 
-    /// Carries out an operator's order, once that is in the log.
+    /// Writes an operator's order to the log, and carries it out.
     ///
     /// # Errors
-    /// [`OrderError`] says why not.
+    /// [`OrderError`] with the reason why not.
     pub fn order(
         &mut self,
         now: Time,
@@ -207,7 +211,7 @@ impl Saga {
         out: &mut Vec<Effect>,
     ) -> Result<(), OrderError> {
         self.state.permits(&self.graph, &order)?;
-        // One that was completed may have to go back.
+        // A completed saga may have to be undone.
         self.has_ended = false;
         self.write(now, Record::Ordered { order, reason: reason.to_owned() }, out);
         self.advance(now, out);
@@ -221,7 +225,7 @@ impl Saga {
         outcome: Outcome,
         out: &mut Vec<Effect>,
     ) {
-        // What an earlier attempt brought is what all attempts do.
+        // All attempts have the same effect, so the reply to an earlier attempt counts, too.
         let Some(pending) = self.pending_requests.get(&key.step).copied() else { return };
         if pending.key.op != key.op
             || self.round(pending) != self.round(PendingRequest { key, ..pending })
@@ -255,14 +259,14 @@ impl Saga {
         let is_refused = matches!(record, Record::Rejected { .. });
         self.write(now, record, out);
         if is_again {
-            let rest = self.rest(step, pending.attempt);
-            self.ask(step, Op::Action, (pending.attempt + 1, now + rest));
+            let pause = self.next_pause(step, pending.attempt);
+            self.schedule_request(step, Op::Action, (pending.attempt + 1, now + pause));
         } else if is_refused && self.class(step) == Class::Retriable {
             self.write(now, Record::Unresolved { step, attempts }, out);
         }
     }
 
-    /// A known bug makes each attempt an effect of its own.
+    /// Returns the round of a request; 0 with the known bug that gives each attempt its own key.
     fn round(&self, pending: PendingRequest) -> u32 {
         if self.bugs.has(Mutant::KeyOfAttempt) { 0 } else { pending.key.round }
     }
@@ -280,12 +284,12 @@ impl Saga {
         }
     }
 
-    /// Nobody can say what became of an attempt: it is asked for again, or given up.
+    /// Handles an attempt with an unknown outcome: requests it again, or gives up.
     fn on_unknown(&mut self, now: Time, pending: PendingRequest, out: &mut Vec<Effect>) {
         let step = pending.key.step;
         if !self.retry(step).is_last(pending.attempt) {
-            let rest = self.rest(step, pending.attempt);
-            return self.ask(step, pending.key.op, (pending.attempt + 1, now + rest));
+            let pause = self.next_pause(step, pending.attempt);
+            return self.schedule_request(step, pending.key.op, (pending.attempt + 1, now + pause));
         }
         self.pending_requests.remove(&step);
         let attempts = self.attempts(step, pending.key.op);
@@ -296,47 +300,47 @@ impl Saga {
         self.write(now, record, out);
     }
 
-    /// Tells whether anything can be done before an operator does.
+    /// Returns whether the saga can make progress without an operator.
     fn has_work(&self) -> bool {
         if self.state.verdict(&self.graph).is_some() || self.state.is_quarantined() {
             return false;
         }
         let mut steps = self.graph.steps().map(|(id, _)| (id, self.state.standing(id)));
         match self.state.course {
-            Course::Forward => steps.any(|(id, standing)| {
+            Direction::Forward => steps.any(|(id, standing)| {
                 standing == Standing::Intended || (standing == Standing::Idle && self.is_ready(id))
             }),
-            Course::Back(_) => steps.any(|(id, standing)| {
-                standing == Standing::Intended || self.state.owes(&self.graph, id)
+            Direction::Back(_) => steps.any(|(id, standing)| {
+                standing == Standing::Intended || self.state.must_be_undone(&self.graph, id)
             }),
-            Course::Abandoned => false,
+            Direction::Abandoned => false,
         }
     }
 
-    /// Does whatever can be done now.
+    /// Does everything that is possible now.
     fn advance(&mut self, now: Time, out: &mut Vec<Effect>) {
         if self.state.verdict(&self.graph).is_some() || self.state.is_quarantined() {
             return self.pending_requests.clear();
         }
         match self.state.course {
-            Course::Forward => self.go_on(now, out),
-            Course::Back(_) => self.turn_back(now, out),
-            Course::Abandoned => {}
+            Direction::Forward => self.request_steps(now, out),
+            Direction::Back(_) => self.undo_steps(now, out),
+            Direction::Abandoned => {}
         }
-        self.call_due(now, out);
+        self.send_due_requests(now, out);
     }
 
-    /// Asks for the steps that have become possible, and again for those of which nothing is known.
-    fn go_on(&mut self, now: Time, out: &mut Vec<Effect>) {
+    /// Requests the steps that are ready, and those whose outcome is unknown.
+    fn request_steps(&mut self, now: Time, out: &mut Vec<Effect>) {
         let steps: Vec<StepId> = self.graph.steps().map(|(id, _)| id).collect();
         for id in steps {
             match self.state.standing(id) {
                 Standing::Idle if self.is_ready(id) => {
                     self.write(now, Record::Intended(id), out);
-                    self.ask(id, Op::Action, (1, now));
+                    self.schedule_request(id, Op::Action, (1, now));
                 }
                 Standing::Intended if !self.pending_requests.contains_key(&id) => {
-                    self.ask(id, Op::Action, (1, now));
+                    self.schedule_request(id, Op::Action, (1, now));
                 }
                 _ => {}
             }
@@ -344,30 +348,31 @@ impl Saga {
     }
 
     fn is_ready(&self, id: StepId) -> bool {
-        let hasty = self.bugs.has(Mutant::PivotBeforeAll) && self.class(id) == Class::Pivot;
+        let skips_wait = self.bugs.has(Mutant::PivotBeforeAll) && self.class(id) == Class::Pivot;
         let named = |before: &StepId| {
-            !hasty || self.graph.step(id).is_some_and(|step| step.after.contains(before))
+            !skips_wait || self.graph.step(id).is_some_and(|step| step.after.contains(before))
         };
         let mut before = self.graph.before(id).filter(named);
         before.all(|before| self.state.standing(before) == Standing::Done)
     }
 
-    /// First waits for the answers to what was asked for; then undoes, in reverse, what was done or
-    /// may have been. No step is asked for any more: it would be carried out only to be undone.
-    fn turn_back(&mut self, now: Time, out: &mut Vec<Effect>) {
+    /// Undoes the saga. First waits for the answers to all requests that were sent. Then undoes, in
+    /// reverse order, the steps that were or may have been executed. Requests no more steps,
+    /// because they would only have to be undone.
+    fn undo_steps(&mut self, now: Time, out: &mut Vec<Effect>) {
         let steps: Vec<StepId> = self.graph.steps().map(|(id, _)| id).collect();
-        let mut open = false;
+        let mut unresolved = false;
         for id in steps.iter().copied() {
             if self.state.standing(id) != Standing::Intended {
                 continue;
             }
             let phase = self.pending_requests.get(&id).map(|pending| pending.phase);
             if matches!(phase, Some(Phase::Asked { .. })) {
-                open = true;
+                unresolved = true;
             } else if self.bugs.has(Mutant::AskedOnTheWayBack) {
-                open = true;
+                unresolved = true;
                 if phase.is_none() {
-                    self.ask(id, Op::Action, (1, now));
+                    self.schedule_request(id, Op::Action, (1, now));
                 }
             } else {
                 self.pending_requests.remove(&id);
@@ -375,27 +380,28 @@ impl Saga {
                 self.write(now, Record::Unresolved { step: id, attempts }, out);
             }
         }
-        if open && !self.bugs.has(Mutant::UndoBeforeResolved) {
+        if unresolved && !self.bugs.has(Mutant::UndoBeforeResolved) {
             return;
         }
         for id in steps.into_iter().rev() {
-            let waits =
-                self.state.owes(&self.graph, id) && !self.pending_requests.contains_key(&id);
-            if waits && self.is_free(id) {
-                self.ask(id, Op::Undo, (1, now));
+            let waits = self.state.must_be_undone(&self.graph, id)
+                && !self.pending_requests.contains_key(&id);
+            if waits && self.can_undo(id) {
+                self.schedule_request(id, Op::Undo, (1, now));
             }
         }
     }
 
-    /// Tells whether everything that rests on a step is undone, or cannot be.
-    fn is_free(&self, id: StepId) -> bool {
-        let mut behind = self.graph.steps().filter(|(other, _)| self.graph.leads(id, *other));
-        let open = |other| self.state.owes(&self.graph, other);
-        self.bugs.has(Mutant::UndoInAnyOrder) || !behind.any(|(other, _)| open(other))
+    /// Returns whether all steps that depend on this one are undone, or cannot be undone.
+    fn can_undo(&self, id: StepId) -> bool {
+        let mut dependents = self.graph.steps().filter(|(other, _)| self.graph.leads(id, *other));
+        let open = |other| self.state.must_be_undone(&self.graph, other);
+        self.bugs.has(Mutant::UndoInAnyOrder) || !dependents.any(|(other, _)| open(other))
     }
 
-    /// Has a step asked for at some time, once all records until now are durable.
-    fn ask(&mut self, step: StepId, op: Op, (attempt, at): (u32, Time)) {
+    /// Schedules a request. It is sent at the given time, but not before all records written so far
+    /// are durable.
+    fn schedule_request(&mut self, step: StepId, op: Op, (attempt, at): (u32, Time)) {
         let of = self.state.step(step);
         let round = match op {
             Op::Action => of.round,
@@ -408,12 +414,12 @@ impl Saga {
         self.pending_requests.insert(step, pending);
     }
 
-    /// Sends the requests whose time has come.
-    fn call_due(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let hasty = self.bugs.has(Mutant::CallBeforeRecord);
+    /// Sends the requests that are due.
+    fn send_due_requests(&mut self, now: Time, out: &mut Vec<Effect>) {
+        let skips_wait = self.bugs.has(Mutant::CallBeforeRecord);
         for (step, pending) in &mut self.pending_requests {
             let Phase::Resting(due) = pending.phase else { continue };
-            if now < due || (pending.after > self.durable && !hasty) {
+            if now < due || (pending.after > self.durable && !skips_wait) {
                 continue;
             }
             let timeout = self.graph.step(*step).map(|step| step.timeout).unwrap_or_default();
@@ -423,13 +429,13 @@ impl Saga {
                 Op::Undo => self.state.step(*step).output.clone(),
             };
             let PendingRequest { key, attempt, .. } = *pending;
-            let asked = self.asked.entry((key.step, key.op)).or_default();
-            *asked = asked.saturating_add(1);
+            let requested = self.requested.entry((key.step, key.op)).or_default();
+            *requested = requested.saturating_add(1);
             out.push(Effect::Call(Call { key, epoch: self.epoch, attempt, output }));
         }
     }
 
-    fn end(&mut self, out: &mut Vec<Effect>) {
+    fn report_end(&mut self, out: &mut Vec<Effect>) {
         if self.has_ended || self.durable < self.last {
             return;
         }
@@ -443,16 +449,17 @@ impl Saga {
         let spent = self.spent_before + now.since(self.since);
         let entry = Entry { seq: self.last.next(), epoch: self.epoch, spent, record };
         let applied = self.state.apply(&self.graph, &entry);
-        assert_eq!(applied, Ok(()), "a planner writes what follows from its log");
+        assert_eq!(applied, Ok(()), "a planner writes only records that fit its log");
         self.last = entry.seq;
         out.push(Effect::Append(entry));
     }
 
-    /// Returns when it turns back, if it can still.
+    /// Returns the time at which the saga will be undone because of its deadline, if that is still
+    /// possible.
     fn deadline(&self) -> Option<Time> {
         let deadline = self.graph.deadline()?;
-        let is_open = self.state.course == Course::Forward
-            && !self.state.is_decided(&self.graph)
+        let is_open = self.state.course == Direction::Forward
+            && !self.state.is_pivot_requested(&self.graph)
             && self.state.verdict(&self.graph).is_none();
         is_open.then(|| self.since + deadline.saturating_sub(self.spent_before))
     }
@@ -465,8 +472,8 @@ impl Saga {
         self.graph.step(step).map(|step| step.retry).unwrap_or_default()
     }
 
-    fn rest(&mut self, step: StepId, attempt: u32) -> Duration {
-        let drawn = self.draw.next_u64();
+    fn next_pause(&mut self, step: StepId, attempt: u32) -> Duration {
+        let drawn = self.rng.next_u64();
         self.retry(step).pause(attempt, drawn)
     }
 }

@@ -1,4 +1,4 @@
-//! The log of a saga: what must be known to go on where it stopped.
+//! The log of a saga, from which another executor can continue it.
 
 use std::time::Duration;
 
@@ -7,126 +7,128 @@ use serde::{Deserialize, Serialize};
 
 use super::{barrier::EffectKey, event::Op, graph::StepId};
 
-/// The place of a record in the log of its saga; the first is 1.
+/// The position of a record in the log of its saga; the first is 1.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Seq(pub u64);
 
 impl Seq {
-    /// Returns the place behind this one.
+    /// Returns the next position.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }
 
-/// Why a saga turns back.
+/// The reason why a saga is undone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
     /// A step was rejected.
     Rejected(StepId),
-    /// Nobody could say what became of a step.
+    /// The outcome of a step could not be determined.
     Unresolved(StepId),
-    /// It was not decided in time.
+    /// The deadline passed before the pivot was requested or, without a pivot, before the saga
+    /// completed.
     Deadline,
-    /// Somebody asked for it.
+    /// A caller or an operator cancelled it.
     Cancelled,
-    /// The saga whose step it is turned back.
+    /// It is a step of another saga, which is being undone.
     Revoked,
 }
 
-/// What an operator asks for, with the reason that is kept.
+/// An order of an operator. The log contains it together with a reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Undo everything, unless it is decided already.
+    /// Undo the saga, unless its pivot was requested.
     Cancel,
-    /// Try again what is stuck: a step, its compensation, or the saga as a whole.
+    /// Retry a stuck step or its compensation; with `None`, all that are stuck.
     Retry(Option<StepId>),
-    /// Go on as if the step, or its compensation, had been done.
+    /// Continue as if the step, or its compensation, had succeeded.
     Skip(StepId),
-    /// Do no more for it, whatever is half done.
+    /// Stop the saga, even if only some of its steps are done.
     Abandon,
-    /// Undo everything, also what is completed, unless its pivot was asked for: the saga whose step
-    /// it is turns back.
+    /// Undo the saga even if it is completed, unless its pivot was requested. This happens when it
+    /// is a step of another saga, which is being undone.
     Revoke,
 }
 
-/// One durable fact of a saga.
+/// A durable event of a saga.
 ///
-/// An outcome says in `attempts` how often the step, or its compensation, was asked for until then,
-/// since the saga began. Those are the attempts of the executor that writes it, and those that
-/// stand in the log already: whoever takes a saga over does not know how often the executor before
-/// it asked for what had no outcome then.
+/// The records of outcomes contain in `attempts` how often the step, or its compensation, was
+/// requested since the saga began. This is the sum of the attempts that were already in the log and
+/// those of the executor that writes the record. Attempts of an earlier executor that had no
+/// outcome in the log are not counted, because the next executor does not know them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// It began: its definition's fingerprint and its input.
+    /// The saga began.
     Begun {
-        /// The definition's fingerprint.
+        /// The digest of its definition.
         digest: u128,
-        /// What it was started with.
+        /// The input with which it was started.
         input: Bytes,
-        /// The step of another saga that it is.
+        /// The step of another saga that this saga executes, if any.
         parent: Option<EffectKey>,
     },
-    /// A step is about to be asked for: from here on it may have been carried out.
+    /// A step is about to be requested. From now on it may have been executed.
     Intended(StepId),
-    /// A step was carried out.
+    /// A step was executed.
     Done {
         /// The step.
         step: StepId,
-        /// What came of it.
+        /// The output of the step.
         output: Bytes,
-        /// How often it was asked for.
+        /// How often the step was requested.
         attempts: u32,
     },
-    /// A step was refused, and has changed nothing. A retriable one is asked for anew.
+    /// A step was rejected, and has changed nothing. A retriable step is requested again.
     Rejected {
         /// The step.
         step: StepId,
-        /// Why.
+        /// The reason.
         cause: Bytes,
-        /// How often it was asked for.
+        /// How often the step was requested.
         attempts: u32,
     },
-    /// Nobody could say what became of a step, however often it was asked for.
+    /// The outcome of a step could not be determined with the permitted number of attempts.
     Unresolved {
         /// The step.
         step: StepId,
-        /// How often it was asked for.
+        /// How often the step was requested.
         attempts: u32,
     },
-    /// It turns back, by the deadline or by a caller's wish.
+    /// The saga is being undone, because of the deadline or a cancellation.
     Turned(Reason),
     /// A step was undone.
     Undone {
         /// The step.
         step: StepId,
-        /// How often its compensation was asked for.
+        /// How often its compensation was requested.
         attempts: u32,
     },
     /// A step could not be undone.
     UndoFailed {
         /// The step.
         step: StepId,
-        /// Why.
+        /// The reason.
         cause: Bytes,
-        /// How often its compensation was asked for.
+        /// How often its compensation was requested.
         attempts: u32,
     },
-    /// Another executor goes on with it.
+    /// Another executor continues the saga.
     Resumed,
-    /// An operator stepped in.
+    /// An operator gave an order.
     Ordered {
-        /// What for.
+        /// The order.
         order: Order,
-        /// Why.
+        /// The reason that the operator gave.
         reason: String,
     },
 }
 
 impl Record {
-    /// Returns what it is the outcome of, and how often that was asked for, if it is an outcome.
+    /// If the record is an outcome, returns the step or compensation and how often it was
+    /// requested.
     pub fn attempts(&self) -> Option<((StepId, Op), u32)> {
         match self {
             Self::Done { step, attempts, .. }
@@ -144,44 +146,46 @@ impl Record {
     }
 }
 
-/// A record as it stands in the log.
+/// A record with its position and origin, as stored in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its place.
+    /// The position of the record.
     pub seq: Seq,
     /// The epoch of the executor that wrote it.
     pub epoch: Epoch,
-    /// For how long the saga was at work until then, by the monotonic clocks of its executors: no
-    /// clock that jumps makes it later.
+    /// The time that executors have spent on the saga until this record, by their monotonic clocks,
+    /// so that it is not affected by clocks that jump.
     pub spent: Duration,
-    /// What it says.
+    /// The record.
     pub record: Record,
 }
 
-/// Which executor may append to the log and command participants: the latest.
+/// The epoch of an executor. Only the executor of the latest epoch may append to the log and send
+/// requests to participants.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Epoch(pub u64);
 
-/// The place of a saga among all of its coordinator, in the order in which they began; the first is
-/// 1.
+/// The position of a saga among all sagas of its coordinator, in the order in which they began; the
+/// first is 1.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Place(pub u64);
 
-/// How old a saga is among those of its coordinator, which is what participants forget by.
+/// The age of a saga among those of its coordinator. Participants use it to remove what they
+/// remember of ended sagas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Age {
-    /// The place of the saga.
+    /// The position of the saga.
     pub place: Place,
-    /// Before this place all sagas have ended, durably: nothing is asked for in their name.
+    /// All sagas before this position have ended durably; no more requests are sent for them.
     pub oldest: Place,
 }
 
 impl Place {
-    /// Returns the place behind this one.
+    /// Returns the next position.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)

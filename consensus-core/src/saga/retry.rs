@@ -1,15 +1,16 @@
-//! When what failed is tried again: exponential backoff up to a cap, with full jitter.
+//! The pauses between attempts: exponential backoff up to a maximum, with full jitter.
 
 use std::time::Duration;
 
-/// How often something is tried, and at which intervals.
+/// The number of attempts, and the pauses between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retry {
-    /// After how many attempts an operator is asked, or the saga turned back; at least one.
+    /// The maximum number of attempts; at least one. After that, the saga is undone or waits for an
+    /// operator.
     pub attempts_max: u32,
-    /// The longest pause after the first attempt; it doubles with each.
+    /// The maximum pause after the first attempt. It doubles with each attempt.
     pub base: Duration,
-    /// The longest pause of all.
+    /// The upper limit of all pauses.
     pub cap: Duration,
 }
 
@@ -21,8 +22,9 @@ impl Default for Retry {
 }
 
 impl Retry {
-    /// Returns how long to wait after attempt number `attempt`, counted from one: anything from
-    /// nothing to the longest pause, so that many that failed together do not come together again.
+    /// Returns the pause after attempt number `attempt`, counted from one. `drawn` is a random
+    /// number that selects a pause between zero and the maximum, so that requests that failed
+    /// together are not repeated at the same time.
     pub fn pause(&self, attempt: u32, drawn: u64) -> Duration {
         let doubled = 1_u32.checked_shl(attempt.saturating_sub(1)).unwrap_or(u32::MAX);
         let longest = self.base.saturating_mul(doubled).min(self.cap);
@@ -30,7 +32,7 @@ impl Retry {
         Duration::from_nanos(drawn % (nanos + 1))
     }
 
-    /// Tells whether there is to be no attempt after this one.
+    /// Returns whether this is the last attempt.
     pub(super) fn is_last(&self, attempt: u32) -> bool {
         attempt >= self.attempts_max.max(1)
     }
@@ -40,8 +42,8 @@ impl Retry {
 mod tests {
     use super::*;
 
-    // Goal: pauses stay within a bound that doubles up to the cap, whatever is drawn and however
-    // many attempts there were.
+    // Goal: the maximum pause doubles up to the limit, and no pause is longer, for any random
+    // number and any number of attempts.
     #[test]
     fn pauses_are_bounded() {
         let retry = Retry {

@@ -1,4 +1,4 @@
-//! How a saga stands: the fold of its log.
+//! The state of a saga, computed from its log.
 
 use bytes::Bytes;
 
@@ -7,111 +7,120 @@ use super::{
     mutant::Mutant,
     record::{Entry, Order, Reason, Record, Seq},
 };
-use crate::mutants::Bugs;
+use crate::mutation::Bugs;
 
-/// How often executors may take a saga up, one after the other, without anything coming of it.
+/// How many times in a row a saga may be resumed by new executors without any progress.
 pub const RESUMES_MAX: u32 = 16;
 
-/// How a step stands.
+/// The status of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It was never asked for.
+    /// It was never requested.
     Idle,
-    /// It was asked for, or is about to be: it may have been carried out.
+    /// It was requested, or is about to be. It may have been executed.
     Intended,
-    /// It was carried out.
+    /// It was executed.
     Done,
-    /// It was refused, and has changed nothing.
+    /// It was rejected, and has changed nothing.
     Rejected,
-    /// Nobody could say what became of it.
+    /// Its outcome could not be determined.
     Lost,
-    /// It was carried out, perhaps, and is undone.
+    /// It may have been executed, and was undone.
     Undone,
-    /// It was carried out, perhaps, and could not be undone.
+    /// It may have been executed, and could not be undone.
     UndoFailed,
 }
 
-/// A step, as it stands.
+/// The state of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepState {
-    /// How it stands.
+    /// The status of the step.
     pub standing: Standing,
-    /// What came of it, if that is known.
+    /// The output of the step, if it is known.
     pub output: Option<Bytes>,
-    /// Why it was refused, or could not be undone.
+    /// The reason why the step was rejected, or could not be undone.
     pub cause: Option<Bytes>,
-    /// How often it was refused and asked for anew: each round is another effect.
+    /// The number of times the step was rejected and requested again. Each round is a separate
+    /// effect.
     pub round: u32,
-    /// How often an operator had it undone anew.
+    /// The number of times an operator had its compensation retried.
     pub undo_round: u32,
-    /// Whether what is known of it stands as it was before its compensation failed.
-    was_lost: bool,
+    /// Whether the outcome of the step itself is unknown. If a failed compensation is retried, this
+    /// restores the status.
+    outcome_unknown: bool,
 }
 
-/// Where a saga is going.
+/// The former name of [`Direction`].
+#[deprecated(note = "renamed to `Direction`")]
+pub type Course = Direction;
+
+/// The direction in which a saga proceeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Course {
-    /// To its end.
+pub enum Direction {
+    /// To completion.
     Forward,
-    /// Back, for this reason.
+    /// It is being undone, for this reason.
     Back(Reason),
-    /// Nowhere: an operator gave it up.
+    /// It has stopped, because an operator abandoned it.
     Abandoned,
 }
 
-/// How a saga ended.
+/// The way in which a saga ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// All steps are done.
     Completed,
-    /// Everything that was done is undone.
+    /// Every step that was executed is undone.
     Compensated(Reason),
-    /// An operator gave it up, whatever was half done.
+    /// An operator abandoned it, possibly with some steps done and others not.
     Abandoned,
 }
 
-/// Why a log is no log of this saga.
+/// A log that does not belong to this saga, or is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("record {} cannot be: {reason}", seq.0)]
+#[error("record {} of the saga is invalid: {reason}", seq.0)]
 pub struct Contradiction {
-    /// The record.
+    /// The position of the invalid record.
     pub seq: Seq,
-    /// What is wrong with it.
+    /// The error in the record.
     pub reason: &'static str,
 }
 
-/// Why an operator's order is refused.
+/// The reason why an operator's order is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OrderError {
     /// The saga has ended.
-    #[error("the saga has ended; nothing is left to be done about it")]
+    #[error("the saga has already ended")]
     Over,
-    /// The pivot may have decided.
-    #[error("the saga has reached its pivot and goes on to its end; it cannot be cancelled")]
+    /// The pivot was requested, and may have been executed.
+    #[error(
+        "the saga has reached its pivot and cannot be cancelled any more; it continues to its end"
+    )]
     Decided,
     /// It is being undone already.
-    #[error("the saga is being undone already")]
+    #[error("the saga is already being undone")]
     TurnedBack,
-    /// Nothing there is stuck.
-    #[error("that is not stuck; `show` tells what is")]
+    /// The step or saga is not stuck.
+    #[error("this step is not stuck; `show` lists the stuck steps")]
     NotStuck,
-    /// A later step rests on what the step would have brought.
+    /// A later step needs the output of this step.
     #[error(
-        "a step that is not done waits for what this one brings; retry it, or abandon the saga"
+        "a later step needs the output of this step, so it cannot be skipped; retry it, or \
+         abandon the saga"
     )]
     Needed,
 }
 
-/// How a saga stands.
+/// The state of a saga.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct State {
-    /// Where it is going.
-    pub course: Course,
-    /// What it was started with.
+    /// The direction in which it proceeds.
+    pub course: Direction,
+    /// The input with which it was started.
     pub input: Bytes,
     steps: Vec<StepState>,
-    /// How often it was taken up since anything came of it.
+    /// The number of times it was resumed since its last progress.
     resumes: u32,
     bugs: Bugs<Mutant>,
 }
@@ -124,10 +133,10 @@ impl State {
             cause: None,
             round: 0,
             undo_round: 0,
-            was_lost: false,
+            outcome_unknown: false,
         };
         let steps = graph.steps().map(|_| step.clone()).collect();
-        Self { course: Course::Forward, input: Bytes::new(), steps, resumes: 0, bugs }
+        Self { course: Direction::Forward, input: Bytes::new(), steps, resumes: 0, bugs }
     }
 
     #[cfg(feature = "mutants")]
@@ -135,7 +144,7 @@ impl State {
         self.bugs = bugs;
     }
 
-    /// Returns how a step stands.
+    /// Returns the state of a step.
     ///
     /// # Panics
     /// Panics if the saga has no such step.
@@ -147,20 +156,20 @@ impl State {
         self.step(id).standing
     }
 
-    /// Tells whether executors have taken it up so often that whatever it does may be what ends
-    /// them.
+    /// Returns whether the saga was resumed so often without progress that it may itself be what
+    /// makes its executors crash. Then only an operator can continue it.
     pub fn is_quarantined(&self) -> bool {
         self.resumes > RESUMES_MAX
     }
 
-    /// Tells whether the step that decides has been asked for, or everything is done.
-    pub(super) fn is_decided(&self, graph: &Graph) -> bool {
+    /// Returns whether the pivot was requested, so that the saga can no longer be undone.
+    pub(super) fn is_pivot_requested(&self, graph: &Graph) -> bool {
         let begun = |pivot| !matches!(self.standing(pivot), Standing::Idle | Standing::Rejected);
         graph.pivot().is_some_and(begun)
     }
 
-    /// Tells whether a step must be undone before the saga has ended.
-    pub(super) fn owes(&self, graph: &Graph, id: StepId) -> bool {
+    /// Returns whether a step must still be undone before the saga can end.
+    pub(super) fn must_be_undone(&self, graph: &Graph, id: StepId) -> bool {
         let known_only = self.bugs.has(Mutant::UndoOnlyKnown);
         let may_have_run = match self.standing(id) {
             Standing::Done => true,
@@ -172,43 +181,43 @@ impl State {
             | Standing::UndoFailed => false,
         };
         may_have_run
-            && matches!(self.course, Course::Back(_))
+            && matches!(self.course, Direction::Back(_))
             && graph.step(id).is_some_and(|step| step.class == Class::Compensatable)
     }
 
-    /// Returns how it ended, if it has.
+    /// Returns how the saga ended, if it has.
     pub fn verdict(&self, graph: &Graph) -> Option<Verdict> {
         let mut standings = graph.steps().map(|(id, _)| (id, self.standing(id)));
         match &self.course {
-            Course::Abandoned => Some(Verdict::Abandoned),
-            Course::Forward => {
+            Direction::Abandoned => Some(Verdict::Abandoned),
+            Direction::Forward => {
                 let all = standings.all(|(_, standing)| standing == Standing::Done);
                 all.then_some(Verdict::Completed)
             }
-            Course::Back(reason) => {
+            Direction::Back(reason) => {
                 let open = |(id, standing)| {
                     matches!(standing, Standing::Intended | Standing::UndoFailed)
-                        || self.owes(graph, id)
+                        || self.must_be_undone(graph, id)
                 };
                 (!standings.any(open)).then(|| Verdict::Compensated(reason.clone()))
             }
         }
     }
 
-    /// Returns the steps that nothing but an operator can help.
+    /// Returns the steps that cannot continue without an operator.
     pub fn stuck(&self, graph: &Graph) -> Vec<StepId> {
         let is_stuck = |id| match self.course {
-            Course::Forward => self.standing(id) == Standing::Lost,
-            Course::Back(_) => self.standing(id) == Standing::UndoFailed,
-            Course::Abandoned => false,
+            Direction::Forward => self.standing(id) == Standing::Lost,
+            Direction::Back(_) => self.standing(id) == Standing::UndoFailed,
+            Direction::Abandoned => false,
         };
         graph.steps().map(|(id, _)| id).filter(|id| is_stuck(*id)).collect()
     }
 
-    /// Tells whether an order can be carried out.
+    /// Checks whether an order can be carried out.
     ///
     /// # Errors
-    /// [`OrderError`] says why not.
+    /// [`OrderError`] with the reason why not.
     pub fn permits(&self, graph: &Graph, order: &Order) -> Result<(), OrderError> {
         let is_over = match self.verdict(graph) {
             Some(Verdict::Completed) => *order != Order::Revoke,
@@ -222,13 +231,14 @@ impl State {
         match order {
             Order::Abandon => Ok(()),
             Order::Cancel | Order::Revoke => match self.course {
-                Course::Forward
-                    if self.is_decided(graph) && !self.bugs.has(Mutant::TurnsBackBehindPivot) =>
+                Direction::Forward
+                    if self.is_pivot_requested(graph)
+                        && !self.bugs.has(Mutant::TurnsBackBehindPivot) =>
                 {
                     Err(OrderError::Decided)
                 }
-                Course::Forward => Ok(()),
-                Course::Back(_) | Course::Abandoned => Err(OrderError::TurnedBack),
+                Direction::Forward => Ok(()),
+                Direction::Back(_) | Direction::Abandoned => Err(OrderError::TurnedBack),
             },
             Order::Retry(None) if stuck.is_empty() && !self.is_quarantined() => {
                 Err(OrderError::NotStuck)
@@ -242,21 +252,21 @@ impl State {
                 let waits = |(id, other): (StepId, &super::graph::Step)| {
                     other.after.contains(step) && self.standing(id) != Standing::Done
                 };
-                let needed = self.course == Course::Forward && graph.steps().any(waits);
+                let needed = self.course == Direction::Forward && graph.steps().any(waits);
                 if needed { Err(OrderError::Needed) } else { Ok(()) }
             }
         }
     }
 
-    /// Takes in one record.
+    /// Applies one record.
     ///
     /// # Errors
-    /// [`Contradiction`] when nobody can have written it here.
+    /// [`Contradiction`] when the record cannot follow the earlier ones.
     pub(super) fn apply(&mut self, graph: &Graph, entry: &Entry) -> Result<(), Contradiction> {
         let wrong = |reason| Err(Contradiction { seq: entry.seq, reason });
         let record = &entry.record;
         if (entry.seq == Seq(1)) != matches!(record, Record::Begun { .. }) {
-            return wrong("a saga begins once, by its first record");
+            return wrong("only the first record begins a saga");
         }
         let revokes = matches!(record, Record::Ordered { order: Order::Revoke, .. });
         if !revokes && self.verdict(graph).is_some() {
@@ -282,100 +292,100 @@ impl State {
             Some(Some(step)) => Some(step.class),
             None => None,
         };
-        let owed = named.is_some_and(|step| self.owes(graph, step));
+        let can_be_undone = named.is_some_and(|step| self.must_be_undone(graph, step));
         let expects = |standing| named.is_some_and(|step| self.standing(step) == standing);
         let fits = match record {
             Record::Begun { digest, .. } => *digest == graph.digest(),
             Record::Resumed => true,
-            Record::Intended(_) => self.course == Course::Forward && expects(Standing::Idle),
+            Record::Intended(_) => self.course == Direction::Forward && expects(Standing::Idle),
             Record::Done { .. } | Record::Rejected { .. } | Record::Unresolved { .. } => {
                 expects(Standing::Intended)
             }
-            Record::Turned(_) => self.course == Course::Forward,
-            Record::Undone { .. } | Record::UndoFailed { .. } => owed,
+            Record::Turned(_) => self.course == Direction::Forward,
+            Record::Undone { .. } | Record::UndoFailed { .. } => can_be_undone,
             Record::Ordered { order, .. } => self.permits(graph, order).is_ok(),
         };
         if !fits {
-            return wrong("it does not follow from what was before");
+            return wrong("it does not fit the records before it");
         }
         self.resumes = if matches!(record, Record::Resumed) { self.resumes + 1 } else { 0 };
-        self.note(graph, record, class);
+        self.update(graph, record, class);
         Ok(())
     }
 
-    fn note(&mut self, graph: &Graph, record: &Record, class: Option<Class>) {
+    fn update(&mut self, graph: &Graph, record: &Record, class: Option<Class>) {
         match record {
             Record::Begun { input, .. } => self.input = input.clone(),
             Record::Resumed => {}
-            Record::Intended(step) => self.at(*step).standing = Standing::Intended,
+            Record::Intended(step) => self.step_mut(*step).standing = Standing::Intended,
             Record::Done { step, output, .. } => {
-                let step = self.at(*step);
+                let step = self.step_mut(*step);
                 (step.standing, step.output) = (Standing::Done, Some(output.clone()));
             }
             Record::Rejected { step, cause, .. } => {
-                let at = self.at(*step);
+                let at = self.step_mut(*step);
                 at.cause = Some(cause.clone());
                 if class == Some(Class::Retriable) {
                     at.round += 1;
                 } else {
                     at.standing = Standing::Rejected;
-                    self.turn(Reason::Rejected(*step));
+                    self.start_undo(Reason::Rejected(*step));
                 }
             }
             Record::Unresolved { step, .. } => {
-                let at = self.at(*step);
-                (at.standing, at.was_lost) = (Standing::Lost, true);
-                // Behind what may have decided nobody turns back.
+                let at = self.step_mut(*step);
+                (at.standing, at.outcome_unknown) = (Standing::Lost, true);
+                // Once the pivot may have been executed, the saga is not undone.
                 if !matches!(class, Some(Class::Pivot | Class::Retriable)) {
-                    self.turn(Reason::Unresolved(*step));
+                    self.start_undo(Reason::Unresolved(*step));
                 }
             }
-            Record::Turned(reason) => self.turn(reason.clone()),
-            Record::Undone { step, .. } => self.at(*step).standing = Standing::Undone,
+            Record::Turned(reason) => self.start_undo(reason.clone()),
+            Record::Undone { step, .. } => self.step_mut(*step).standing = Standing::Undone,
             Record::UndoFailed { step, cause, .. } => {
-                let at = self.at(*step);
+                let at = self.step_mut(*step);
                 (at.standing, at.cause) = (Standing::UndoFailed, Some(cause.clone()));
             }
-            Record::Ordered { order, .. } => self.carry_out(graph, order),
+            Record::Ordered { order, .. } => self.apply_order(graph, order),
         }
     }
 
-    fn turn(&mut self, reason: Reason) {
-        if self.course == Course::Forward {
-            self.course = Course::Back(reason);
+    fn start_undo(&mut self, reason: Reason) {
+        if self.course == Direction::Forward {
+            self.course = Direction::Back(reason);
         }
     }
 
-    fn carry_out(&mut self, graph: &Graph, order: &Order) {
+    fn apply_order(&mut self, graph: &Graph, order: &Order) {
         match order {
-            Order::Cancel => self.turn(Reason::Cancelled),
-            Order::Revoke => self.turn(Reason::Revoked),
-            Order::Abandon => self.course = Course::Abandoned,
-            Order::Retry(Some(step)) => self.try_again(*step),
+            Order::Cancel => self.start_undo(Reason::Cancelled),
+            Order::Revoke => self.start_undo(Reason::Revoked),
+            Order::Abandon => self.course = Direction::Abandoned,
+            Order::Retry(Some(step)) => self.retry_step(*step),
             Order::Retry(None) => {
-                self.stuck(graph).into_iter().for_each(|step| self.try_again(step));
+                self.stuck(graph).into_iter().for_each(|step| self.retry_step(step));
             }
             Order::Skip(step) => {
-                self.at(*step).standing = match self.course {
-                    Course::Forward | Course::Abandoned => Standing::Done,
-                    Course::Back(_) => Standing::Undone,
+                self.step_mut(*step).standing = match self.course {
+                    Direction::Forward | Direction::Abandoned => Standing::Done,
+                    Direction::Back(_) => Standing::Undone,
                 };
             }
         }
     }
 
-    fn at(&mut self, step: StepId) -> &mut StepState {
-        self.steps.get_mut(step.place()).expect("what names a step was checked")
+    fn step_mut(&mut self, step: StepId) -> &mut StepState {
+        self.steps.get_mut(step.place()).expect("the saga has this step")
     }
 
-    fn try_again(&mut self, step: StepId) {
-        let forward = self.course == Course::Forward;
-        let at = self.at(step);
+    fn retry_step(&mut self, step: StepId) {
+        let forward = self.course == Direction::Forward;
+        let at = self.step_mut(step);
         if forward {
             at.standing = Standing::Intended;
         } else {
             at.undo_round += 1;
-            at.standing = if at.was_lost { Standing::Lost } else { Standing::Done };
+            at.standing = if at.outcome_unknown { Standing::Lost } else { Standing::Done };
         }
     }
 }

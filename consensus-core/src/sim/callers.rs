@@ -1,18 +1,19 @@
-//! Callers: what they ask nodes for, and how that ends for them.
+//! Callers: what they ask nodes for, and how their operations end.
 
 use super::{
     Failure,
     event::Event,
     operations::{Ended, rejection},
-    protocol::Simulated,
-    script::Wish,
+    script::RequestedLevel,
     trace::What,
+    transactional,
     workload::Body,
     world::World,
 };
 use crate::{
     client::{Answered, Ask, CallError},
     error::Outcome,
+    log_protocol::LogProtocol,
     members::NodeId,
     read::ReadLevel,
     replica::Rejection,
@@ -20,81 +21,88 @@ use crate::{
     time::Time,
 };
 
-impl<P: Simulated, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
     pub(super) fn on_call(&mut self, call: usize) -> Result<(), Failure> {
         let Some(planned) = self.script.calls.get(call).cloned() else { return Ok(()) };
-        let awake = self.awake();
-        let Some(node) = awake.get(planned.pick as usize % awake.len().max(1)).copied() else {
-            // Nobody is there to be asked.
+        let nodes = self.responsive_nodes();
+        let Some(node) = nodes.get(planned.pick as usize % nodes.len().max(1)).copied() else {
+            // No node can be called.
             let pause = self.script.environment.election_timeout / 4;
-            self.schedule_in(pause, Event::Call(call));
+            self.engine.schedule_in(pause, Event::Call(call));
             return Ok(());
         };
-        let deadline = self.now + planned.patience;
-        let (level, after) = self.level(planned.wish);
-        let operation = self.operations.begin(self.now, planned.body, planned.key, deadline);
-        self.operations.promise(operation, level, after);
-        if self.script.environment.leases.clocks_betray() {
-            self.operations.mistrust(operation);
+        let deadline = self.engine.now + planned.patience;
+        let (level, after) = self.level(planned.read_level);
+        let operation =
+            self.engine.operations.begin(self.engine.now, planned.body, planned.key, deadline);
+        self.engine.operations.set_read_level(operation, level, after);
+        if self.script.environment.leases.has_excess_drift() {
+            self.engine.operations.allow_stale_lease_read(operation);
         }
-        self.begin(node, operation);
-        self.ask(node, operation);
+        self.note_call(node, operation);
+        self.send_operation(node, operation);
         Ok(())
     }
 
-    /// Returns what a query is promised, and the operation whose token it comes after if it does.
-    fn level(&self, wish: Wish) -> (ReadLevel, Option<usize>) {
-        match wish {
-            Wish::Level(level) => (level, None),
-            Wish::AfterCommand(pick) => match self.operations.token(pick) {
+    /// Returns the level at which a query reads, and the operation whose token it uses, if it uses
+    /// one.
+    fn level(&self, requested: RequestedLevel) -> (ReadLevel, Option<usize>) {
+        match requested {
+            RequestedLevel::Level(level) => (level, None),
+            RequestedLevel::AfterCommand(pick) => match self.engine.operations.token(pick) {
                 Some((operation, index)) => (ReadLevel::After { index }, Some(operation)),
                 None => (ReadLevel::Linearizable, None),
             },
         }
     }
 
-    fn awake(&self) -> Vec<NodeId> {
-        let awake = self.hosts.iter().filter(|(node, host)| host.is_awake() && self.serves(**node));
-        awake.map(|(node, _)| *node).collect()
+    fn responsive_nodes(&self) -> Vec<NodeId> {
+        let nodes = self
+            .hosts
+            .iter()
+            .filter(|(node, host)| host.machine.is_responsive() && self.must_serve(**node));
+        nodes.map(|(node, _)| *node).collect()
     }
 
-    /// Notes that a caller asks a node.
-    fn begin(&mut self, node: NodeId, operation: usize) {
-        let process = self.operations.get(operation).map_or(0, |asked| asked.process);
-        let workload = self.describe;
-        let text = self.operations.get(operation).map(|asked| (asked.body.clone(), asked.level));
-        self.note(Some(node), [12, operation as u64, process], || What::Call {
+    /// Records a call in the trace.
+    fn note_call(&mut self, node: NodeId, operation: usize) {
+        let process = self.engine.operations.get(operation).map_or(0, |asked| asked.process);
+        let workload = self.workload;
+        let text =
+            self.engine.operations.get(operation).map(|asked| (asked.body.clone(), asked.level));
+        self.engine.note(Some(node), [12, operation as u64, process], || What::Call {
             operation: operation as u64,
             process,
             text: text.map_or_else(String::new, |(body, level)| {
-                workload.describe(&body) + &promised(&body, level)
+                transactional::describe(workload, &body) + &describe_level(&body, level)
             }),
         });
     }
 
-    /// Asks a node for an operation.
-    fn ask(&mut self, node: NodeId, operation: usize) {
+    /// Sends an operation to a node.
+    fn send_operation(&mut self, node: NodeId, operation: usize) {
         if self.refuses(node, operation) {
             return self.end(operation, Err(CallError::Rejected(Rejection::Malformed)));
         }
-        let Some(asked) = self.operations.get(operation) else { return };
-        let now = self.now;
+        let Some(asked) = self.engine.operations.get(operation) else { return };
+        let now = self.engine.now;
         let mut patience = asked.deadline.since(now);
         let ask = match (&asked.body, &asked.key) {
             (Body::Query(query), _) => Ask::Query { query: query.clone(), level: asked.level },
             (Body::Command(command), None) => Ask::Command(command.clone()),
             (Body::Command(command), Some(key)) => {
-                // Who has a key may ask another node.
+                // With an idempotency key, the caller may retry at another node. So the first one
+                // gets half of the time.
                 patience = patience / 2 + self.script.environment.election_timeout / 8;
                 Ask::Keyed { key: key.clone(), command: command.clone() }
             }
         };
         let host = self.host(node);
-        let (local, wall) = (host.clock.now(now), host.clock.wall(now));
+        let (local, wall) = (host.machine.clock.now(now), host.machine.clock.wall(now));
         match host.client.call(ask, (), wall, local + patience) {
             Ok(call) => {
                 host.calls.insert(call, operation);
-                self.pump(node);
+                self.run_client(node);
             }
             Err((error, ())) => self.end(operation, Err(error)),
         }
@@ -104,7 +112,7 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
     pub(super) fn end(&mut self, operation: usize, result: Result<Answered, CallError>) {
         let ended = match result {
             Ok(Answered { reply, index }) => {
-                self.operations.stands_at(operation, index);
+                self.engine.operations.record_token(operation, index);
                 Ended::Ok(reply)
             }
             Err(error) => match error.outcome() {
@@ -112,19 +120,19 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
                 Outcome::NotApplied if matches!(error, CallError::Unanswered(_)) => {
                     Ended::Unanswered(rejection(&error))
                 }
-                Outcome::NotApplied => match self.operations.get(operation) {
-                    Some(asked) if asked.is_doubtful => Ended::Unknown(error.to_string()),
+                Outcome::NotApplied => match self.engine.operations.get(operation) {
+                    Some(asked) if asked.may_be_in_log => Ended::Unknown(error.to_string()),
                     Some(_) | None => Ended::NotApplied(error.to_string()),
                 },
-                Outcome::Unknown => return self.doubt(operation, error.to_string()),
+                Outcome::Unknown => return self.on_unknown_outcome(operation, error.to_string()),
             },
         };
         self.finish(operation, ended);
     }
 
     fn finish(&mut self, operation: usize, ended: Ended) {
-        let workload = self.describe;
-        let body = self.operations.get(operation).map(|asked| asked.body.clone());
+        let workload = self.workload;
+        let body = self.engine.operations.get(operation).map(|asked| asked.body.clone());
         let (code, digest) = match &ended {
             Ended::Ok(reply) => (0, twox_hash::XxHash3_64::oneshot(reply)),
             Ended::Applied(_) | Ended::Unanswered(_) => (1, 0),
@@ -132,10 +140,12 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
             Ended::Unknown(_) => (3, 0),
         };
         let described = ended.clone();
-        self.note(None, [13, operation as u64, code ^ digest], || What::Return {
+        self.engine.note(None, [13, operation as u64, code ^ digest], || What::Return {
             operation: operation as u64,
             text: match (described, body) {
-                (Ended::Ok(reply), Some(body)) => workload.describe_reply(&body, &reply),
+                (Ended::Ok(reply), Some(body)) => {
+                    transactional::describe_reply(workload, &body, &reply)
+                }
                 (Ended::Ok(_), None) => String::new(),
                 (Ended::Applied(why), _) => format!("applied, no reply: {why}"),
                 (Ended::Unanswered(why), _) => format!("no answer: {why}"),
@@ -143,75 +153,78 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
                 (Ended::Unknown(why), _) => format!("unknown: {why}"),
             },
         });
-        let probed = self.operations.take_probe(operation);
-        let serves = matches!(ended, Ended::Ok(_) | Ended::Applied(_) | Ended::Unanswered(_));
+        let probed = self.engine.operations.take_probe(operation);
+        let was_answered = matches!(ended, Ended::Ok(_) | Ended::Applied(_) | Ended::Unanswered(_));
         let asked =
-            self.operations.get(operation).map(|asked| (asked.body.clone(), asked.deadline));
-        self.operations.end(operation, self.now, ended);
-        // A session may have expired meanwhile, or too many wait: whoever asks again is served.
-        if let (Some(node), Some((body, deadline)), false) = (probed, asked, serves) {
-            self.operations.will_retry(node);
+            self.engine.operations.get(operation).map(|asked| (asked.body.clone(), asked.deadline));
+        self.engine.operations.end(operation, self.engine.now, ended);
+        // The node's session may have expired, or too many calls may be waiting. A later attempt
+        // succeeds.
+        if let (Some(node), Some((body, deadline)), false) = (probed, asked, was_answered) {
+            self.engine.operations.add_probe_retry(node);
             let pause = self.script.environment.election_timeout / 4;
-            self.schedule_in(pause, Event::Try(node, body, deadline));
+            self.engine.schedule_in(pause, Event::Probe(node, body, deadline));
         }
     }
 
-    /// The node that was asked ended, and nobody knows what came of it.
+    /// Handles the end of the node that was asked: the outcome of the operation is unknown.
     pub(super) fn interrupt(&mut self, operation: usize) {
-        self.doubt(operation, "the node that was asked is gone".to_owned());
+        let why = "the node that received the call has stopped";
+        self.on_unknown_outcome(operation, why.to_owned());
     }
 
-    fn doubt(&mut self, operation: usize, why: String) {
-        self.operations.doubt(operation);
-        let Some(asked) = self.operations.get(operation) else { return };
-        let again = asked.deadline > self.now && asked.returned.is_none();
+    fn on_unknown_outcome(&mut self, operation: usize, why: String) {
+        self.engine.operations.set_may_be_in_log(operation);
+        let Some(asked) = self.engine.operations.get(operation) else { return };
+        let again = asked.deadline > self.engine.now && asked.returned.is_none();
         let (keyed, is_query) = (asked.key.is_some(), matches!(asked.body, Body::Query(_)));
-        let awake = self.awake();
-        let next = awake.get(operation % awake.len().max(1)).copied();
+        let nodes = self.responsive_nodes();
+        let next = nodes.get(operation % nodes.len().max(1)).copied();
         match next {
-            Some(node) if again && (keyed || is_query) => self.ask(node, operation),
+            Some(node) if again && (keyed || is_query) => self.send_operation(node, operation),
             Some(_) | None => self.finish(operation, Ended::Unknown(why)),
         }
     }
 
-    /// Asks every node for something, once everything is mended.
+    /// Asks every node for each probe, after all faults are repaired.
     pub(super) fn probe(&mut self) {
-        let deadline = self.now + self.service_within();
-        for node in self.good() {
+        let deadline = self.engine.now + self.service_within();
+        for node in self.serving_nodes() {
             for body in self.script.probes.clone() {
-                self.try_node(node, body, deadline);
+                self.send_probe(node, body, deadline);
             }
         }
     }
 
-    pub(super) fn on_try(&mut self, node: NodeId, body: Body, deadline: Time) {
-        // Too late, it stays unanswered, and the run ends by that.
-        if deadline <= self.now {
+    pub(super) fn on_probe(&mut self, node: NodeId, body: Body, deadline: Time) {
+        // The probe stays unanswered, and the run fails because of that.
+        if deadline <= self.engine.now {
             return;
         }
-        if !self.host(node).is_up() && self.serves(node) {
+        if !self.host(node).machine.is_up() && self.must_serve(node) {
             let pause = self.script.environment.election_timeout / 4;
-            self.schedule_in(pause, Event::Try(node, body, deadline));
+            self.engine.schedule_in(pause, Event::Probe(node, body, deadline));
             return;
         }
-        self.operations.retries(node);
-        // Meanwhile it may have been removed, or found what a fault had done to its disk.
-        if self.serves(node) {
-            self.try_node(node, body, deadline);
+        self.engine.operations.remove_probe_retry(node);
+        // The node may have been removed meanwhile, or may have found that a fault has damaged its
+        // disk.
+        if self.must_serve(node) {
+            self.send_probe(node, body, deadline);
         }
     }
 
-    /// Asks a node for something that it must answer.
-    fn try_node(&mut self, node: NodeId, body: Body, deadline: Time) {
-        let operation = self.operations.begin(self.now, body, None, deadline);
-        self.begin(node, operation);
-        self.operations.add_probe(node, operation);
-        self.ask(node, operation);
+    /// Asks a node for an operation that it must answer.
+    fn send_probe(&mut self, node: NodeId, body: Body, deadline: Time) {
+        let operation = self.engine.operations.begin(self.engine.now, body, None, deadline);
+        self.note_call(node, operation);
+        self.engine.operations.add_probe(node, operation);
+        self.send_operation(node, operation);
     }
 }
 
-/// Tells of a query what it is promised, if that is less than linearizability.
-pub(super) fn promised(body: &Body, level: ReadLevel) -> String {
+/// Describes the level of a query, if it is weaker than linearizable.
+pub(super) fn describe_level(body: &Body, level: ReadLevel) -> String {
     match level {
         _ if matches!(body, Body::Command(_)) => String::new(),
         ReadLevel::Linearizable => String::new(),

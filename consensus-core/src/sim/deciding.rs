@@ -1,4 +1,5 @@
-//! What the simulator asks of a protocol that decides one value, by roles that stand side by side.
+//! What the simulator needs of a protocol that decides one value and has several roles on each
+//! node.
 
 use std::{fmt, time::Duration};
 
@@ -6,68 +7,68 @@ use super::protocol::Broken;
 use crate::{
     codec::{Decode, Encode},
     members::{Members, NodeId},
-    process::{Effect, GroupId, Input, Process, Seat, Ticket, Token},
+    process::{Effect, GroupId, Input, Process, RoleId, Ticket, Token},
 };
 
-/// A protocol whose roles are processes of their own, one of each kind on every node. The process
-/// is any of them, and its seat says which.
+/// A protocol that decides one value. Each node runs one process for each role, and the type of the
+/// process covers all roles.
 pub trait Deciding: Process<Message: Encode + Decode, Record: Encode + Decode> {
-    /// What judges all of them.
+    /// The protocol's invariants.
     type Judge: DecisionJudge<Self> + fmt::Debug;
 
-    /// The seats of a node.
-    const SEATS: &'static [Seat];
+    /// The roles of a node.
+    const SEATS: &'static [RoleId];
 
-    /// The seat that callers ask.
-    const ASKED: Seat;
+    /// The role that serves callers.
+    const ASKED: RoleId;
 
     /// Makes the configuration of a role.
-    fn config(seating: &Seating, seat: Seat) -> Self::Config;
+    fn config(seating: &Seating, seat: RoleId) -> Self::Config;
 
-    /// Makes the input that asks what is decided.
+    /// Makes the input that asks for the decided value.
     fn read(ticket: Ticket) -> Input<Self>;
 
-    /// Tells how far a role is, and by its leadership clock when.
+    /// Returns the role's phase and the round that it is in, for the trace.
     fn standing(&self) -> (&'static str, u64);
 
-    /// Tells what a message says, for people.
+    /// Describes a message, for traces.
     fn describe_message(message: &Self::Message) -> String;
 
-    /// Tells what a record says, for people.
+    /// Describes a record, for traces.
     fn describe_record(record: &Self::Record) -> String;
 }
 
-/// What judges the roles of a group after every step: the protocol's invariants.
+/// The protocol's invariants. The simulator checks the roles of a group with them after every step.
 pub trait DecisionJudge<P: Deciding>: Default {
-    /// Looks at a role that was rebuilt from its disk.
+    /// Checks a role that was rebuilt from its disk.
     ///
     /// # Errors
-    /// What does not hold.
+    /// The invariant that does not hold.
     fn recovered(&mut self, process: &P) -> Result<(), Broken>;
 
-    /// Notes what a role is about to be asked.
+    /// Records an input before the role handles it.
     fn asked(&mut self, node: NodeId, input: &Input<P>);
 
-    /// Looks at a role after a step that asked for `effects`.
+    /// Checks a role after a step that returned `effects`.
     ///
     /// # Errors
-    /// What does not hold.
+    /// The invariant that does not hold.
     fn stepped(&mut self, process: &P, effects: &[Effect<P>]) -> Result<(), Broken>;
 
-    /// Notes that a role's records up to `upto` are durable.
+    /// Records that a role's records up to `upto` are durable.
     ///
     /// # Errors
-    /// What does not hold.
-    fn durable(&mut self, node: NodeId, seat: Seat, upto: Token) -> Result<(), Broken>;
+    /// The invariant that does not hold.
+    fn durable(&mut self, node: NodeId, seat: RoleId, upto: Token) -> Result<(), Broken>;
 
-    /// Looks at a message at the moment it leaves.
+    /// Checks a message when it is sent.
     ///
     /// # Errors
-    /// What does not hold.
+    /// The invariant that does not hold.
     fn sent(&mut self, from: NodeId, message: &P::Message) -> Result<(), Broken>;
 }
 
-/// What the roles of a node of a simulated group are made of.
+/// The configuration of a simulated node's roles.
 #[derive(Clone, Debug)]
 pub struct Seating {
     /// The node.
@@ -76,15 +77,15 @@ pub struct Seating {
     pub group: GroupId,
     /// All nodes of the group.
     pub members: Members,
-    /// How many make the first phase, and the second.
+    /// How many members make a quorum in the first phase, and in the second.
     pub quorums: (usize, usize),
-    /// After how long without an answer something is sent again.
+    /// How long a role waits for an answer before it sends a request again.
     pub retry: Duration,
     /// The longest pause before another attempt.
     pub pause_max: Duration,
-    /// What pauses are drawn from.
+    /// The seed of the random pauses.
     pub seed: u64,
-    /// The bug that is put back.
+    /// The known bug that is put back.
     #[cfg(feature = "mutants")]
     pub bug: Option<crate::mutants::Bug>,
 }

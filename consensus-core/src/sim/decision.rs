@@ -1,66 +1,67 @@
-//! One decision under virtual time: what happens next, and who is told.
+//! A simulated group that decides one value: its nodes, its callers, and what each event does.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 
 use super::{
-    Counts, Failure, Flaw,
+    Failure, Flaw,
     deciding::{Deciding, DecisionJudge, Seating},
-    decision_script::Agenda,
-    event::Due,
+    decision_script::DecisionScript,
+    engine::{Engine, Transit},
     fault::Fault,
-    multi_role_node::MultiRoleNode,
-    network::Network,
-    operations::{Ended, Operations},
+    group::{self, Group},
+    machine::{Machine, ProcessState},
+    multi_role_host::MultiRoleHost,
+    operations::Ended,
     plan::Plan,
-    protocol::Broken,
-    trace::{Trace, What, nanoseconds},
+    trace::{What, nanoseconds},
 };
 use crate::{
     codec::{Decode, Encode},
     members::{Members, NodeId},
-    process::{Address, Effects, GroupId, Input, Seat, Token},
+    process::{Address, Effects, GroupId, Input, RoleId, Token},
     time::Time,
 };
 
-/// What will happen.
+/// An event of a simulated decision.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
-    /// A node looks at the clock.
+    /// A node's timer fires. The number is the run of the node's process, here and below.
     Tick(NodeId, u64),
-    /// A message arrives; one to another role of the same node with the life that it is of.
+    /// A message arrives. `generation` is set for messages between two roles of one node: they are
+    /// lost when its process ends.
     Message {
         from: NodeId,
         to: Address,
-        life: Option<u64>,
+        generation: Option<u64>,
         number: u64,
         bytes: Bytes,
     },
     /// A disk has written and synced the records of a role.
-    Commit(NodeId, Seat, u64),
+    Commit(NodeId, RoleId, u64),
     /// A role learns that its records are durable.
-    Persisted(NodeId, Seat, u64, Token),
-    /// A caller calls, or gives up.
+    Persisted(NodeId, RoleId, u64, Token),
+    /// A caller calls, or its time is over.
     Call(usize),
     Deadline(usize),
-    /// A fault strikes, or is over.
-    Strike(usize),
-    Over(usize),
+    /// A fault begins, or ends.
+    FaultBegins(usize),
+    FaultEnds(usize),
     /// A process starts again.
     Restart(NodeId, u64),
-    /// A process that stood still goes on.
+    /// A paused process continues.
     Resume(NodeId, u64),
-    /// Everything is mended.
+    /// All faults are repaired.
     Mend,
 }
 
-impl Event {
-    /// Returns the node that must run for the event to reach it.
-    fn concerns(&self) -> Option<NodeId> {
+impl group::Event for Event {
+    fn resume(node: NodeId, generation: u64) -> Self {
+        Self::Resume(node, generation)
+    }
+
+    fn receiver(&self) -> Option<NodeId> {
         match self {
             Self::Tick(node, _)
             | Self::Commit(node, ..)
@@ -68,8 +69,8 @@ impl Event {
             | Self::Message { to: Address { node, .. }, .. } => Some(*node),
             Self::Call(_)
             | Self::Deadline(_)
-            | Self::Strike(_)
-            | Self::Over(_)
+            | Self::FaultBegins(_)
+            | Self::FaultEnds(_)
             | Self::Restart(..)
             | Self::Resume(..)
             | Self::Mend => None,
@@ -77,75 +78,54 @@ impl Event {
     }
 }
 
-/// What is known of a run beyond its decisions.
-#[derive(Debug)]
-pub(super) struct RunLog {
-    pub(super) trace: Trace,
-    pub(super) counts: Counts,
-    pub(super) operations: Operations,
-    pub(super) terms: BTreeSet<u64>,
-    pub(super) now: Time,
-}
-
-/// A group that decides one value, its surroundings and its callers.
+/// A group that decides one value, its environment and its callers.
 #[derive(Debug)]
 pub(super) struct Decision<'a, P: Deciding> {
     pub(super) plan: &'a Plan,
-    pub(super) script: Agenda,
-    pub(super) run_log: &'a mut RunLog,
-    pub(super) nodes: BTreeMap<NodeId, MultiRoleNode<P>>,
-    pub(super) network: Network,
+    pub(super) script: DecisionScript,
+    pub(super) engine: &'a mut Engine<Event>,
+    pub(super) hosts: BTreeMap<NodeId, MultiRoleHost<P>>,
     pub(super) judge: P::Judge,
     pub(super) members: Members,
-    /// The links that faults have cut and not mended yet.
-    pub(super) cuts: BTreeMap<usize, Vec<(NodeId, NodeId)>>,
-    pub(super) mended: bool,
-    /// The operations of the run before the first of this decision.
+    /// How many operations the run had before this decision.
     pub(super) first: usize,
-    queue: BinaryHeap<Due<Event>>,
-    order: u64,
-    messages: u64,
 }
 
-/// After everything was mended, all must have been told within this time, and as many attempts.
+/// How long nodes may take to answer after all faults are repaired. The time of this many attempts
+/// is added.
 const SERVICE_WITHIN: Duration = Duration::from_secs(20);
 const ATTEMPTS_MAX: u32 = 500;
 
-/// More events than any decision has that gets anywhere.
+/// The most events of a decision. No decision that makes progress has as many.
 const EVENTS_MAX: u64 = 2_000_000;
 
 impl<'a, P: Deciding> Decision<'a, P> {
-    /// Starts the nodes, their disks empty, when the decision before is over.
+    /// Starts the nodes with empty disks.
     pub(super) fn new(
         plan: &'a Plan,
-        script: Agenda,
-        run_log: &'a mut RunLog,
+        script: DecisionScript,
+        engine: &'a mut Engine<Event>,
     ) -> Result<Self, Failure> {
         let ids: Vec<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
         let drift = |node: &NodeId| script.environment.drift.get(node.number() as usize - 1);
         let node = |id: &NodeId| {
             let drift = drift(id).copied().unwrap_or_default();
-            (*id, MultiRoleNode::new(script.seed, id.number(), P::SEATS, drift))
+            (*id, MultiRoleHost::new(script.seed, id.number(), P::SEATS, drift))
         };
-        let (nodes, began) = (ids.iter().map(node).collect(), run_log.now);
+        let (hosts, began) = (ids.iter().map(node).collect(), engine.now);
+        engine.begin_group(script.seed, &ids);
+        for _ in script.environment.drift.iter().filter(|drift| **drift != 0) {
+            engine.counts.count(Fault::Drift);
+        }
         let mut decision = Self {
             plan,
-            nodes,
-            network: Network::new(script.seed, &ids),
+            hosts,
             judge: P::Judge::default(),
             members: Members::new(ids.iter().copied()).expect("a plan has nodes"),
-            cuts: BTreeMap::new(),
-            mended: false,
-            first: run_log.operations.all().len(),
-            queue: BinaryHeap::new(),
-            order: 0,
-            messages: 0,
+            first: engine.operations.all().len(),
             script,
-            run_log,
+            engine,
         };
-        for _ in decision.script.environment.drift.iter().filter(|drift| **drift != 0) {
-            decision.run_log.counts.count(Fault::Drift);
-        }
         for node in ids {
             decision.start(node)?;
         }
@@ -153,7 +133,7 @@ impl<'a, P: Deciding> Decision<'a, P> {
         for number in 0..decision.script.fault_events.len() {
             let at =
                 decision.script.fault_events.get(number).map(|fault_event| since(fault_event.at));
-            decision.schedule(at.unwrap_or(began), Event::Strike(number));
+            decision.engine.schedule(at.unwrap_or(began), Event::FaultBegins(number));
         }
         for number in 0..decision.script.planned_calls.len() {
             let at = decision
@@ -161,162 +141,79 @@ impl<'a, P: Deciding> Decision<'a, P> {
                 .planned_calls
                 .get(number)
                 .map(|planned_call| began + planned_call.at);
-            decision.schedule(at.unwrap_or(began), Event::Call(number));
+            decision.engine.schedule(at.unwrap_or(began), Event::Call(number));
         }
         let end = began + decision.script.lasts;
-        decision.schedule(end, Event::Mend);
+        decision.engine.schedule(end, Event::Mend);
         Ok(decision)
     }
 
-    pub(super) fn now(&self) -> Time {
-        self.run_log.now
+    pub(super) fn host(&mut self, node: NodeId) -> &mut MultiRoleHost<P> {
+        self.hosts.get_mut(&node).expect("every node of the group has a host")
     }
 
-    pub(super) fn node(&mut self, node: NodeId) -> &mut MultiRoleNode<P> {
-        self.nodes.get_mut(&node).expect("every node that is spoken of is there")
-    }
-
-    pub(super) fn schedule(&mut self, at: Time, event: Event) {
-        self.order += 1;
-        self.queue.push(Due { at: at.max(self.now()), order: self.order, event });
-    }
-
-    pub(super) fn schedule_in(&mut self, pause: Duration, event: Event) {
-        self.schedule(self.now() + pause, event);
-    }
-
-    pub(super) fn note(
-        &mut self,
-        node: Option<NodeId>,
-        numbers: [u64; 3],
-        what: impl FnOnce() -> What,
-    ) {
-        let now = self.now();
-        self.run_log.trace.note(now, node, numbers, what);
-    }
-
-    pub(super) fn broken(&self, flaw: Flaw, what: impl Into<String>) -> Failure {
-        Failure { flaw, what: what.into(), evidence: Vec::new(), at: self.now() }
-    }
-
-    pub(super) fn judged(&self, verdict: Result<(), Broken>) -> Result<(), Failure> {
-        if !self.plan.checks_invariants() {
-            return Ok(());
-        }
-        verdict.map_err(|broken| {
-            let mut failure = self.broken(Flaw::Invariant, broken.what);
-            failure.evidence = broken.evidence;
-            failure
-        })
-    }
-
-    /// Runs until all that can be told are told.
+    /// Runs until all faults are repaired, and every running node knows the value and has answered
+    /// its callers.
     pub(super) fn run(&mut self) -> Result<(), Failure> {
         let within = SERVICE_WITHIN + self.script.retry * ATTEMPTS_MAX;
-        let end = self.now() + self.script.lasts + within;
+        let end = self.engine.now + self.script.lasts + within;
         for _ in 0..EVENTS_MAX {
-            let Some(Due { at, event, .. }) = self.queue.pop() else {
-                return Err(self.broken(Flaw::Liveness, "nothing is left to happen"));
-            };
-            self.run_log.now = at;
-            self.dispatch(event)?;
-            if self.mended && self.is_settled() {
+            if !self.advance()? {
+                let what = "no event is left, and the run has not ended";
+                return Err(self.engine.failure(Flaw::Liveness, what));
+            }
+            if self.engine.mended && self.is_complete() {
                 return Ok(());
             }
-            if at > end {
-                let what = format!("{within:?} after everything was mended somebody is not told");
-                return Err(self.unsettled(&what));
+            if self.engine.now > end {
+                let what = format!(
+                    "a node or a caller has no answer {within:?} after all faults were repaired"
+                );
+                return Err(self.liveness_failure(&what));
             }
         }
-        Err(self.unsettled("the group is busy and gets nowhere"))
+        Err(self.liveness_failure("the group makes no progress"))
     }
 
-    fn unsettled(&self, what: &str) -> Failure {
-        let mut failure = self.broken(Flaw::Liveness, what);
-        failure.evidence = self.standings();
-        failure
-    }
-
-    /// Tells how each node stands.
-    pub(super) fn standings(&self) -> Vec<String> {
-        let told = self.nodes.iter().map(|(node, nodes_of_roles)| {
-            let (standing, clock) = nodes_of_roles.standing;
-            let (up, knows) = (nodes_of_roles.is_up, nodes_of_roles.applied.is_some());
-            format!("{node} up: {up}, told: {knows}, {standing} at {clock}")
-        });
-        told.collect()
-    }
-
-    fn is_settled(&self) -> bool {
-        let mut live = self.nodes.values().filter(|nodes_of_roles| nodes_of_roles.is_up);
-        live.all(|nodes_of_roles| {
-            nodes_of_roles.applied.is_some() && nodes_of_roles.open.is_empty()
-        })
-    }
-
-    fn dispatch(&mut self, event: Event) -> Result<(), Failure> {
-        if let Some(node) = event.concerns()
-            && let Some(parked) = &mut self.node(node).parked
-        {
-            parked.push(event);
-            return Ok(());
-        }
-        match event {
-            Event::Tick(node, life) => self.on_tick(node, life),
-            Event::Message { from, to, life, number, bytes } => {
-                self.on_message(from, to, life, (number, bytes))
-            }
-            Event::Commit(node, seat, life) => self.on_commit(node, seat, life),
-            Event::Persisted(node, seat, life, upto) => self.on_persisted(node, seat, life, upto),
-            Event::Call(number) => self.on_call(number),
-            Event::Deadline(operation) => {
-                self.on_deadline(operation);
-                Ok(())
-            }
-            Event::Strike(number) => self.on_strike(number),
-            Event::Over(number) => {
-                self.on_over(number);
-                Ok(())
-            }
-            Event::Restart(node, life) => self.on_restart(node, life),
-            Event::Resume(node, life) => {
-                self.on_resume(node, life);
-                Ok(())
-            }
-            Event::Mend => self.on_mend(),
-        }
+    fn is_complete(&self) -> bool {
+        let mut live = self.hosts.values().filter(|host| host.machine.is_up());
+        live.all(|host| host.applied.is_some() && host.open.is_empty())
     }
 
     // Processes.
 
     /// Starts a node's roles from their disks.
     pub(super) fn start(&mut self, node: NodeId) -> Result<(), Failure> {
-        let now = self.now();
-        let nodes_of_roles = self.node(node);
-        (nodes_of_roles.is_up, nodes_of_roles.started, nodes_of_roles.life) =
-            (true, now, nodes_of_roles.life + 1);
-        let life = nodes_of_roles.life;
-        let seating = self.seating(node, life);
+        let now = self.engine.now;
+        let machine = &mut self.host(node).machine;
+        machine.state = ProcessState::Up;
+        machine.generation += 1;
+        machine.clock.begin(now);
+        let generation = machine.generation;
+        let seating = self.seating(node, generation);
         for seat in P::SEATS.iter().copied() {
-            let records = self.node(node).side(seat).records();
+            let records = self.host(node).role(seat).records();
             let records = records.map_err(|error| {
-                self.broken(Flaw::Durability, format!("a record of {node} is unreadable: {error}"))
+                let what = format!("{node} cannot read a record on its disk: {error}");
+                self.engine.failure(Flaw::Durability, what)
             })?;
-            let clock = self.node(node).clock(now);
+            let clock = self.host(node).machine.clock.now(now);
             let role = P::recover(P::config(&seating, seat), clock, records).map_err(|error| {
-                self.broken(Flaw::Durability, format!("{node} cannot start: {error}"))
+                self.engine.failure(Flaw::Durability, format!("{node} cannot start: {error}"))
             })?;
             let verdict = self.judge.recovered(&role);
-            self.judged(verdict)?;
-            self.node(node).side(seat).role = Some(role);
+            self.check_verdict(verdict)?;
+            self.host(node).role(seat).process = Some(role);
         }
-        self.note(Some(node), [1, life, 0], || What::Up { text: format!("life {life}") });
-        self.look(node);
-        self.schedule_in(Duration::ZERO, Event::Tick(node, life));
+        self.engine.note(Some(node), [1, generation, 0], || What::Up {
+            text: format!("run {generation} of its process"),
+        });
+        self.note_role(node);
+        self.engine.schedule_in(Duration::ZERO, Event::Tick(node, generation));
         Ok(())
     }
 
-    fn seating(&self, id: NodeId, life: u64) -> Seating {
+    fn seating(&self, id: NodeId, generation: u64) -> Seating {
         Seating {
             id,
             group: GroupId::named("simulated"),
@@ -324,101 +221,91 @@ impl<'a, P: Deciding> Decision<'a, P> {
             quorums: self.script.quorums,
             retry: self.script.retry,
             pause_max: self.script.pause_max,
-            seed: self.script.seed ^ id.number() << 32 ^ life,
+            seed: self.script.seed ^ id.number() << 32 ^ generation,
             #[cfg(feature = "mutants")]
             bug: self.plan.bug(),
         }
     }
 
-    /// Notes how callers' role stands, if that has changed.
-    pub(super) fn look(&mut self, node: NodeId) {
-        let nodes_of_roles = self.node(node);
-        let standing =
-            nodes_of_roles.side(P::ASKED).role.as_ref().map(P::standing).unwrap_or_default();
-        if std::mem::replace(&mut nodes_of_roles.standing, standing) != standing {
-            self.run_log.terms.insert(standing.1);
-            self.note(Some(node), [2, standing.1, 0], || What::Role {
+    /// Records the phase and round of the role that serves callers, if they have changed.
+    pub(super) fn note_role(&mut self, node: NodeId) {
+        let host = self.host(node);
+        let standing = host.role(P::ASKED).process.as_ref().map(P::standing).unwrap_or_default();
+        if std::mem::replace(&mut host.standing, standing) != standing {
+            self.engine.terms.insert(standing.1);
+            self.engine.note(Some(node), [2, standing.1, 0], || What::Role {
                 role: standing.0.to_owned(),
                 term: standing.1,
             });
         }
     }
 
-    fn on_tick(&mut self, node: NodeId, life: u64) -> Result<(), Failure> {
-        if !self.node(node).lives(life) {
+    fn on_tick(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
+        if !self.host(node).machine.is_running(generation) {
             return Ok(());
         }
         let period = self.script.retry / 3;
-        self.schedule_in(period, Event::Tick(node, life));
+        self.engine.schedule_in(period, Event::Tick(node, generation));
         for seat in P::SEATS.iter().copied() {
-            if self.node(node).lives(life) {
+            if self.host(node).machine.is_running(generation) {
                 self.step(node, seat, Input::Tick)?;
             }
         }
         Ok(())
     }
 
-    /// Steps a role, and carries out what it asks for.
+    /// Passes an input to a role, and carries out the effects.
     pub(super) fn step(
         &mut self,
         node: NodeId,
-        seat: Seat,
+        seat: RoleId,
         input: Input<P>,
     ) -> Result<(), Failure> {
         self.judge.asked(node, &input);
-        let now = self.now();
-        let nodes_of_roles = self.node(node);
-        let clock = nodes_of_roles.clock(now);
+        let now = self.engine.now;
+        let host = self.host(node);
+        let clock = host.machine.clock.now(now);
         let mut out = Effects::default();
-        let role = nodes_of_roles.side(seat).role.as_mut().expect("only who runs is stepped");
-        role.step(clock, input, &mut out);
-        let role = self
-            .nodes
-            .get(&node)
-            .and_then(|nodes_of_roles| nodes_of_roles.nodes_of_roles.get(&seat));
-        if let Some(role) = role.and_then(|side| side.role.as_ref()) {
-            let verdict = self.judge.stepped(role, out.as_slice());
-            self.judged(verdict)?;
+        let process =
+            host.role(seat).process.as_mut().expect("only a running process receives inputs");
+        process.step(clock, input, &mut out);
+        let role = self.hosts.get(&node).and_then(|host| host.roles.get(&seat));
+        if let Some(process) = role.and_then(|role| role.process.as_ref()) {
+            let verdict = self.judge.stepped(process, out.as_slice());
+            self.check_verdict(verdict)?;
         }
-        self.look(node);
+        self.note_role(node);
         self.carry_out(node, seat, out)
     }
 
     // The network.
 
-    /// Sends a message, to another node or to another role of the same.
-    pub(super) fn put(
+    /// Sends a message to another node, or to another role of the same node.
+    pub(super) fn send_message(
         &mut self,
         from: NodeId,
         to: Address,
         message: &P::Message,
     ) -> Result<(), Failure> {
         let verdict = self.judge.sent(from, message);
-        self.judged(verdict)?;
+        self.check_verdict(verdict)?;
         let bytes = Bytes::from(message.encoded());
-        self.messages += 1;
-        let (number, now) = (self.messages, self.now());
-        let (environment, counts) = (&self.script.environment, &mut self.run_log.counts);
-        let is_own = from == to.node;
-        let arrival = if is_own {
-            Some(now)
-        } else {
-            self.network.send(from, to.node, now, environment, counts)
-        };
-        let copy = arrival
-            .filter(|_| !is_own)
-            .and_then(|at| self.network.send_again(from, to.node, at, environment, counts));
+        let Transit { number, arrival, copy } =
+            self.engine.send(from, to.node, &self.script.environment);
         let digest = twox_hash::XxHash3_64::oneshot(&bytes);
         let arrives = arrival.map(nanoseconds);
-        self.note(Some(from), [3, to.node.number(), digest], || What::Send {
+        self.engine.note(Some(from), [3, to.node.number(), digest], || What::Send {
             to: to.node.number(),
             message: number,
             text: P::describe_message(message),
             arrives,
         });
-        let life = is_own.then(|| self.node(from).life);
+        let generation = (from == to.node).then(|| self.host(from).machine.generation);
         for at in arrival.into_iter().chain(copy) {
-            self.schedule(at, Event::Message { from, to, life, number, bytes: bytes.clone() });
+            self.engine.schedule(
+                at,
+                Event::Message { from, to, generation, number, bytes: bytes.clone() },
+            );
         }
         Ok(())
     }
@@ -427,21 +314,23 @@ impl<'a, P: Deciding> Decision<'a, P> {
         &mut self,
         from: NodeId,
         to: Address,
-        life: Option<u64>,
+        generation: Option<u64>,
         (number, bytes): (u64, Bytes),
     ) -> Result<(), Failure> {
-        let sender_is_barred = self.node(from).is_barred;
-        let nodes_of_roles = self.node(to.node);
-        let is_of_another_life = life.is_some_and(|life| life != nodes_of_roles.life);
-        if !nodes_of_roles.is_up || sender_is_barred || is_of_another_life {
+        let sender_is_excluded = self.host(from).machine.is_excluded;
+        let host = self.host(to.node);
+        let is_of_other_run =
+            generation.is_some_and(|generation| generation != host.machine.generation);
+        if !host.machine.is_up() || sender_is_excluded || is_of_other_run {
             return Ok(());
         }
-        self.note(Some(to.node), [4, from.number(), number], || What::Receive {
+        self.engine.note(Some(to.node), [4, from.number(), number], || What::Receive {
             from: from.number(),
             message: number,
         });
         let message = P::Message::decode_all(bytes).map_err(|error| {
-            self.broken(Flaw::Panic, format!("a message is unreadable: {error}"))
+            let what = format!("{} cannot read a message of {from}: {error}", to.node);
+            self.engine.failure(Flaw::Panic, what)
         })?;
         self.step(to.node, to.seat, Input::Receive { from, message })
     }
@@ -452,12 +341,62 @@ impl<'a, P: Deciding> Decision<'a, P> {
     pub(super) fn end(&mut self, node: NodeId, operation: usize, ended: Ended) {
         let number = operation as u64;
         let text = match &ended {
-            Ended::Ok(value) => super::decided::told(value),
+            Ended::Ok(value) => super::decision_checker::describe_answer(value),
             Ended::NotApplied(why) | Ended::Unknown(why) => why.clone(),
             Ended::Applied(_) | Ended::Unanswered(_) => "nothing".to_owned(),
         };
-        self.note(Some(node), [12, number, 0], || What::Return { operation: number, text });
-        let now = self.now();
-        self.run_log.operations.end(operation, now, ended);
+        self.engine.note(Some(node), [12, number, 0], || What::Return { operation: number, text });
+        let now = self.engine.now;
+        self.engine.operations.end(operation, now, ended);
+    }
+}
+
+impl<P: Deciding> Group for Decision<'_, P> {
+    type Event = Event;
+
+    fn engine(&mut self) -> &mut Engine<Event> {
+        self.engine
+    }
+
+    fn machine(&mut self, node: NodeId) -> &mut Machine<Event> {
+        &mut self.host(node).machine
+    }
+
+    fn node_states(&self) -> Vec<String> {
+        let told = self.hosts.iter().map(|(node, host)| {
+            let (standing, clock) = host.standing;
+            let (up, knows) = (host.machine.is_up(), host.applied.is_some());
+            format!("{node} up: {up}, knows the value: {knows}, {standing} in round {clock}")
+        });
+        told.collect()
+    }
+
+    fn handle(&mut self, event: Event) -> Result<(), Failure> {
+        match event {
+            Event::Tick(node, generation) => self.on_tick(node, generation),
+            Event::Message { from, to, generation, number, bytes } => {
+                self.on_message(from, to, generation, (number, bytes))
+            }
+            Event::Commit(node, seat, generation) => self.on_commit(node, seat, generation),
+            Event::Persisted(node, seat, generation, upto) => {
+                self.on_persisted(node, seat, generation, upto)
+            }
+            Event::Call(number) => self.on_call(number),
+            Event::Deadline(operation) => {
+                self.on_deadline(operation);
+                Ok(())
+            }
+            Event::FaultBegins(number) => self.on_fault_begins(number),
+            Event::FaultEnds(number) => {
+                self.engine.mend_cut(number);
+                Ok(())
+            }
+            Event::Restart(node, generation) => self.on_restart(node, generation),
+            Event::Resume(node, generation) => {
+                self.on_resume(node, generation);
+                Ok(())
+            }
+            Event::Mend => self.on_mend(),
+        }
     }
 }

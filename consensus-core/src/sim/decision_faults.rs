@@ -1,4 +1,4 @@
-//! Faults as they strike a decision, and their end.
+//! What each fault does to a decision, and how it ends.
 
 use std::time::Duration;
 
@@ -10,69 +10,59 @@ use super::{
     decision::{Decision, Event},
     decision_script::PlannedCall,
     fault::Fault,
-    host::CrashPoint,
+    group::Group,
+    machine::{CrashPoint, ProcessState},
     operations::Ended,
     script::{Aim, FaultEvent},
     trace::What,
 };
-use crate::{members::NodeId, time::Time};
+use crate::members::NodeId;
 
 impl<P: Deciding> Decision<'_, P> {
-    pub(super) fn on_strike(&mut self, number: usize) -> Result<(), Failure> {
+    pub(super) fn on_fault_begins(&mut self, number: usize) -> Result<(), Failure> {
         let Some(fault_event) = self.script.fault_events.get(number).copied() else {
             return Ok(());
         };
-        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let nodes: Vec<NodeId> = self.hosts.keys().copied().collect();
         let place = match fault_event.aim {
             Aim::Node(place) => place as usize % nodes.len().max(1),
             Aim::Leader => 0,
         };
         let node = nodes.get(place).copied().expect("a plan has nodes");
-        let is_awake = self.node(node).is_up && self.node(node).parked.is_none();
+        let is_responsive = self.host(node).machine.is_responsive();
         let of_network = fault_event.fault < Fault::CrashBefore;
-        if self.mended || !is_awake && !of_network {
+        if self.engine.mended || !is_responsive && !of_network {
             return Ok(());
         }
-        self.schedule_in(fault_event.lasts, Event::Over(number));
-        let until = self.now() + fault_event.lasts;
+        self.engine.schedule_in(fault_event.lasts, Event::FaultEnds(number));
+        let until = self.engine.now + fault_event.lasts;
         match fault_event.fault {
             Fault::Partition => self.split(number, fault_event, node),
-            Fault::OneWay => self.deafen(number, fault_event, node),
-            Fault::Delay => {
-                self.struck(fault_event, node, "what it says is held back");
-                self.network.hold(until, |from, _| from == node);
+            Fault::OneWay => self.cut_one_way(number, fault_event, node),
+            Fault::Delay => self.delay(fault_event, node),
+            // The crash is counted when it happens.
+            Fault::CrashBefore | Fault::CrashBetween | Fault::CrashAfter => {
+                self.host(node).machine.planned_crash = CrashPoint::of(fault_event);
             }
-            // What is armed is counted when it goes off.
-            Fault::CrashBefore => self.node(node).armed = Some(CrashPoint::Before),
-            Fault::CrashBetween => {
-                self.node(node).armed = Some(CrashPoint::Between(fault_event.pick % 8));
-            }
-            Fault::CrashAfter => self.node(node).armed = Some(CrashPoint::After),
             Fault::CrashAll => {
-                self.struck(fault_event, node, "all machines lose their power");
+                self.engine.count_fault(fault_event, node, "all machines lose power");
                 return nodes.into_iter().try_for_each(|node| self.crash(node));
             }
-            Fault::Pause => {
-                self.struck(fault_event, node, "it stands still");
-                let nodes_of_roles = self.node(node);
-                nodes_of_roles.parked = Some(Vec::new());
-                let life = nodes_of_roles.life;
-                self.schedule_in(fault_event.lasts, Event::Resume(node, life));
-            }
+            Fault::Pause => self.pause(fault_event, node),
             Fault::WipedDisk => return self.wipe(fault_event, node),
             Fault::SlowDisk => {
-                self.struck(fault_event, node, "its disk is slow");
-                self.node(node).slow_until = until;
+                self.engine.count_fault(fault_event, node, "its disk is slow");
+                self.host(node).machine.slow_until = until;
             }
-            // Counted each time that it happens.
-            Fault::LateCompletion => self.node(node).late_until = until,
-            // They have odds.
+            // Counted each time a completion is late.
+            Fault::LateCompletion => self.host(node).machine.late_until = until,
+            // These happen with a probability, not at a planned time.
             Fault::Loss
             | Fault::Duplication
             | Fault::Reordering
             | Fault::LostSuffix
             | Fault::Drift => {}
-            // They befall what a decision does not have.
+            // A decision has nothing that these faults apply to.
             Fault::Bridge
             | Fault::LeaderCutOff
             | Fault::Backlog
@@ -99,156 +89,112 @@ impl<P: Deciding> Decision<'_, P> {
         Ok(())
     }
 
-    fn struck(&mut self, fault_event: FaultEvent, node: NodeId, text: &str) {
-        self.run_log.counts.count(fault_event.fault);
-        let lasts = fault_event.lasts.as_nanos() as u64;
-        let digest = twox_hash::XxHash3_64::oneshot(fault_event.fault.name().as_bytes());
-        self.note(Some(node), [10, digest, lasts], || What::Fault {
-            fault: fault_event.fault.name(),
-            text: text.to_owned(),
-            lasts,
-        });
-    }
-
     // The network.
-
-    fn cut(
-        &mut self,
-        number: usize,
-        (fault_event, node): (FaultEvent, NodeId),
-        text: &str,
-        cut: impl Fn(NodeId, NodeId) -> bool,
-    ) {
-        let links = self.network.cut(cut);
-        if !links.is_empty() {
-            self.struck(fault_event, node, text);
-            self.cuts.insert(number, links);
-        }
-    }
 
     fn split(&mut self, number: usize, fault_event: FaultEvent, node: NodeId) {
         let inside = |other: NodeId| fault_event.pick >> (other.number() % 64) & 1 == 1;
         let cut = |from, to| inside(from) != inside(to);
-        self.cut(number, (fault_event, node), "two sides do not hear each other", cut);
-    }
-
-    fn deafen(&mut self, number: usize, fault_event: FaultEvent, node: NodeId) {
-        let deaf = fault_event.pick >> 32 & 1 == 0;
-        let text = if deaf { "it hears nobody" } else { "it is not heard" };
-        let cut = |from, to| if deaf { to == node } else { from == node };
-        self.cut(number, (fault_event, node), text, cut);
-    }
-
-    pub(super) fn on_over(&mut self, number: usize) {
-        if let Some(links) = self.cuts.remove(&number) {
-            self.network.mend(&links);
-        }
+        let text = "two groups of nodes cannot reach each other".to_owned();
+        self.engine.cut(number, (fault_event, node), text, cut);
     }
 
     // Processes.
 
-    /// Ends a node's processes; of what was not synced a part may be on the disk all the same.
+    /// Ends a node's processes. A part of the records that were not synced may be on the disk all
+    /// the same.
     pub(super) fn crash(&mut self, node: NodeId) -> Result<(), Failure> {
-        let nodes_of_roles = self.node(node);
-        if !nodes_of_roles.is_up {
+        let host = self.host(node);
+        if !host.machine.is_up() {
             return Ok(());
         }
-        (nodes_of_roles.is_up, nodes_of_roles.parked, nodes_of_roles.applied) = (false, None, None);
-        nodes_of_roles.armed = None;
-        nodes_of_roles.ready.clear();
-        let open = std::mem::take(&mut nodes_of_roles.open);
+        (host.machine.state, host.machine.paused_events) = (ProcessState::Down, None);
+        host.applied = None;
+        host.machine.planned_crash = None;
+        host.ready.clear();
+        let open = std::mem::take(&mut host.open);
         for operation in open.into_values() {
-            self.end(node, operation, Ended::Unknown("the node ended".to_owned()));
+            let why = "the process of the node has ended";
+            self.end(node, operation, Ended::Unknown(why.to_owned()));
         }
         let loses = self.script.environment.faults.has(Fault::LostSuffix);
         for seat in P::SEATS.iter().copied() {
-            let nodes_of_roles = self.node(node);
-            let waiting = nodes_of_roles.nodes_of_roles.get(&seat).map_or(0, |side| side.waiting());
-            let kept = if loses { nodes_of_roles.random.place(waiting + 1) } else { waiting };
-            let side = nodes_of_roles.side(seat);
-            let upto = side.write(kept);
-            if side.crash() > 0 {
-                self.run_log.counts.count(Fault::LostSuffix);
+            let host = self.host(node);
+            let waiting = host.roles.get(&seat).map_or(0, |role| role.waiting());
+            let kept = if loses { host.machine.random.place(waiting + 1) } else { waiting };
+            let role = host.role(seat);
+            let upto = role.write(kept);
+            if role.crash() > 0 {
+                self.engine.counts.count(Fault::LostSuffix);
             }
             let verdict = self.judge.durable(node, seat, upto);
-            self.judged(verdict)?;
+            self.check_verdict(verdict)?;
         }
-        let nodes_of_roles = self.node(node);
-        let life = nodes_of_roles.life;
-        self.note(Some(node), [8, life, 0], || What::Down { text: "its process ends".to_owned() });
-        self.look(node);
+        let host = self.host(node);
+        let generation = host.machine.generation;
+        self.engine.note(Some(node), [8, generation, 0], || What::Down {
+            text: "its process ends".to_owned(),
+        });
+        self.note_role(node);
         let (retry, longest) = (self.script.retry, self.script.retry * 8);
-        let pause = self.node(node).random.between(retry / 4, longest);
-        self.schedule_in(pause, Event::Restart(node, life));
+        let pause = self.host(node).machine.random.between(retry / 4, longest);
+        self.engine.schedule_in(pause, Event::Restart(node, generation));
         Ok(())
     }
 
-    pub(super) fn on_restart(&mut self, node: NodeId, life: u64) -> Result<(), Failure> {
-        let nodes_of_roles = self.node(node);
-        let waits =
-            !nodes_of_roles.is_up && !nodes_of_roles.is_barred && nodes_of_roles.life == life;
+    pub(super) fn on_restart(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
+        let host = self.host(node);
+        let waits = !host.machine.is_up()
+            && !host.machine.is_excluded
+            && host.machine.generation == generation;
         if waits { self.start(node) } else { Ok(()) }
     }
 
-    pub(super) fn on_resume(&mut self, node: NodeId, life: u64) {
-        let nodes_of_roles = self.node(node);
-        if !nodes_of_roles.lives(life) {
+    pub(super) fn on_resume(&mut self, node: NodeId, generation: u64) {
+        let host = self.host(node);
+        if !host.machine.is_running(generation) {
             return;
         }
-        // The sockets hold what came meanwhile.
-        for event in nodes_of_roles.parked.take().unwrap_or_default() {
-            self.schedule_in(Duration::ZERO, event);
+        // Messages that arrived during the pause were buffered by the sockets.
+        for event in host.machine.paused_events.take().unwrap_or_default() {
+            self.engine.schedule_in(Duration::ZERO, event);
         }
     }
 
-    /// Empties a disk: what the node has promised is gone, so it must not come back as who it was
+    /// Empties a disk. The node has lost its promises, so it must not return under its old identity
     /// (PAX-P05). Its peers refuse it, and it is not started again.
     fn wipe(&mut self, fault_event: FaultEvent, node: NodeId) -> Result<(), Failure> {
-        let lost = self.nodes.values().filter(|nodes_of_roles| nodes_of_roles.is_barred).count();
+        let lost = self.hosts.values().filter(|host| host.machine.is_excluded).count();
         if lost >= self.script.losses_max {
             return Ok(());
         }
-        self.struck(fault_event, node, "its disk is emptied, and its peers refuse it");
+        self.engine.count_fault(fault_event, node, "its disk is emptied, and its peers refuse it");
         self.crash(node)?;
-        let nodes_of_roles = self.node(node);
-        nodes_of_roles.is_barred = true;
-        nodes_of_roles.nodes_of_roles.values_mut().for_each(|side| side.wipe());
+        let host = self.host(node);
+        host.machine.is_excluded = true;
+        host.roles.values_mut().for_each(|role| role.wipe());
         Ok(())
     }
 
-    /// Ends all faults, and asks every node for what is decided.
+    /// Ends all faults, and has every node propose a value, so that each must learn the decision.
     pub(super) fn on_mend(&mut self) -> Result<(), Failure> {
-        self.mended = true;
-        self.note(None, [13, 0, 0], || What::Mended);
-        self.network.calm();
-        self.cuts.clear();
-        let environment = &mut self.script.environment;
-        environment.transit.1 =
-            environment.transit.1.min(Duration::from_millis(5)).max(environment.transit.0);
-        environment.sync.1 =
-            environment.sync.1.min(Duration::from_millis(5)).max(environment.sync.0);
-        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        self.engine.note(None, [13, 0, 0], || What::Mended);
+        self.engine.mend(&mut self.script.environment);
+        let nodes: Vec<NodeId> = self.hosts.keys().copied().collect();
         for node in nodes.iter().copied() {
-            let nodes_of_roles = self.node(node);
-            (nodes_of_roles.slow_until, nodes_of_roles.late_until) = (Time::ZERO, Time::ZERO);
-            nodes_of_roles.armed = None;
-            let life = nodes_of_roles.life;
-            let is_down = !nodes_of_roles.is_up && !nodes_of_roles.is_barred;
-            for event in nodes_of_roles.parked.take().unwrap_or_default() {
-                self.schedule_in(Duration::ZERO, event);
-            }
-            if is_down {
-                self.on_restart(node, life)?;
-            }
+            let host = self.host(node);
+            host.machine.clear_faults();
+            let generation = host.machine.generation;
+            self.on_resume(node, generation);
+            self.on_restart(node, generation)?;
         }
         for node in nodes {
-            if !self.node(node).is_up {
+            if !self.host(node).machine.is_up() {
                 continue;
             }
-            // In the end somebody proposes, so that there is something to be told.
+            // Each node proposes a value here, so that there is a decision to learn.
             let planned_call = PlannedCall {
                 at: Duration::ZERO,
-                proposes: Some(self.plan.operations() + self.run_log.operations.all().len()),
+                proposes: Some(self.plan.operations() + self.engine.operations.all().len()),
                 node: node.number(),
                 patience: Duration::from_secs(3_600),
             };
@@ -257,9 +203,9 @@ impl<P: Deciding> Decision<'_, P> {
         Ok(())
     }
 
-    /// Returns what the nodes that run hold.
+    /// Returns the decided value of each running node that knows it.
     pub(super) fn held(&self) -> impl Iterator<Item = (NodeId, &Bytes)> {
-        let live = self.nodes.iter().filter(|(_, nodes_of_roles)| nodes_of_roles.is_up);
-        live.filter_map(|(node, nodes_of_roles)| Some((*node, nodes_of_roles.applied.as_ref()?)))
+        let live = self.hosts.iter().filter(|(_, host)| host.machine.is_up());
+        live.filter_map(|(node, host)| Some((*node, host.applied.as_ref()?)))
     }
 }

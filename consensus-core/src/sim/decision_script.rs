@@ -1,5 +1,5 @@
-//! What a seed makes of a plan for decisions: how each is set up, which faults strike when, and who
-//! asks for what. A failing run is shrunk by leaving out parts of it.
+//! The script of each decision, drawn from a plan's seed: its environment, its faults and its
+//! calls. A failing run is shrunk by leaving out parts of the script.
 
 use std::time::Duration;
 
@@ -7,54 +7,54 @@ use super::{
     fault::{Fault, Faults},
     plan::Plan,
     random::Random,
-    script::{Aim, Environment, FaultEvent},
+    script::{Aim, Environment, FaultEvent, quorums},
 };
 use crate::time::Time;
 
-/// One decision, as it is fixed before it begins. Times count from its beginning.
+/// The script of one decision. Times count from its beginning.
 #[derive(Clone, Debug)]
-pub(super) struct Agenda {
-    /// What everything else of it is drawn from.
+pub(super) struct DecisionScript {
+    /// The seed of everything else that is random in this decision.
     pub(super) seed: u64,
     pub(super) environment: Environment,
     pub(super) quorums: (usize, usize),
     pub(super) retry: Duration,
     pub(super) pause_max: Duration,
-    /// How long faults and calls go on.
+    /// How long there are faults and calls.
     pub(super) lasts: Duration,
     /// How many nodes may be lost for good.
     pub(super) losses_max: usize,
-    /// By time.
+    /// Ordered by time.
     pub(super) fault_events: Vec<FaultEvent>,
-    /// By time.
+    /// Ordered by time.
     pub(super) planned_calls: Vec<PlannedCall>,
 }
 
-/// What a caller will ask for.
+/// A call that is planned.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PlannedCall {
     pub(super) at: Duration,
-    /// Names the value, of all values of the run; or the caller only reads.
+    /// The number of the value to propose, which is unique in the run; `None` for a read.
     pub(super) proposes: Option<usize>,
     pub(super) node: u64,
     pub(super) patience: Duration,
 }
 
 const DECISIONS: u64 = 4 << 32;
-const AGENDA: u64 = 1 << 16;
-const MISHAPS: u64 = 2 << 16;
-const MOTIONS: u64 = 3 << 16;
+const SURROUNDINGS: u64 = 1 << 16;
+const FAULTS: u64 = 2 << 16;
+const CALLS: u64 = 3 << 16;
 
-/// As many callers contend for a value, about.
+/// About how many calls each decision has.
 const CALLS_EACH: usize = 8;
 
-/// Shorter, and few ballots would be over before everything is mended.
+/// The shortest decision. In less time, few ballots would end before all faults are repaired.
 const LASTS_MIN: Duration = Duration::from_millis(100);
 
-/// The faults that a run of decisions has.
+/// The faults that decisions can have.
 ///
-/// The others befall what it does not have: leaders, logs, snapshots, memberships, wall clocks, and
-/// the journal, which is tested under protocols that need more of it.
+/// The other faults need a leader, a log, snapshots, changes of membership or wall clocks, which
+/// decisions do not have, or the journal, which is tested with the protocols that replicate a log.
 pub const DECISION_FAULTS: [Fault; 16] = [
     Fault::Loss,
     Fault::Delay,
@@ -74,34 +74,34 @@ pub const DECISION_FAULTS: [Fault; 16] = [
     Fault::Drift,
 ];
 
-/// Draws what `plan` leaves open: its time and its operations are divided among decisions.
-pub(super) fn draw(plan: &Plan) -> Vec<Agenda> {
+/// Draws the scripts of all decisions. The plan's time and operations are divided among them.
+pub(super) fn draw(plan: &Plan) -> Vec<DecisionScript> {
     let fit = (plan.duration().as_nanos() / LASTS_MIN.as_nanos()) as usize;
     let count = (plan.operations() / CALLS_EACH).clamp(1, fit.max(1));
     let lasts = plan.duration() / count as u32;
     let mut first = 0;
-    let mut agendas = Vec::with_capacity(count);
+    let mut scripts = Vec::with_capacity(count);
     for number in 0..count {
         let end = plan.operations() * (number + 1) / count;
-        agendas.push(Agenda::draw(plan, number as u64, lasts, first..end));
+        scripts.push(DecisionScript::draw(plan, number as u64, lasts, first..end));
         first = end;
     }
-    agendas
+    scripts
 }
 
-impl Agenda {
+impl DecisionScript {
     fn draw(plan: &Plan, number: u64, lasts: Duration, calls: std::ops::Range<usize>) -> Self {
         let seed = Random::new(plan.seed(), DECISIONS + number).any();
         let supported: Faults = DECISION_FAULTS.into_iter().collect();
         let faults: Faults = plan.faults().iter().filter(|it| supported.has(*it)).collect();
         let mut environment = Environment::draw(&plan.with_seed(seed).with_faults(faults), false);
-        let mut random = Random::new(seed, AGENDA);
+        let mut random = Random::new(seed, SURROUNDINGS);
         let is_calm = faults == Faults::NONE;
-        // So short that answers come late, or so long that nobody asks in vain.
+        // With a short time, answers come after the retry. With a long one, no retry is needed.
         let some = if is_calm { &[40][..] } else { &[5, 10, 20, 40] };
         let retry = Duration::from_millis(random.pick(some).copied().unwrap_or(40));
         environment.election_timeout = retry * 2;
-        // One value stands for a short time only: whatever befalls it must be frequent.
+        // A decision is short, so faults must be frequent.
         let mut odds = |fault, most| {
             let drawn = random.below(most) + 1;
             if environment.faults.has(fault) { drawn } else { 0 }
@@ -111,8 +111,8 @@ impl Agenda {
         environment.reordering = odds(Fault::Reordering, 600_000);
         let quorums = quorums(plan.nodes() as usize, &mut random);
         let losses_max = plan.nodes() as usize - quorums.0.max(quorums.1);
-        let fault_events = fault_events(&environment, (plan, seed), lasts);
-        let planned_calls = planned_calls(is_calm, (plan, seed), lasts, calls);
+        let fault_events = draw_fault_events(&environment, (plan, seed), lasts);
+        let planned_calls = draw_planned_calls(is_calm, (plan, seed), lasts, calls);
         let pause_max = retry * 16;
         Self {
             seed,
@@ -128,22 +128,12 @@ impl Agenda {
     }
 }
 
-/// Draws how many make each phase: majorities mostly, else any that meet.
-pub(super) fn quorums(nodes: usize, random: &mut Random) -> (usize, usize) {
-    let majority = nodes / 2 + 1;
-    if random.happens(700_000) {
-        return (majority, majority);
-    }
-    let prepare = 1 + random.place(nodes);
-    (prepare, (nodes + 1 - prepare).max(1))
-}
-
-fn fault_events(
+fn draw_fault_events(
     environment: &Environment,
     (plan, seed): (&Plan, u64),
     lasts: Duration,
 ) -> Vec<FaultEvent> {
-    let mut random = Random::new(seed, MISHAPS);
+    let mut random = Random::new(seed, FAULTS);
     let has_odds = |fault: &Fault| {
         let odds = [Fault::Loss, Fault::Duplication, Fault::Reordering, Fault::Drift];
         odds.contains(fault) || *fault == Fault::LostSuffix
@@ -156,7 +146,7 @@ fn fault_events(
             _ => 3,
         };
         for _ in 0..random.below(most * plan.pace()) {
-            // Most strike while the first ballots are under way.
+            // Most faults begin during the first ballots.
             let latest = if random.happens(600_000) { lasts / 4 } else { lasts };
             let at = Time::ZERO + random.between(Duration::ZERO, latest);
             let timeout = environment.election_timeout;
@@ -169,28 +159,29 @@ fn fault_events(
     fault_events
 }
 
-fn planned_calls(
+fn draw_planned_calls(
     is_calm: bool,
     (plan, seed): (&Plan, u64),
     lasts: Duration,
     calls: std::ops::Range<usize>,
 ) -> Vec<PlannedCall> {
-    let mut random = Random::new(seed, MOTIONS);
-    // In some decisions all ask at once; in others the later ones find what is decided.
+    let mut random = Random::new(seed, CALLS);
+    // In some decisions all callers call at once. In others, later callers find a decided value.
     let latest = random.pick(&[lasts / 32, lasts / 4, lasts / 2, lasts]).copied().unwrap_or(lasts);
     let odds = *random.pick(&[100_000, 300_000, 600_000, 850_000]).unwrap_or(&300_000);
-    // In some, one node is asked by all who read: they come while it is about to answer others.
+    // In some decisions all reads go to one node, so that a read arrives while the node is about to
+    // answer others.
     let audience = random.happens(300_000).then(|| random.below(plan.nodes()));
     let count = calls.len().max(1) as u32;
     let mut planned_calls = Vec::with_capacity(calls.len());
     for (place, number) in calls.enumerate() {
-        // Without faults one is answered before the next asks.
+        // Without faults, each call is answered before the next one.
         let at = if is_calm {
             lasts / count * place as u32
         } else {
             random.between(Duration::ZERO, latest)
         };
-        // Nor is anything left to be decided when they are over.
+        // Without faults, the first call proposes, so that a value is decided.
         let reads = random.happens(odds) && !(is_calm && place == 0);
         let proposes = (!reads).then_some(number);
         let patience = random.between(lasts / 4, lasts * 4);

@@ -1,33 +1,32 @@
-//! What will happen in a simulated cluster, and when.
-
-use std::cmp::Ordering;
+//! The events of a simulated group that replicates a log.
 
 use bytes::Bytes;
 
-use super::workload::Body;
+use super::{group, workload::Body};
 use crate::{
     client::Attempt, log::Index, members::NodeId, process::Token, replica::ClockReading, time::Time,
 };
 
-/// What a node says of itself with whatever it sends, in runs where that matters.
+/// What a node reports with each message, in runs where that matters.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Said {
+pub(super) struct PeerReport {
     pub(super) clocks: Option<ClockReading>,
-    /// How many batches of its journal are durable.
+    /// How many batches of the node's journal are durable.
     pub(super) journal: Option<u64>,
 }
 
-/// What will happen.
+/// An event. A `u64` beside a node is the run of the node's process: an event for an earlier run is
+/// dropped.
 #[derive(Clone, Debug)]
 pub(super) enum Event {
-    /// A node looks at the clock.
+    /// A node's timer fires.
     Tick(NodeId, u64),
     /// A peer's message arrives.
     Message {
         from: NodeId,
         to: NodeId,
         number: u64,
-        said: Said,
+        report: PeerReport,
         bytes: Bytes,
     },
     /// A client's request arrives.
@@ -37,7 +36,8 @@ pub(super) enum Event {
         attempt: Attempt,
         bytes: Bytes,
     },
-    /// An answer to one arrives; a query's with the index of the state that it saw.
+    /// The response to a client's request arrives. For a query, `seen` is the index of the state
+    /// that it saw.
     Response {
         from: NodeId,
         to: NodeId,
@@ -48,146 +48,123 @@ pub(super) enum Event {
     Commit(NodeId, u64),
     /// A node learns that records are durable.
     Persisted(NodeId, u64, Token),
-    /// A replica carries out what is decided.
+    /// A replica applies committed entries.
     Apply(NodeId, u64),
-    /// Something is done with a node's snapshots.
-    Errand(NodeId, u64),
+    /// A job on a node's snapshots runs.
+    SnapshotJob(NodeId, u64),
     /// A caller calls.
     Call(usize),
-    /// A fault strikes, or is over.
-    Strike(usize),
-    Over(usize),
+    /// A fault begins, or ends.
+    FaultBegins(usize),
+    FaultEnds(usize),
     /// A process starts again.
     Restart(NodeId, u64),
-    /// A process that stood still goes on.
+    /// A paused process continues.
     Resume(NodeId, u64),
-    /// Who led when a fault struck is cut off.
+    /// The node that led when the fault began is cut off.
     CutOff(usize, NodeId),
-    /// A node is asked once more for what it must answer.
-    Try(NodeId, Body, Time),
-    /// What callers asked of a node's process is handed over.
-    Gather(NodeId, u64),
-    /// A node hears that another process runs: the number of its life.
-    Sign {
+    /// An operation that the node must answer is tried again.
+    Probe(NodeId, Body, Time),
+    /// The calls that a node has gathered are passed to its process.
+    FlushCalls(NodeId, u64),
+    /// A heartbeat of another node's process arrives. `generation` is the run of that process.
+    Heartbeat {
         from: NodeId,
         to: NodeId,
-        life: u64,
+        generation: u64,
     },
-    /// The links that were cut when a leader changed who takes part are mended.
-    Reconciled,
-    /// A process ends and starts again at once, and once more until a moment.
-    Startle(NodeId, Time),
-    /// The connection to another node is lost, which shows as its silence.
-    Severed {
+    /// The links that were cut when a leader changed the membership are repaired.
+    SplitsMended,
+    /// A process crashes and restarts at once. This repeats until the given time.
+    RestartAgain(NodeId, Time),
+    /// The connection to another node is lost, so the node reports the peer as silent.
+    ConnectionLost {
         node: NodeId,
         peer: NodeId,
     },
-    /// A node says what release of the program it runs, in this message of this process.
+    /// A node's report of its release arrives. `report_id` is the run of the node's process and the
+    /// number of the report.
     Release {
         from: NodeId,
         to: NodeId,
-        said: (u64, u64),
+        report_id: (u64, u64),
         bytes: Bytes,
     },
-    /// A connection is back, and a node says again what it runs.
+    /// A connection is restored, and a node reports its release again.
     Announce {
         node: NodeId,
         to: NodeId,
-        life: u64,
+        generation: u64,
     },
     /// An incident happens.
-    Occur(usize),
-    /// Everything is mended.
+    Incident(usize),
+    /// All faults are repaired.
     Mend,
 }
 
 impl Event {
-    /// Returns the node that the event comes from, if it comes from another one.
+    /// Returns the node that has sent the message, if the event is a message of another node.
     pub(super) fn source(&self) -> Option<NodeId> {
         match self {
             Self::Message { from, .. }
-            | Self::Sign { from, .. }
+            | Self::Heartbeat { from, .. }
             | Self::Release { from, .. }
             | Self::Request { from, .. }
             | Self::Response { from, .. } => Some(*from),
             Self::Tick(..)
-            | Self::Gather(..)
+            | Self::FlushCalls(..)
             | Self::Commit(..)
             | Self::Persisted(..)
             | Self::Apply(..)
-            | Self::Errand(..)
+            | Self::SnapshotJob(..)
             | Self::Call(_)
-            | Self::Strike(_)
-            | Self::Over(_)
+            | Self::FaultBegins(_)
+            | Self::FaultEnds(_)
             | Self::Restart(..)
             | Self::Resume(..)
-            | Self::Try(..)
+            | Self::Probe(..)
             | Self::CutOff(..)
-            | Self::Startle(..)
-            | Self::Severed { .. }
+            | Self::RestartAgain(..)
+            | Self::ConnectionLost { .. }
             | Self::Announce { .. }
-            | Self::Occur(_)
-            | Self::Reconciled
+            | Self::Incident(_)
+            | Self::SplitsMended
             | Self::Mend => None,
         }
     }
+}
 
-    /// Returns the node that must run for the event to reach it.
-    pub(super) fn concerns(&self) -> Option<NodeId> {
+impl group::Event for Event {
+    fn resume(node: NodeId, generation: u64) -> Self {
+        Self::Resume(node, generation)
+    }
+
+    fn receiver(&self) -> Option<NodeId> {
         match self {
             Self::Tick(node, _)
-            | Self::Gather(node, _)
+            | Self::FlushCalls(node, _)
             | Self::Commit(node, _)
             | Self::Persisted(node, ..)
             | Self::Apply(node, _)
-            | Self::Errand(node, _)
+            | Self::SnapshotJob(node, _)
             | Self::Message { to: node, .. }
-            | Self::Sign { to: node, .. }
+            | Self::Heartbeat { to: node, .. }
             | Self::Release { to: node, .. }
             | Self::Announce { node, .. }
             | Self::Request { to: node, .. }
             | Self::Response { to: node, .. } => Some(*node),
             Self::Call(_)
-            | Self::Strike(_)
-            | Self::Over(_)
+            | Self::FaultBegins(_)
+            | Self::FaultEnds(_)
             | Self::Restart(..)
             | Self::Resume(..)
-            | Self::Try(..)
+            | Self::Probe(..)
             | Self::CutOff(..)
-            | Self::Startle(..)
-            | Self::Severed { .. }
-            | Self::Occur(_)
-            | Self::Reconciled
+            | Self::RestartAgain(..)
+            | Self::ConnectionLost { .. }
+            | Self::Incident(_)
+            | Self::SplitsMended
             | Self::Mend => None,
         }
     }
 }
-
-/// An event and its time; the earliest is the greatest, and of equals the first one scheduled.
-#[derive(Clone, Debug)]
-pub(super) struct Due<E = Event> {
-    pub(super) at: Time,
-    /// When it was scheduled, among all events.
-    pub(super) order: u64,
-    pub(super) event: E,
-}
-
-impl<E> Ord for Due<E> {
-    fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.order).cmp(&(self.at, self.order))
-    }
-}
-
-impl<E> PartialOrd for Due<E> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl<E> PartialEq for Due<E> {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl<E> Eq for Due<E> {}

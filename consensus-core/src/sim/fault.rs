@@ -1,4 +1,5 @@
-//! The faults that a run may have, which of them a profile promises, and how many there were.
+//! The kinds of fault that a run may have, the profiles that group them, and how often each
+//! happened.
 
 use std::{fmt, str::FromStr};
 
@@ -15,31 +16,31 @@ pub enum Fault {
     Duplication,
     /// A message overtakes others.
     Reordering,
-    /// The nodes fall into two groups that do not hear each other.
+    /// The nodes are divided into two groups that cannot exchange messages.
     Partition,
-    /// A node is not heard, or hears nothing.
+    /// All messages from a node are lost, or all messages to it.
     OneWay,
-    /// Two groups do not hear each other but for one node that both hear.
+    /// Two groups cannot exchange messages, but one node can reach both.
     Bridge,
-    /// A leader is left with a minority, or alone.
+    /// A leader reaches only a minority, or no other node.
     LeaderCutOff,
-    /// A process ends before anything that a step asked for is done.
+    /// A process ends before any effect of a step is carried out.
     CrashBefore,
-    /// A process ends while what a step asked for is being done, or within a write or sync.
+    /// A process ends between two effects of a step, or within a write or sync.
     CrashBetween,
-    /// A process ends when its records are durable and it has not learned so.
+    /// A process ends when its records are durable, but before it is notified.
     CrashAfter,
     /// All processes end at once.
     CrashAll,
-    /// A process stops for a while and goes on as if nothing had happened.
+    /// A process stops for a while and continues as if nothing had happened.
     Pause,
-    /// A replica has more to apply than it may, for a while.
+    /// For a while, a replica has more entries to apply than is allowed.
     Backlog,
-    /// A disk is emptied; the node comes back as another incarnation, which its peers refuse.
+    /// A disk is emptied. The node returns as another incarnation, which its peers refuse.
     WipedDisk,
-    /// A disk goes on in another machine, with another clock.
+    /// A disk is moved to another machine, with another clock.
     Replacement,
-    /// A crash loses records that were handed over and not synced.
+    /// A crash loses records that were handed over but not synced.
     LostSuffix,
     /// A crash keeps some sectors of a write and loses others.
     TornWrite,
@@ -51,38 +52,39 @@ pub enum Fault {
     DiskFull,
     /// A write fails.
     WriteError,
-    /// A sync fails, and forgets what it had to write.
+    /// A sync fails, and the data that it should have written is dropped.
     SyncError,
     /// Syncs take many times as long.
     SlowDisk,
-    /// The news that records are durable comes late, and not in order.
+    /// Notifications that records are durable come late and out of order.
     LateCompletion,
     /// A clock runs faster or slower than others.
     Drift,
     /// A wall clock is set forward or back.
     ClockJump,
-    /// Somebody asks that another node lead, and it comes to that.
+    /// An operator requests that another node lead, and the transfer succeeds.
     Transfer,
-    /// A group comes to rest: its leader sends no more heartbeats.
+    /// A group becomes quiescent: its leader sends no more heartbeats.
     Rest,
-    /// A leader at rest stands still, or its node is heard of no more by a replica at rest.
+    /// The leader of a quiescent group is paused, or a quiescent replica no longer receives
+    /// heartbeats from the leader's node.
     Unrest,
-    /// Voters are tempted to break what a leader's lease rests on: they start again while somebody
-    /// campaigns whom their leader does not reach, or a word to campaign comes late.
+    /// Voters are led to break the promises on which a leader's lease depends. They restart while a
+    /// node campaigns that the leader does not reach, or a request to campaign arrives late.
     Temptation,
-    /// Who takes part changes, since an operator asked for it.
+    /// The membership changes at the request of an operator.
     MembershipChange,
-    /// A leader hands over to a node that is to be preferred.
+    /// A leader transfers the leadership to a node with a higher priority.
     Takeover,
-    /// A leader hands over since its disk stalls.
+    /// A leader transfers the leadership because its disk stalls.
     DiskStall,
-    /// A process is told to end, hands over what it leads, and ends.
+    /// A process is asked to shut down, transfers its leadership, and ends.
     Retirement,
-    /// A replica takes a snapshot while it goes on, and lets its log go.
+    /// A replica takes a snapshot while it continues, and truncates its log.
     SnapshotTaken,
-    /// A replica is given the snapshot of another.
+    /// A replica installs the snapshot of another replica.
     SnapshotInstalled,
-    /// A replica that stores no commands lets its log go, or is sent a point to go on from.
+    /// A witness, which stores no commands, truncates its log or is sent a point to continue from.
     WitnessLetGo,
 }
 
@@ -198,7 +200,7 @@ impl FromStr for Fault {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults(u64);
 
-/// Incidents stand behind all faults.
+/// The bit of the first incident. The bits below it are for faults.
 const FIRST_INCIDENT: usize = 48;
 
 impl Faults {
@@ -271,17 +273,17 @@ impl FromIterator<Fault> for Faults {
 /// A named set of faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Profile {
-    /// None.
+    /// No faults.
     Calm,
-    /// What networks do.
+    /// Faults of the network.
     Network,
-    /// What befalls processes.
+    /// Faults of processes.
     Crash,
-    /// What befalls disks, and the crashes that show it.
+    /// Faults of disks, and the crashes that reveal them.
     Disk,
-    /// What clocks do.
+    /// Faults of clocks.
     Clock,
-    /// Everything.
+    /// All faults.
     #[default]
     All,
 }
@@ -303,7 +305,7 @@ impl Profile {
         }
     }
 
-    /// Returns the faults that runs of this profile have.
+    /// Returns the faults of the profile.
     pub fn faults(self) -> Faults {
         let range = |first: Fault, last: Fault| {
             Fault::ALL.into_iter().filter(move |fault| (first..=last).contains(fault)).collect()
@@ -351,7 +353,7 @@ impl Default for Counts {
 }
 
 impl Counts {
-    /// Counts one.
+    /// Counts a fault.
     pub(super) fn count(&mut self, fault: Fault) {
         if let Some(count) = self.faults.get_mut(fault.place()) {
             *count += 1;
@@ -373,20 +375,20 @@ impl Counts {
         self.incidents.of(incident)
     }
 
-    /// Adds what another run had.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.faults.iter_mut().zip(other.faults).for_each(|(mine, theirs)| *mine += theirs);
         self.incidents.add(&other.incidents);
     }
 
-    /// Returns the kinds of `promised` of which `runs` runs had fewer than one in ten: they are
-    /// hardly tested then. Fewer than ten runs promise nothing.
+    /// Returns the kinds of `promised` that happened less than once in ten runs, and so were hardly
+    /// tested. Returns none for fewer than ten runs.
     pub fn missing(&self, promised: Faults, runs: u64) -> Vec<Fault> {
         promised.iter().filter(|fault| self.of(*fault) < runs / 10).collect()
     }
 
-    /// Returns the incidents of `promised` of which `runs` runs had fewer than one in twenty. Fewer
-    /// than twenty runs promise none.
+    /// Returns the incidents of `promised` that happened less than once in twenty runs. Returns
+    /// none for fewer than twenty runs.
     pub fn missing_incidents(&self, promised: Faults, runs: u64) -> Vec<Incident> {
         promised.incidents().filter(|incident| self.of_incident(*incident) < runs / 20).collect()
     }

@@ -6,17 +6,17 @@ pub struct Moment(pub u64);
 
 /// An operation that may have taken effect.
 ///
-/// One that is known to have failed has no place in a history: it took no effect.
+/// An operation that is known to have failed is left out of a history, since it had no effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation<C, R> {
-    /// Who called; a process has one operation at a time.
+    /// The calling process. A process has one operation at a time.
     pub process: u64,
-    /// What was called.
+    /// The call.
     pub call: C,
     /// When it was invoked.
     pub invoked: Moment,
-    /// When it ended, and with what; `None` where nobody knows: it may take effect at any later
-    /// moment, or never.
+    /// When it ended, and its result. `None` if the outcome is unknown: the operation may take
+    /// effect at any later moment, or never.
     pub returned: Option<(Moment, R)>,
 }
 
@@ -27,31 +27,31 @@ impl<C, R> Operation<C, R> {
     }
 }
 
-/// What an event says of an operation.
+/// An event of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event<C, R> {
-    /// A process calls.
+    /// A process begins a call.
     Invoke(C),
     /// Its call took effect and returned this.
     Ok(R),
     /// Its call took no effect, and never will.
     Fail,
-    /// Nobody knows what became of its call.
+    /// The outcome of the call is unknown.
     Info,
 }
 
-/// Why events make no history.
+/// The reason why events do not form a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HistoryError {
-    /// A process called while its former call had not ended.
-    #[error("process {process} calls before its former call has ended")]
+    /// A process began a call before its previous call had ended.
+    #[error("process {process} begins a call before its previous call has ended")]
     Overlapping {
         /// The process.
         process: u64,
     },
     /// A call ended that was never invoked.
-    #[error("process {process} ends a call that it never made")]
+    #[error("process {process} ends a call that it has not begun")]
     NeverInvoked {
         /// The process.
         process: u64,
@@ -79,10 +79,10 @@ impl<C, R> Default for Recorder<C, R> {
 }
 
 impl<C, R> Recorder<C, R> {
-    /// Takes the next event of `process`.
+    /// Adds the next event of `process`.
     ///
     /// # Errors
-    /// [`HistoryError`] when the event cannot follow the ones before it.
+    /// [`HistoryError`] if the event cannot follow the ones before it.
     pub fn record(&mut self, process: u64, event: Event<C, R>) -> Result<(), HistoryError> {
         let moment = Moment(self.events);
         self.events += 1;
@@ -117,13 +117,13 @@ impl<C, R> Recorder<C, R> {
         Ok(())
     }
 
-    /// Returns what `process` has called and what has not ended yet.
+    /// Returns the call of `process` that has not ended yet.
     pub fn calling(&self, process: u64) -> Option<&C> {
         let at = self.open.get(&process)?;
         self.operations.get(*at).map(|operation| &operation.call)
     }
 
-    /// Returns the operations that may have taken effect; calls that never ended are among them.
+    /// Returns the operations that may have taken effect, including calls that never ended.
     pub fn finish(self) -> Vec<Operation<C, R>> {
         let failed = self.failed.into_iter();
         self.operations

@@ -1,23 +1,26 @@
-//! What operation brings besides faults: releases of the program, old images of disks, clocks that
-//! run ahead. More kinds may come.
+//! Incidents, which are events of normal operation besides faults: releases of the program, old
+//! images of disks, clocks that run ahead. More kinds may be added.
 
 use std::{fmt, str::FromStr};
+
+use crate::time::Time;
 
 /// A kind of incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Incident {
-    /// A node goes on with the later release of the program.
+    /// A node is restarted with the later release of the program.
     Update,
-    /// A node goes back to the former release, before the group goes by the later version.
+    /// A node returns to the earlier release, before the group uses the later version.
     Rollback,
-    /// A node goes back when the group goes by the later version: its replica stops.
+    /// A node returns to the earlier release after the group has begun to use the later version.
+    /// Its replica stops.
     LateRollback,
-    /// A group goes by the later version from some entry of its log on.
+    /// A group uses the later version from some entry of its log on.
     Raise,
-    /// A command is refused since not all members know it.
+    /// A command is refused because not all members know it.
     UnknownCommand,
-    /// A node of the first release, which says nothing of itself, is among the others.
+    /// One of the nodes has the first release of the framework, which does not report its version.
     FirstRelease,
     /// A node's disk is replaced by an older copy, and its peers refuse the node.
     OldDisk,
@@ -92,4 +95,15 @@ impl Tally {
     pub(super) fn add(&mut self, other: &Self) {
         self.0.iter_mut().zip(other.0).for_each(|(mine, theirs)| *mine += theirs);
     }
+}
+
+/// A planned incident.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PlannedIncident {
+    pub(super) at: Time,
+    pub(super) incident: Incident,
+    /// The number of the node that it concerns.
+    pub(super) node: u64,
+    /// Random bits for all other choices.
+    pub(super) pick: u64,
 }

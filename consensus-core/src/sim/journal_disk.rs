@@ -15,19 +15,19 @@ use crate::{
     process::{GroupId, Token},
 };
 
-/// A disk whose next write may go astray.
+/// A disk whose next write may go to the wrong place.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Platter {
+pub(super) struct FaultyDisk {
     disk: MemoryDisk,
-    /// By how many sectors the next write misses its place.
-    astray: Option<u64>,
-    /// Whether one did since it was asked last.
-    missed: bool,
+    /// By how many sectors the next write misses its place; `None` if it does not.
+    misdirected_by: Option<u64>,
+    /// Whether a write has missed its place since this was last read.
+    was_misdirected: bool,
 }
 
 const SECTOR_BYTES: u64 = 512;
 
-impl Disk for Platter {
+impl Disk for FaultyDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {
         self.disk.list()
     }
@@ -46,11 +46,13 @@ impl Disk for Platter {
 
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let length = self.disk.contents(file).map_or(0, |contents| contents.len() as u64);
-        let Some(sectors) = self.astray.take() else { return self.disk.write(file, offset, bytes) };
+        let Some(sectors) = self.misdirected_by.take() else {
+            return self.disk.write(file, offset, bytes);
+        };
         let room = length.saturating_sub(bytes.len() as u64) / SECTOR_BYTES + 1;
         let place = (offset / SECTOR_BYTES + sectors) % room * SECTOR_BYTES + offset % SECTOR_BYTES;
         let fits = place != offset && place + bytes.len() as u64 <= length;
-        self.missed |= fits;
+        self.was_misdirected |= fits;
         self.disk.write(file, if fits { place } else { offset }, bytes)
     }
 
@@ -71,8 +73,8 @@ impl Disk for Platter {
     }
 }
 
-impl Platter {
-    /// Lets `changes` more changes reach it before the process ends.
+impl FaultyDisk {
+    /// Lets `changes` more changes reach the disk before the process ends.
     pub(super) fn stop_after(&mut self, changes: u64) {
         self.disk.stop_after(changes);
     }
@@ -82,25 +84,25 @@ impl Platter {
         self.disk.fail_next(operation);
     }
 
-    /// Leaves no room, or gives it back.
+    /// Makes the disk full, or gives it room again.
     pub(super) fn set_full(&mut self, full: bool) {
         self.disk.set_capacity(full.then_some(0));
     }
 
-    /// Returns a copy of what is durable on it.
+    /// Returns a copy of the durable contents.
     pub(super) fn copy(&self) -> Self {
         let mut copy = self.clone();
         copy.end(true, || false);
         copy
     }
 
-    /// Takes back what was armed and has not happened.
+    /// Cancels planned faults that have not happened.
     pub(super) fn mend(&mut self) {
-        self.astray = None;
+        self.misdirected_by = None;
         self.disk.restart();
     }
 
-    /// Changes a bit that was written, chosen by `pick`; false if nothing was.
+    /// Flips a bit that was written, chosen by `pick`. Returns false if nothing was written.
     pub(super) fn rot(&mut self, pick: u64) -> bool {
         let files = self.disk.list().unwrap_or_default();
         let Some(file) = files.get(pick as usize % files.len().max(1)) else { return false };
@@ -119,10 +121,10 @@ impl Platter {
         true
     }
 
-    /// Ends the process, and with the machine's power loses what was not synced, but for the
-    /// sectors that are `kept`.
+    /// Ends the process. If the machine loses its power, unsynced sectors are lost, except those
+    /// for which `kept` returns true.
     pub(super) fn end(&mut self, with_power: bool, mut kept: impl FnMut() -> bool) {
-        self.astray = None;
+        self.misdirected_by = None;
         if with_power {
             self.disk.crash_keeping(|_, _| if kept() { SECTOR_BYTES as usize } else { 0 });
         } else {
@@ -131,23 +133,23 @@ impl Platter {
     }
 }
 
-/// How a commit went.
+/// The result of a commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Committed {
     /// Records up to this one are durable.
     Durable(Token),
-    /// There is no room: what is staged waits.
+    /// The disk is full. The staged records wait.
     Full,
-    /// The disk failed, and the process with it.
+    /// The disk failed, so the process must end.
     Failed(String),
-    /// The journal takes no such record.
+    /// The journal does not accept the record.
     Refused(String),
 }
 
-/// How a process ended, as far as its disk cares.
+/// How a process ends, as far as it matters to its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
-    /// The process ended and the machine did not: the page cache is there.
+pub(super) enum CrashKind {
+    /// Only the process ended. The page cache is kept.
     Process,
     /// The machine lost its power.
     Power,
@@ -155,13 +157,13 @@ pub(super) enum Ending {
 
 /// A node's disk, and the journal while the node runs.
 #[derive(Debug)]
-pub(super) struct Drive {
+pub(super) struct JournalDisk {
     group: GroupId,
     id: JournalId,
     config: Config,
-    journal: Option<Journal<Platter>>,
+    journal: Option<Journal<FaultyDisk>>,
     /// The disk while the node is down.
-    platter: Platter,
+    idle_disk: FaultyDisk,
     /// Records that were handed over and are not staged yet.
     queue: VecDeque<(Token, Vec<u8>)>,
     staged: Token,
@@ -169,9 +171,9 @@ pub(super) struct Drive {
     faults: Faults,
 }
 
-const DRIVES: u64 = 2 << 32;
+const JOURNAL_DISKS: u64 = 2 << 32;
 
-impl Drive {
+impl JournalDisk {
     /// Makes an empty disk for the node of this number.
     pub(super) fn new(
         seed: u64,
@@ -185,10 +187,10 @@ impl Drive {
             id: JournalId(u128::from(node)),
             config,
             journal: None,
-            platter: Platter::default(),
+            idle_disk: FaultyDisk::default(),
             queue: VecDeque::new(),
             staged: Token::default(),
-            random: Random::new(seed, DRIVES + node),
+            random: Random::new(seed, JOURNAL_DISKS + node),
             faults,
         }
     }
@@ -198,9 +200,10 @@ impl Drive {
     /// # Errors
     /// [`JournalError`], and then the node cannot start.
     pub(super) fn open(&mut self) -> Result<Vec<(Token, Bytes)>, JournalError> {
-        let platter = std::mem::take(&mut self.platter);
-        // A journal that refuses takes the disk with it; nobody opens it again.
-        let (journal, recovered) = Journal::open(platter, self.id, self.config.clone())?;
+        let idle_disk = std::mem::take(&mut self.idle_disk);
+        // If the journal cannot be opened, the disk is dropped too, since the node never opens it
+        // again.
+        let (journal, recovered) = Journal::open(idle_disk, self.id, self.config.clone())?;
         self.journal = Some(journal);
         let Recovered { mut records, .. } = recovered;
         let records = records.remove(&self.group).unwrap_or_default();
@@ -208,26 +211,27 @@ impl Drive {
         Ok(records)
     }
 
-    /// Takes a record over.
+    /// Queues a record.
     pub(super) fn push(&mut self, token: Token, record: Vec<u8>) {
         self.queue.push_back((token, record));
     }
 
-    /// Tells whether anything waits to be durable.
+    /// Tells whether records wait to become durable.
     pub(super) fn is_busy(&self) -> bool {
         let staged = self.journal.as_ref().map_or(0, Journal::staged);
         staged > 0 || !self.queue.is_empty()
     }
 
-    /// Tells whether what waits fills several sectors, or, where no more than that is to be hoped
-    /// for, may touch two.
-    pub(super) fn is_long(&self, hopeful: bool) -> bool {
+    /// Tells whether the queued records make a write that a crash can tear. If `may_grow`, a longer
+    /// write may still come, so they must fill more than two sectors. Otherwise it is enough that
+    /// they may touch two.
+    pub(super) fn can_tear(&self, may_grow: bool) -> bool {
         let bytes: usize = self.queue.iter().map(|(_, record)| record.len()).sum();
         let sector = SECTOR_BYTES as usize;
-        bytes > if hopeful { 2 * sector } else { sector / 4 }
+        bytes > if may_grow { 2 * sector } else { sector / 4 }
     }
 
-    /// Writes and syncs what waits, or the older part of it.
+    /// Writes and syncs the queued records, or the older part of them.
     pub(super) fn commit(&mut self) -> Committed {
         let Some(journal) = &mut self.journal else { return Committed::Failed("closed".into()) };
         let count = match self.random.below(4) {
@@ -248,7 +252,7 @@ impl Drive {
         }
     }
 
-    /// Gives up records.
+    /// Releases the records before this one.
     pub(super) fn release(&mut self, before: Token) -> Result<(), JournalError> {
         match &mut self.journal {
             Some(journal) => journal.release(self.group, before),
@@ -256,10 +260,10 @@ impl Drive {
         }
     }
 
-    fn disk(&mut self) -> &mut Platter {
+    fn disk(&mut self) -> &mut FaultyDisk {
         match &mut self.journal {
             Some(journal) => journal.disk_mut(),
-            None => &mut self.platter,
+            None => &mut self.idle_disk,
         }
     }
 
@@ -273,29 +277,29 @@ impl Drive {
         self.disk().fail_next(operation);
     }
 
-    /// Leaves no room for another segment, or gives it back.
+    /// Leaves no room for another segment, or gives the room back.
     pub(super) fn set_full(&mut self, full: bool) {
         self.disk().set_full(full);
     }
 
-    /// Lets the next write go astray.
+    /// Makes the next write go to the wrong place.
     pub(super) fn misdirect(&mut self) {
         let sectors = 1 + self.random.below(64);
-        self.disk().astray = Some(sectors);
+        self.disk().misdirected_by = Some(sectors);
     }
 
-    /// Tells, once, whether a write went astray.
-    pub(super) fn take_missed(&mut self) -> bool {
-        std::mem::take(&mut self.disk().missed)
+    /// Tells whether a write went to the wrong place since the last call.
+    pub(super) fn take_misdirected(&mut self) -> bool {
+        std::mem::take(&mut self.disk().was_misdirected)
     }
 
-    /// Changes a bit that was written; false if nothing was.
+    /// Flips a bit that was written. Returns false if nothing was written.
     pub(super) fn rot(&mut self) -> bool {
         let pick = self.random.any();
         self.disk().rot(pick)
     }
 
-    /// Takes back what was armed and has not happened.
+    /// Cancels planned faults that have not happened.
     pub(super) fn mend(&mut self) {
         self.disk().mend();
     }
@@ -306,35 +310,35 @@ impl Drive {
     }
 
     /// Returns a copy of what is durable on the disk.
-    pub(super) fn copy(&mut self) -> Platter {
+    pub(super) fn copy(&mut self) -> FaultyDisk {
         self.disk().copy()
     }
 
-    /// Puts another disk in the place of this one, while the node is down; returns the former.
-    pub(super) fn replace(&mut self, platter: Platter) -> Platter {
-        std::mem::replace(&mut self.platter, platter)
+    /// Replaces the disk while the node is down. Returns the previous disk.
+    pub(super) fn replace(&mut self, idle_disk: FaultyDisk) -> FaultyDisk {
+        std::mem::replace(&mut self.idle_disk, idle_disk)
     }
 
     /// Empties the disk, for another incarnation.
     pub(super) fn wipe(&mut self) {
         self.id = JournalId(self.id.0 | 1 << 64);
-        self.platter = Platter::default();
+        self.idle_disk = FaultyDisk::default();
         self.staged = Token::default();
     }
 
-    /// Ends the process; returns the faults that this was.
-    pub(super) fn stop(&mut self, ending: Ending) -> Faults {
+    /// Ends the process. Returns the faults that this has caused.
+    pub(super) fn stop(&mut self, kind: CrashKind) -> Faults {
         let mut happened = Faults::NONE;
         if self.is_busy() {
             happened = happened.with(Fault::LostSuffix);
         }
         self.queue.clear();
         if let Some(journal) = self.journal.take() {
-            self.platter = journal.into_disk();
+            self.idle_disk = journal.into_disk();
         }
         let (random, torn) = (&mut self.random, self.faults.has(Fault::TornWrite));
         let (mut kept, mut lost) = (0_u32, 0_u32);
-        self.platter.end(ending == Ending::Power, || {
+        self.idle_disk.end(kind == CrashKind::Power, || {
             let keeps = torn && random.below(2) == 0;
             (kept, lost) = (kept + u32::from(keeps), lost + u32::from(!keeps));
             keeps

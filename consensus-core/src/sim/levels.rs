@@ -2,19 +2,19 @@
 //!
 //! Writes, and reads at [`Level::Linearizable`], have one order that fits real time (Herlihy and
 //! Wing 1990, "Linearizability: A Correctness Condition for Concurrent Objects"). A weaker read
-//! sees a state of that order too, but one that may be older than its invocation:
+//! sees a state of that order too, but that state may be older than the invocation:
 //!
-//! * at [`Level::Session`] none older than what its own process has completed: it reads its writes,
-//!   and its reads are monotonic (Terry et al. 1994, "Session Guarantees for Weakly Consistent
-//!   Replicated Data");
-//! * at [`Level::Stale`] any that was current at some moment from `since` on.
+//! * at [`Level::Session`], the state is no older than what the read's own process has completed:
+//!   the process reads its writes, and its reads are monotonic (Terry et al. 1994, "Session
+//!   Guarantees for Weakly Consistent Replicated Data");
+//! * at [`Level::Stale`], the state was current at some moment from `since` on.
 //!
-//! No read sees what was invoked after it had returned. So a weaker read is one that may take
-//! effect earlier than it was invoked, and the search is that of [`super::linearizability`] with
-//! other bounds: it is as exact, and a window means the same.
+//! No read sees an operation that was invoked after the read had returned. So a weaker read is one
+//! that may take effect before it was invoked. The search is that of [`super::linearizability`]
+//! with other bounds: it is as exact, and a window means the same.
 //!
-//! Sessions are judged over the whole of a history. If one is checked key by key, each key has its
-//! sessions of its own, as in Terry et al., where a read concerns the writes relevant to it.
+//! Sessions are judged over the whole of a history. If a history is checked key by key, each key
+//! has its own sessions, as in Terry et al., where a read concerns the writes relevant to it.
 
 use super::{
     history::{Moment, Operation},
@@ -22,23 +22,25 @@ use super::{
     search::Problem,
 };
 
-/// What an operation is held to.
+/// The guarantee that an operation is checked against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Level {
-    /// It took effect between its invocation and its end. Whatever is no read is held to this.
+    /// It took effect between its invocation and its end. Every operation that is not a read is
+    /// held to this.
     #[default]
     Linearizable,
     /// It read a state that holds every write that its process had completed, and that is no older
     /// than what its process had read, at whatever level.
     Session,
-    /// It read a state that was current at some moment between `since`, or ever, and its end.
+    /// It read a state that was current at some moment between `since` and its end. Without
+    /// `since`, any earlier state will do.
     Stale {
-        /// The moment; the caller knows what it means by the clock.
+        /// The moment. The caller converts it from a time of the clock.
         since: Option<Moment>,
     },
 }
 
-/// Why levels do not fit a history.
+/// The reason why levels do not fit a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LevelError {
@@ -51,19 +53,19 @@ pub enum LevelError {
         operations: usize,
     },
     /// An operation that may change the state has a level for reads.
-    #[error("operation {place} is no read, so it must be linearizable")]
+    #[error("operation {place} is not a read, so it must be linearizable")]
     NotARead {
         /// Its place in the history.
         place: usize,
     },
 }
 
-/// Checks `history` against `model`, each operation at the level at its place in `levels`, giving
-/// up after `steps_max` applications of the model.
+/// Checks `history` against `model`, each operation at the level at its place in `levels`. Gives up
+/// after `steps_max` applications of the model.
 ///
 /// # Errors
-/// [`LevelError`] if there is not one level for each operation, or one of a read for an operation
-/// that is none by [`Model::is_read`].
+/// [`LevelError`] if there is not one level for each operation, or if an operation that is not a
+/// read by [`Model::is_read`] has a level for reads.
 pub fn check<M: Model>(
     model: &M,
     history: &[Operation<M::Call, M::Return>],
@@ -73,9 +75,9 @@ pub fn check<M: Model>(
     check_until(model, history, levels, steps_max, &|| false)
 }
 
-/// Checks as [`check`] does, and gives up as soon as `is_over` says so, which is asked every few
-/// milliseconds. A history that has no order by then is told from one that was given up; what
-/// cannot be reconciled in it may be more than is needed.
+/// Checks as [`check`] does, and gives up as soon as `is_over` returns true. It is called every few
+/// milliseconds. If the history is known by then to have no order, that is still returned, but the
+/// window may be larger than needed.
 ///
 /// # Errors
 /// As [`check`].

@@ -8,9 +8,9 @@
 //! local).
 //!
 //! Operations of unknown outcome may take effect at any moment after their invocation, or never. So
-//! the walk is done when all operations that returned are placed.
+//! the search is complete when all operations that returned are placed.
 //!
-//! Reads may be held to less ([`super::levels`]), and a history may fall into parts by key
+//! Reads may be checked at weaker levels ([`super::levels`]), and a history may be divided by key
 //! ([`super::partition`]).
 
 use super::{
@@ -19,20 +19,20 @@ use super::{
     window::{self, Window},
 };
 
-/// A sequential object: what histories are checked against.
+/// A sequential object that histories are checked against.
 pub trait Model {
     /// Its state.
     type State: Clone;
-    /// What is called.
+    /// A call.
     type Call;
-    /// What a call returns.
+    /// The result of a call.
     type Return;
 
     /// Returns the state before the first operation.
     fn initial(&self) -> Self::State;
 
-    /// Applies `call`; `None` if it could not have returned `returned` in this state. With
-    /// `returned` unknown, whatever it returns is possible.
+    /// Applies `call`. Returns `None` if the call could not have returned `returned` in this state.
+    /// If `returned` is `None`, the result is unknown, and every result is possible.
     fn apply(
         &self,
         state: &Self::State,
@@ -40,27 +40,28 @@ pub trait Model {
         returned: Option<&Self::Return>,
     ) -> Option<Self::State>;
 
-    /// Returns a digest of the state; equal states have equal digests, and different ones different
-    /// digests but for chances that do not matter.
+    /// Returns a digest of the state. Equal states have equal digests. Different states have
+    /// different digests, except with negligible probability.
     fn digest(&self, state: &Self::State) -> u128;
 
-    /// Tells whether `call` never changes any state. A read is placed as soon as it fits, which
-    /// spares the search all other places; `false` is always right.
+    /// Tells whether `call` never changes any state. The search places a read as soon as it fits,
+    /// and tries no other place for it. `false` is always correct.
     fn is_read(&self, call: &Self::Call) -> bool {
         let _ = call;
         false
     }
 
-    /// Tells whether some calls might lead from `state` to one in which `call` returns `returned`.
-    /// Where they cannot, the search does not try; `true` is always right.
+    /// Tells whether some calls might lead from `state` to a state in which `call` returns
+    /// `returned`. If not, the search does not continue from `state`. `true` is always correct.
     fn may_reach(&self, state: &Self::State, call: &Self::Call, returned: &Self::Return) -> bool {
         let _ = (state, call, returned);
         true
     }
 
-    /// Tells whether `call`, which returned `returned` if that is known, might tell `state` from
-    /// others, at once or after more calls. States that no call can tell from others count as one,
-    /// and an operation of unknown outcome that leads to one is left out; `true` is always right.
+    /// Tells whether `call` might tell `state` from other states, at once or after more calls.
+    /// `returned` is its result, if that is known. States that no call can tell from others count
+    /// as one, and an operation of unknown outcome that leads to such a state is left out. `true`
+    /// is always correct.
     fn may_tell(
         &self,
         state: &Self::State,
@@ -71,9 +72,9 @@ pub trait Model {
         true
     }
 
-    /// Tells whether what `call` does might show in what `other` returns, which was `returned` if
-    /// that is known, however many calls lie between. Where it shows in no result, one place of
-    /// `call` is as good as any other; `true` is always right.
+    /// Tells whether the effect of `call` might show in the result of `other`, however many calls
+    /// are between them. `returned` is that result, if it is known. If the effect shows in no
+    /// result, one place of `call` is as good as any other. `true` is always correct.
     fn may_show(
         &self,
         call: &Self::Call,
@@ -85,17 +86,17 @@ pub trait Model {
     }
 }
 
-/// The answer to whether a history is linearizable.
+/// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is.
+    /// The history is linearizable.
     Linearizable,
-    /// It is not.
+    /// The history is not linearizable.
     NotLinearizable {
-        /// The operations that cannot be reconciled.
+        /// The operations that contradict each other.
         window: Window,
     },
-    /// The search was given up: too many steps. Count it as a failure.
+    /// The search was given up after too many steps. Count it as a failure.
     Unknown,
 }
 
@@ -111,7 +112,7 @@ pub fn check<M: Model>(
     check_problem(&Problem::new(model, history), steps_max)
 }
 
-/// Checks the operations of a problem, and finds the window where they have no order.
+/// Checks the operations of a problem. If they have no order, also finds the window.
 pub(super) fn check_problem<M: Model>(problem: &Problem<'_, M>, steps_max: u64) -> Verdict {
     match problem.search(|_| Strength::Kept).run(&mut { steps_max }) {
         Found::Order => Verdict::Linearizable,

@@ -1,10 +1,10 @@
-//! The final judgement: the log's order is the witness.
+//! The check at the end of a run. The order of the log shows whether the history is linearizable.
 //!
-//! The commands in the order of the log, each the first time that it was executed, are replayed on
-//! the state machine alone. What callers were told must be what it answers, nothing acknowledged
-//! may be missing, nothing may have been executed twice, and whoever ended before another began
-//! must not stand behind it: then the history is linearizable (Herlihy and Wing 1990), and that is
-//! shown in time linear in its length. Searching an order is for histories without a witness
+//! The commands are replayed on the state machine alone, in the order of the log, each at its first
+//! execution. The replies must match those that callers received. No acknowledged command may be
+//! missing, and none may have been executed twice. An operation that ended before another began
+//! must not come after it. Then the history is linearizable (Herlihy and Wing 1990), which is shown
+//! in time linear in its length. Searching for an order is only needed for histories without a log
 //! ([`linearizability`](super::linearizability)).
 
 use std::collections::BTreeMap;
@@ -13,9 +13,10 @@ use bytes::Bytes;
 
 use super::{
     Flaw,
-    alone::{answer_of, execute, is_refusal},
+    execution::{answer_of, execute, is_refusal},
     operations::{Asked, Ended, Identity, Operations},
-    order::{real_time, tokens},
+    order::{check_real_time, check_tokens},
+    transactional,
     workload::{Body, Workload},
     world::Entry,
 };
@@ -26,13 +27,15 @@ use crate::{
     process::GroupId,
     replica::{
         Body as Stamped, Envelope, GroupCommand, Program, Rejection, Reply, RequestId,
-        SESSION_LIFETIME, SessionId, Versions, encode,
+        SESSION_LIFETIME, SessionId, Versions, encode_reply,
     },
     state_machine::{Cx, StateMachine},
     time::WallTime,
+    transaction::{Position, Site},
 };
 
-/// What does not hold: a flaw, a sentence, and the operations that cannot be reconciled.
+/// A check that failed: the kind of failure, a sentence, and the operations that contradict each
+/// other.
 #[derive(Clone, Debug)]
 pub(super) struct Contradiction {
     pub(super) flaw: Flaw,
@@ -46,55 +49,55 @@ impl Contradiction {
     }
 }
 
-pub(super) type Judged<T> = Result<T, Contradiction>;
+pub(super) type CheckResult<T> = Result<T, Contradiction>;
 
-/// Replays the log on `S` alone and judges what callers were told; returns the state at the end.
-pub(super) fn judge<S: StateMachine>(
+/// Replays the log on `S` alone, and checks the answers to callers. Returns the state at the end.
+pub(super) fn check_log<S: StateMachine>(
     (group, program, versions): (GroupId, Program, Versions),
     log: &[Entry],
     operations: &Operations,
-    describe: &dyn Workload<S>,
-) -> Judged<Bytes> {
-    let mut replay = Replay::<S>::new((group, program, versions), operations, describe);
-    replay.queries(Index::ZERO)?;
+    workload: &dyn Workload<S>,
+) -> CheckResult<Bytes> {
+    let mut replay = Replay::<S>::new((group, program, versions), operations, workload);
+    replay.check_queries(Index::ZERO)?;
     for (place, entry) in log.iter().enumerate() {
-        // Half of what follows runs on a state that went through a snapshot.
+        // The second half of the log runs on a state that went through a snapshot.
         if place == log.len() / 2 {
             replay.snapshot()?;
         }
         let index = Index(place as u64 + 1);
-        replay.entry(index, entry)?;
-        replay.queries(index)?;
+        replay.apply_entry(index, entry)?;
+        replay.check_queries(index)?;
     }
     let state = replay.end()?;
     let executed = replay.executed;
-    outcomes(operations, &executed, describe)?;
-    real_time(operations, &executed)?;
-    tokens(operations, &executed)?;
+    check_outcomes(operations, &executed, workload)?;
+    check_real_time(operations, &executed)?;
+    check_tokens(operations, &executed)?;
     Ok(state)
 }
 
-/// Encodes a state, to compare it.
+/// Encodes a state, for comparison.
 pub(super) fn encoded(state: &impl serde::Serialize) -> Bytes {
     rmp_serde::to_vec_named(state).unwrap_or_default().into()
 }
 
-const COPY: &str = "another copy of it";
-const RESTORED: &str = "a copy that went through a snapshot";
+const COPY: &str = "another copy of the state";
+const RESTORED: &str = "a copy that was restored from a snapshot";
 
-/// Tells of a reply, for people.
-pub(super) fn shown<S: StateMachine>(
-    describe: &dyn Workload<S>,
+/// Describes a reply, for people.
+pub(super) fn describe_reply<S: StateMachine>(
+    workload: &dyn Workload<S>,
     body: &Body,
     reply: &Reply,
 ) -> String {
     match reply {
-        Ok(reply) => describe.describe_reply(body, reply),
+        Ok(reply) => transactional::describe_reply(workload, body, reply),
         Err(rejection) => format!("an error ({rejection})"),
     }
 }
 
-/// A command that was executed: where, and with what reply.
+/// A command that was executed, with its index and its reply.
 pub(super) struct Executed {
     pub(super) index: Index,
     command: Bytes,
@@ -103,22 +106,24 @@ pub(super) struct Executed {
 
 struct Replay<'a, S> {
     group: GroupId,
-    /// What nodes run in the end, and what the group goes by so far.
+    /// The release that nodes run at the end, and the versions of the group at this point of the
+    /// log.
     program: Program,
     versions: Versions,
-    /// The fields that the state has in the group's version, and those that it keeps.
+    /// The fields that the state has in the group's version, and the ones that it keeps; `None` if
+    /// it keeps all.
     fields: Vec<String>,
     kept: Option<Vec<String>>,
     operations: &'a Operations,
-    describe: &'a dyn Workload<S>,
+    workload: &'a dyn Workload<S>,
     now: WallTime,
     state: S,
-    /// Two more states that must not differ: another one, and one that goes through a snapshot.
+    /// Two more copies of the state, which must not differ. One of them goes through a snapshot.
     twin: S,
     restored: S,
     executed: BTreeMap<Identity, Executed>,
-    /// When each session was last heard of, by the time in the log, and the oldest request that its
-    /// client has no answer to.
+    /// When each session was last used, by the time in the log, and the oldest request whose answer
+    /// its client may still need.
     sessions: BTreeMap<SessionId, (WallTime, RequestId)>,
     queries: BTreeMap<Index, Vec<usize>>,
 }
@@ -127,7 +132,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
     fn new(
         (group, program, versions): (GroupId, Program, Versions),
         operations: &'a Operations,
-        describe: &'a dyn Workload<S>,
+        workload: &'a dyn Workload<S>,
     ) -> Self {
         let mut queries: BTreeMap<Index, Vec<usize>> = BTreeMap::new();
         for (place, asked) in operations.all().iter().enumerate() {
@@ -140,9 +145,9 @@ impl<'a, S: StateMachine> Replay<'a, S> {
             program,
             versions,
             fields: Vec::new(),
-            kept: program.kept::<S>(versions.program, &[]),
+            kept: program.kept_fields::<S>(versions.program, &[]),
             operations,
-            describe,
+            workload,
             now: WallTime::default(),
             state: S::default(),
             twin: S::default(),
@@ -153,7 +158,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         }
     }
 
-    fn entry(&mut self, index: Index, entry: &Entry) -> Judged<()> {
+    fn apply_entry(&mut self, index: Index, entry: &Entry) -> CheckResult<()> {
         let Some(command) = &entry.command else { return Ok(()) };
         let Ok(envelope) = Envelope::decode_all(command.clone()) else { return Ok(()) };
         self.now = self.now.max(envelope.at);
@@ -173,13 +178,16 @@ impl<'a, S: StateMachine> Replay<'a, S> {
             return match self.may_refuse(*rejection, is_alive, &identity, &command) {
                 true => Ok(()),
                 false => {
-                    let what = format!("the command at {index} is refused wrongly: {rejection}");
+                    let what = format!(
+                        "the command at {index} was refused without a valid reason: {rejection}"
+                    );
                     Err(Contradiction::new(Flaw::ExactlyOnce, what, involved))
                 }
             };
         }
         if !is_alive {
-            let what = format!("the command at {index} was executed, and its session is no more");
+            let what =
+                format!("the command at {index} was executed, although its session had expired");
             return Err(Contradiction::new(Flaw::ExactlyOnce, what, involved));
         }
         if let Some(first) = self.executed.get(&identity) {
@@ -187,7 +195,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
                 return Ok(());
             }
             let what = format!(
-                "the command at {index} was executed at {} already, and answers otherwise",
+                "the command at {index} was already executed at {}, and its two replies differ",
                 first.index
             );
             return Err(Contradiction::new(Flaw::ExactlyOnce, what, involved));
@@ -197,10 +205,10 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         if mine != *reply {
             let body = Body::Command(command);
             let what = format!(
-                "the replicas answer the command at {index} with {}; the state machine, with every \
-                 command executed once, answers {}",
-                shown(self.describe, &body, reply),
-                shown(self.describe, &body, &mine)
+                "the replicas answer the command at {index} with {}, but if each command is \
+                 executed once, the answer is {}",
+                describe_reply(self.workload, &body, reply),
+                describe_reply(self.workload, &body, &mine)
             );
             return Err(Contradiction::new(Flaw::ExactlyOnce, what, involved));
         }
@@ -208,7 +216,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         Ok(())
     }
 
-    /// Tells whether a command may be executed as far as its session goes.
+    /// Records the use of a session. Returns false if the session is unknown or has expired.
     fn is_alive(&mut self, index: Index, body: &Stamped) -> bool {
         let now = self.now;
         match body {
@@ -250,9 +258,11 @@ impl<'a, S: StateMachine> Replay<'a, S> {
             Rejection::UnknownSession => !is_alive,
             Rejection::AlreadyAnswered => is_alive && acknowledged,
             Rejection::KeyReused => other,
-            // How far a client is ahead is its own affair.
+            // How far a client may run ahead is not checked here.
             Rejection::SessionWindow => true,
-            // No client numbers two commands alike, and none sends what is no command.
+            // The command is sent again.
+            Rejection::Locked => true,
+            // Simulated clients never use a request number twice, and send only valid commands.
             Rejection::RequestReused
             | Rejection::Malformed
             | Rejection::Panicked
@@ -261,16 +271,27 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         }
     }
 
-    /// Applies a command to all three states, which must answer alike.
-    fn apply(&mut self, index: Index, command: &[u8], involved: &[usize]) -> Judged<Reply> {
-        if let Ok(command) = GroupCommand::decode_all(Bytes::copy_from_slice(command)) {
+    /// Applies a command to all three copies of the state. Their replies must be equal.
+    fn apply(&mut self, index: Index, command: &[u8], involved: &[usize]) -> CheckResult<Reply> {
+        let calls = transactional::calls_in(command);
+        if calls.is_none()
+            && let Ok(command) = GroupCommand::decode_all(Bytes::copy_from_slice(command))
+        {
             return Ok(self.apply_to_group(command));
         }
         let (group, now, Versions { framework, program }) = (self.group, self.now, self.versions);
-        let cx = || (Cx::new(group, index, now).with_version(program), framework);
-        let reply = execute(&mut self.state, cx(), command);
-        let twin = execute(&mut self.twin, cx(), command);
-        let restored = execute(&mut self.restored, cx(), command);
+        let position = Position { group, index, now, version: program };
+        let kept_fields = self.kept.as_deref();
+        let run = |state: &mut S| match &calls {
+            Some(calls) => transactional::execute(state, Site { position, kept_fields }, calls),
+            None => {
+                let cx = Cx::new(group, index, now).with_version(program);
+                execute(state, (cx, framework), command)
+            }
+        };
+        let reply = run(&mut self.state);
+        let twin = run(&mut self.twin);
+        let restored = run(&mut self.restored);
         self.withhold();
         let differs = if twin != reply {
             Some((COPY, twin))
@@ -280,7 +301,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
             None
         };
         let Some((who, other)) = differs else {
-            return match self.describe.check(&self.state) {
+            return match self.workload.check(&self.state) {
                 Ok(()) => Ok(reply),
                 Err(what) => {
                     let what = format!("after the command at {index}, {what}");
@@ -292,35 +313,38 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         let what = format!(
             "the state machine is not deterministic: it answers the command at {index} with {}, \
              and {who} answers {}",
-            shown(self.describe, &body, &reply),
-            shown(self.describe, &body, &other)
+            describe_reply(self.workload, &body, &reply),
+            describe_reply(self.workload, &body, &other)
         );
         Err(Contradiction::new(Flaw::Divergence, what, involved))
     }
 
-    /// Carries out a command of the framework itself; returns what it answers.
+    /// Applies a command of the framework itself, and returns its reply.
     fn apply_to_group(&mut self, command: GroupCommand) -> Reply {
         let (to, fields) = match command {
             GroupCommand::Raise { to, fields } => (to, fields),
-            GroupCommand::PassOver { index } => return encode(&mut Vec::new(), &index.0, true),
+            GroupCommand::PassOver { index } => {
+                return encode_reply(&mut Vec::new(), &index.0, true);
+            }
             GroupCommand::Advance { to } => {
                 let by = to.0.saturating_sub(self.now.0);
                 self.sessions.values_mut().for_each(|(heard, _)| heard.0 += by);
                 self.now = WallTime(self.now.0 + by);
-                return encode(&mut Vec::new(), &self.now.0, true);
+                return encode_reply(&mut Vec::new(), &self.now.0, true);
             }
+            GroupCommand::Transaction(_) => return Err(Rejection::Malformed),
         };
         if to.program > self.versions.program || self.fields.is_empty() {
             self.fields = fields;
         }
         self.versions.framework = self.versions.framework.max(to.framework);
         self.versions.program = self.versions.program.max(to.program);
-        self.kept = self.program.kept::<S>(self.versions.program, &self.fields);
+        self.kept = self.program.kept_fields::<S>(self.versions.program, &self.fields);
         self.withhold();
-        encode(&mut Vec::new(), &self.versions.program, true)
+        encode_reply(&mut Vec::new(), &self.versions.program, true)
     }
 
-    /// Gives the fields their defaults that the state does not keep.
+    /// Resets the fields that the state does not keep to their defaults.
     fn withhold(&mut self) {
         if let Some(kept) = &self.kept {
             for state in [&mut self.state, &mut self.twin, &mut self.restored] {
@@ -329,8 +353,8 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         }
     }
 
-    /// Judges the queries that saw the state after `index`.
-    fn queries(&mut self, index: Index) -> Judged<()> {
+    /// Checks the answers of the queries that saw the state after `index`.
+    fn check_queries(&mut self, index: Index) -> CheckResult<()> {
         for operation in self.queries.remove(&index).unwrap_or_default() {
             let Some(asked) = self.operations.get(operation) else { continue };
             let Body::Query(query) = &asked.body else { continue };
@@ -344,14 +368,14 @@ impl<'a, S: StateMachine> Replay<'a, S> {
             let mine = answer_of(&self.state, query);
             if mine != answer {
                 let what = format!(
-                    "a query that saw everything up to {index} answers {}; the state machine \
-                     answers {}",
-                    shown(self.describe, &asked.body, &answer),
-                    shown(self.describe, &asked.body, &mine)
+                    "a query that saw the log up to {index} answered {}, but the state there \
+                     gives {}",
+                    describe_reply(self.workload, &asked.body, &answer),
+                    describe_reply(self.workload, &asked.body, &mine)
                 );
                 return Err(Contradiction::new(Flaw::Linearizability, what, &[operation]));
             }
-            // What an encoding leaves out may show in answers alone.
+            // Copies may differ in data that the encoding leaves out. Only their answers show that.
             for (who, state) in [(COPY, &self.twin), (RESTORED, &self.restored)] {
                 let other = answer_of(state, query);
                 if other == mine {
@@ -360,8 +384,8 @@ impl<'a, S: StateMachine> Replay<'a, S> {
                 let what = format!(
                     "the state machine is not deterministic: after the command at {index} it \
                      answers a query with {}, and {who} answers {}",
-                    shown(self.describe, &asked.body, &mine),
-                    shown(self.describe, &asked.body, &other)
+                    describe_reply(self.workload, &asked.body, &mine),
+                    describe_reply(self.workload, &asked.body, &other)
                 );
                 return Err(Contradiction::new(Flaw::Divergence, what, &[operation]));
             }
@@ -369,8 +393,8 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         Ok(())
     }
 
-    /// Takes the third state through a snapshot.
-    fn snapshot(&mut self) -> Judged<()> {
+    /// Encodes the third copy of the state and reads it back, as a snapshot does.
+    fn snapshot(&mut self) -> CheckResult<()> {
         let restored = read_back(&mut Vec::new(), &self.restored, STATE_DEPTH_MAX);
         self.restored = restored.map_err(|error| {
             let what = format!("the state cannot be read back from a snapshot: {error}");
@@ -379,8 +403,8 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         Ok(())
     }
 
-    /// Returns the state at the end, which all copies must share.
-    fn end(&self) -> Judged<Bytes> {
+    /// Returns the state at the end. All copies must be equal.
+    fn end(&self) -> CheckResult<Bytes> {
         let state = encoded(&self.state);
         let who = if encoded(&self.twin) != state {
             COPY
@@ -396,12 +420,12 @@ impl<'a, S: StateMachine> Replay<'a, S> {
     }
 }
 
-/// Returns where a command was executed, and that it was once.
-pub(super) fn place_of<'a>(
+/// Returns the execution of a command, if it was executed. Fails if it was executed twice.
+pub(super) fn find_execution<'a>(
     operation: usize,
     asked: &Asked,
     executed: &'a BTreeMap<Identity, Executed>,
-) -> Judged<Option<&'a Executed>> {
+) -> CheckResult<Option<&'a Executed>> {
     let mine = |executed: &&Executed| executed.command == *asked.body.bytes();
     let places = asked.identities.iter().filter_map(|identity| executed.get(identity));
     let mut places = places.filter(mine);
@@ -414,17 +438,17 @@ pub(super) fn place_of<'a>(
     Ok(first)
 }
 
-/// What callers were told of their commands is true.
-fn outcomes<S: StateMachine>(
+/// Checks the answers that callers received to their commands.
+fn check_outcomes<S: StateMachine>(
     operations: &Operations,
     executed: &BTreeMap<Identity, Executed>,
-    describe: &dyn Workload<S>,
-) -> Judged<()> {
+    workload: &dyn Workload<S>,
+) -> CheckResult<()> {
     for (operation, asked) in operations.all().iter().enumerate() {
         if matches!(asked.body, Body::Query(_)) {
             continue;
         }
-        let place = place_of(operation, asked, executed)?;
+        let place = find_execution(operation, asked, executed)?;
         let fail = |flaw, what: String| Err(Contradiction::new(flaw, what, &[operation]));
         let told = match asked.ended() {
             Some(Ended::Ok(reply)) => Some(Ok(reply.clone())),
@@ -435,20 +459,21 @@ fn outcomes<S: StateMachine>(
             (_, Some(executed)) if told.as_ref().is_some_and(|told| *told != executed.reply) => {
                 let told = told.unwrap_or(Err(Rejection::Malformed));
                 let what = format!(
-                    "a caller was told {}, and the command at {} answered {}",
-                    shown(describe, &asked.body, &told),
+                    "a caller received {}, but the command at {} returned {}",
+                    describe_reply(workload, &asked.body, &told),
                     executed.index,
-                    shown(describe, &asked.body, &executed.reply)
+                    describe_reply(workload, &asked.body, &executed.reply)
                 );
                 return fail(Flaw::Outcome, what);
             }
             (_, None) if told.is_some() => {
-                let what = "a command was acknowledged and is lost";
+                let what = "an acknowledged command is lost";
                 return fail(Flaw::Durability, what.to_owned());
             }
             (Some(Ended::NotApplied(why)), Some(executed)) => {
                 let what = format!(
-                    "a caller was told that its command was not applied ({why}), and it was, at {}",
+                    "a caller was told that its command was not applied ({why}), but it was \
+                     applied at {}",
                     executed.index
                 );
                 return fail(Flaw::Outcome, what);

@@ -1,85 +1,86 @@
-//! Changes of who takes part, as operators ask for them, and who is expected to serve.
+//! Changes of membership that operators request, and the nodes that must serve.
 //!
-//! Operators are careful, or nothing could be expected: they ask for one change at a time, and for
-//! none that would leave the group without a majority of voters that can be counted on, and store
-//! commands. Nodes are lost for good under the same condition, whatever is under way.
+//! Operators are careful, since no service could be expected otherwise. Mostly, they request one
+//! change at a time. They request no change that could leave the group without a majority of
+//! reliable voters that store commands. Nodes are lost for good under the same condition, whatever
+//! changes are in progress.
 
 use super::{
-    Failure,
-    event::Event,
-    fault::Fault,
-    host::{CrashPoint, Host},
-    protocol::{Judge, Simulated},
-    script::FaultEvent,
-    world::World,
+    Failure, event::Event, fault::Fault, host::Host, machine::CrashPoint, protocol::Judge,
+    script::FaultEvent, world::World,
 };
 use crate::{
     change::Change,
     client::Admin,
     log::Index,
+    log_protocol::LogProtocol,
     members::{Members, NodeId},
     membership::Membership,
     state_machine::StateMachine,
     time::Time,
 };
 
-/// How many nodes a run may have besides those that it starts with.
+/// How many nodes may join a run.
 const NEWCOMERS_MAX: u64 = 6;
 
-/// What operators have asked for, and do not know the end of.
+/// A change that operators have requested, and whose outcome is unknown.
 #[derive(Clone, Debug)]
-pub(super) struct Asked {
+pub(super) struct RequestedChange {
     pub(super) change: Change,
-    /// When it is over at the latest, whatever became of it.
+    /// The latest time at which the change can still have an effect.
     until: Time,
 }
 
-impl<P: Simulated, S: StateMachine> World<'_, P, S> {
-    /// Returns the membership that a node starts with: none, if it joins later.
+impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+    /// Returns the membership that a node starts with. It is empty for a node that joins later.
     pub(super) fn first_membership(&self, node: NodeId) -> Membership {
         let is_first = self.membership.is_member(node);
         if is_first { self.membership.clone() } else { Membership::default() }
     }
 
-    /// Tells whether service is expected of a node once everything is mended: it takes part. One
-    /// that stores no commands has its callers served by the leader.
-    pub(super) fn serves(&self, node: NodeId) -> bool {
+    /// Tells whether a node must serve after all faults are repaired, which every member must. A
+    /// witness stores no commands, so the leader serves its callers.
+    pub(super) fn must_serve(&self, node: NodeId) -> bool {
         let takes_part = self.judge.membership().is_member(node);
-        takes_part && self.hosts.get(&node).is_some_and(Host::is_good)
+        takes_part && self.hosts.get(&node).is_some_and(Host::is_healthy)
     }
 
-    /// Tells whether a node is expected to have the state in the end.
-    pub(super) fn has_state(&self, node: NodeId) -> bool {
-        self.serves(node) && !self.judge.membership().is_witness(node)
+    /// Tells whether a node must have the state at the end.
+    pub(super) fn must_have_state(&self, node: NodeId) -> bool {
+        self.must_serve(node) && !self.judge.membership().is_witness(node)
     }
 
-    /// Returns the nodes of which service is expected.
-    pub(super) fn good(&self) -> Vec<NodeId> {
-        self.hosts.keys().copied().filter(|node| self.serves(*node)).collect()
+    /// Returns the nodes that must serve.
+    pub(super) fn serving_nodes(&self) -> Vec<NodeId> {
+        self.hosts.keys().copied().filter(|node| self.must_serve(*node)).collect()
     }
 
-    /// Tells whether every node of which service is expected has served.
+    /// Tells whether every node that must serve has done so.
     pub(super) fn serves_everywhere(&self) -> bool {
-        self.operations.probes_are_answered(|node| self.serves(node))
+        self.engine.operations.probes_are_answered(|node| self.must_serve(node))
     }
 
-    /// Tells whether nothing is left to happen.
-    pub(super) fn is_settled(&self) -> bool {
+    /// Tells whether the run is complete: all replicas have the same state, and all operations have
+    /// ended.
+    pub(super) fn is_complete(&self) -> bool {
         let goal = Index(self.decided.len() as u64);
-        let mut replicas = self.hosts.iter().filter(|(node, _)| self.has_state(**node));
+        let mut replicas = self.hosts.iter().filter(|(node, _)| self.must_have_state(**node));
         let is_same = replicas.all(|(_, host)| host.replica.applied() == goal);
-        is_same && self.operations.all_ended() && self.serves_everywhere() && self.is_raised()
+        is_same
+            && self.engine.operations.all_ended()
+            && self.serves_everywhere()
+            && self.is_raised()
     }
 
-    /// Tells whether, `lost` being lost too, each half of a membership has a majority of voters
-    /// that can be counted on and store commands.
+    /// Tells whether each half of a membership has a majority of reliable voters that store
+    /// commands, if `lost` is lost too.
     ///
-    /// Witnesses are left out: what is committed with the help of one may be on one other node
-    /// only, and while that is lost nobody can be elected, by design.
-    pub(super) fn keeps_a_majority(&self, lost: Option<NodeId>, membership: &Membership) -> bool {
+    /// Witnesses do not count. An entry that was committed with the help of a witness may be on one
+    /// other node only. While that node is lost, no leader can be elected, by design.
+    pub(super) fn keeps_majority(&self, lost: Option<NodeId>, membership: &Membership) -> bool {
         let counts = |node: &NodeId| {
             let host = self.hosts.get(node);
-            let is_sound = host.is_none_or(|host| host.is_good() && !host.is_doomed);
+            let is_sound = host.is_none_or(|host| host.is_healthy() && !host.may_lose_disk);
             is_sound && lost != Some(*node) && !membership.is_witness(*node)
         };
         let keeps = |half: &Members| {
@@ -88,109 +89,115 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         keeps(membership.voters()) && keeps(membership.outgoing())
     }
 
-    /// Returns every membership that may come to decide: what is committed or in a log, and what
-    /// may become of it by the changes that operators asked for.
-    pub(super) fn possible(&self) -> Vec<Membership> {
+    /// Returns every membership that may come into force: the committed one, those in a log, and
+    /// the results of the changes that operators have requested.
+    pub(super) fn possible_memberships(&self) -> Vec<Membership> {
         let mut possible = self.judge.pending();
         possible.push(self.judge.membership().clone());
-        for asked in &self.asked {
-            let changed = possible.iter().filter_map(|it| asked.change.apply(it).ok());
+        for requested in &self.requested_changes {
+            let changed = possible.iter().filter_map(|it| requested.change.apply(it).ok());
             let changed: Vec<_> = changed.collect();
             possible.extend(changed);
         }
-        possible.iter().flat_map(Membership::growths).collect()
+        possible.iter().flat_map(Membership::automatic_successors).collect()
     }
 
-    /// Tells whether a node may be lost for good: the group goes on without it, and without those
-    /// that are lost already, whatever becomes of the changes that are under way.
-    pub(super) fn may_lose(&self, node: NodeId) -> bool {
-        let is_lost =
-            |it: &NodeId| self.hosts.get(it).is_some_and(|host| !host.is_good() || host.is_doomed);
+    /// Tells whether a node may be lost for good. The group must continue without it and the nodes
+    /// that are lost already, whatever the outcome of the changes in progress.
+    pub(super) fn can_lose(&self, node: NodeId) -> bool {
+        let is_lost = |it: &NodeId| {
+            self.hosts.get(it).is_some_and(|host| !host.is_healthy() || host.may_lose_disk)
+        };
         let lost = self.judge.membership().members().filter(is_lost).count();
         lost < self.script.environment.losses_max
-            && self.possible().iter().all(|it| self.keeps_a_majority(Some(node), it))
+            && self.possible_memberships().iter().all(|it| self.keeps_majority(Some(node), it))
     }
 
-    /// Asks a node, any of them, to change who takes part. Counted when it comes to that.
+    /// Asks a node to change the membership. The change is counted when it succeeds.
     pub(super) fn ask_for_change(
         &mut self,
         fault_event: FaultEvent,
         node: NodeId,
     ) -> Result<(), Failure> {
-        let now = self.now;
-        self.asked.retain(|asked| now < asked.until);
-        // Now and then somebody asks for another while one is under way.
-        if self.asked.len() > usize::from(fault_event.pick >> 5 & 3 == 0) {
+        let now = self.engine.now;
+        self.requested_changes.retain(|requested| now < requested.until);
+        // Sometimes another change is requested while one is in progress.
+        if self.requested_changes.len() > usize::from(fault_event.pick >> 5 & 3 == 0) {
             return Ok(());
         }
         let Some(change) = self.draw_change(fault_event) else { return Ok(()) };
-        // What makes no sense is asked for all the same now and then, and refused.
+        // A change that no possible membership allows has no targets. It is requested all the same,
+        // and refused.
         let targets: Vec<Membership> =
-            self.possible().iter().filter_map(|it| change.apply(it).ok()).collect();
+            self.possible_memberships().iter().filter_map(|it| change.apply(it).ok()).collect();
         let is_sound = |it: &Membership| {
-            it.growths().iter().all(|grown| {
-                self.keeps_a_majority(None, grown) && self.keeps_right_clocks(None, grown)
+            it.automatic_successors().iter().all(|grown| {
+                self.keeps_majority(None, grown) && self.keeps_correct_clocks(None, grown)
             })
         };
         if !targets.iter().all(is_sound) {
             return Ok(());
         }
-        self.welcome(&change)?;
-        self.tell(fault_event, node, format!("is asked for {change:?}"));
+        self.start_new_members(&change)?;
+        let text = format!("it is asked to change the membership: {change:?}");
+        self.engine.note_fault(fault_event, node, text);
         let patience = fault_event.lasts + self.script.environment.election_timeout * 4;
-        // A request may be heard long after whoever sent it has given it up.
+        // The request may arrive long after its sender has given it up.
         let until = patience + self.script.environment.election_timeout * 15;
-        let until = self.now + self.script.environment.by_the_slowest(until);
-        self.asked.push(Asked { change: change.clone(), until });
-        self.administer(node, Admin::Change(change), patience);
+        let until = self.engine.now + self.script.environment.by_slowest_clock(until);
+        self.requested_changes.push(RequestedChange { change: change.clone(), until });
+        self.send_admin_request(node, Admin::Change(change), patience);
         Ok(())
     }
 
-    /// Notes that what operators asked for is over.
-    pub(super) fn change_is_over(&mut self, change: &Change, is_done: bool) {
-        self.asked.retain(|asked| asked.change != *change);
+    /// Records that a requested change has ended.
+    pub(super) fn on_change_ended(&mut self, change: &Change, is_done: bool) {
+        self.requested_changes.retain(|requested| requested.change != *change);
         if is_done {
-            self.counts.count(Fault::MembershipChange);
+            self.engine.counts.count(Fault::MembershipChange);
         }
     }
 
-    /// Now and then who leads ends, or is cut off with some of the others, at the moment when it
-    /// changes who takes part: some hear of it and others do not.
-    pub(super) fn quarrel(&mut self, node: NodeId, effects: usize) -> Option<CrashPoint> {
+    /// When a leader changes the membership, it sometimes crashes, or is cut off together with some
+    /// other nodes. So some nodes receive the change and others do not.
+    pub(super) fn split_on_reconfigure(
+        &mut self,
+        node: NodeId,
+        effects: usize,
+    ) -> Option<CrashPoint> {
         let membership = self.hosts.get(&node)?.process.as_ref()?.status().membership;
         let host = self.host(node);
         let changed = std::mem::replace(&mut host.membership, membership.clone()) != membership;
-        if !changed || !host.leads() || !host.is_judged() || self.mended {
+        if !changed || !host.leads() || !host.is_checked() || self.engine.mended {
             return None;
         }
         let host = self.host(node);
-        match host.random.below(4) {
-            0 => Some(CrashPoint::Between(host.random.below(effects as u64))),
+        match host.machine.random.below(4) {
+            0 => Some(CrashPoint::Between(host.machine.random.below(effects as u64))),
             1 | 2 => {
-                let nodes_of_roles = host.random.any();
-                let inside =
-                    |other: NodeId| other == node || nodes_of_roles >> other.number() & 1 == 0;
-                let links = self.network.cut(|from, to| inside(from) != inside(to));
-                let timeouts = 2 + (nodes_of_roles >> 32) as u32 % 8;
+                let sides = host.machine.random.any();
+                let inside = |other: NodeId| other == node || sides >> other.number() & 1 == 0;
+                let links = self.engine.network.cut(|from, to| inside(from) != inside(to));
+                let timeouts = 2 + (sides >> 32) as u32 % 8;
                 self.splits.push(links);
                 let pause = self.script.environment.election_timeout * timeouts;
-                self.schedule_in(pause, Event::Reconciled);
+                self.engine.schedule_in(pause, Event::SplitsMended);
                 None
             }
             _ => None,
         }
     }
 
-    /// Mends the links of the oldest split.
-    pub(super) fn on_reconciled(&mut self) {
+    /// Repairs the links of the oldest split.
+    pub(super) fn on_splits_mended(&mut self) {
         if !self.splits.is_empty() {
             let links = self.splits.remove(0);
-            self.network.mend(&links);
+            self.engine.network.mend(&links);
         }
     }
 
-    /// Starts the nodes that a change brings: their disks are empty, and they know nobody.
-    fn welcome(&mut self, change: &Change) -> Result<(), Failure> {
+    /// Starts the nodes that a change adds. Their disks are empty, and they know no other node.
+    fn start_new_members(&mut self, change: &Change) -> Result<(), Failure> {
         let steps = match change {
             Change::All(steps) => steps.as_slice(),
             single => std::slice::from_ref(single),
@@ -203,7 +210,7 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
                 continue;
             };
             if !self.hosts.contains_key(node) {
-                self.network.connect(*node, self.hosts.keys().copied());
+                self.engine.network.connect(*node, self.hosts.keys().copied());
                 self.add_host(*node, None);
                 self.start(*node)?;
             }
@@ -218,18 +225,18 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         };
         let members: Vec<NodeId> = membership.members().collect();
         let learners: Vec<NodeId> = membership.learners().collect();
-        let is_lost = |node: &NodeId| self.hosts.get(node).is_some_and(|host| !host.is_good());
+        let is_lost = |node: &NodeId| self.hosts.get(node).is_some_and(|host| !host.is_healthy());
         let lost: Vec<NodeId> = members.iter().copied().filter(is_lost).collect();
         let newcomer = self.newcomer();
         let contact = || String::from("somewhere");
-        // The leader half of the time: it has more consequences.
+        // In half of the cases the leader is chosen, since that has more consequences.
         let leader = self.leader().filter(|_| fault_event.pick >> 8 & 1 == 0);
         let member = leader.or_else(|| pick(16, &members))?;
         let crowded = members.len() as u64 > self.plan.nodes();
         let remove = Change::Remove { node: member };
         let witness = fault_event.pick >> 12 & 7 == 0;
         Some(match (fault_event.pick % 10, newcomer, pick(20, &lost)) {
-            // Who is lost is replaced before anything else.
+            // A lost node is replaced before any other change.
             (0..=6, Some(new), Some(old)) => Change::Replace { old, new, contact: contact() },
             (_, _, Some(old)) => Change::Remove { node: old },
             (0 | 1, Some(node), None) if !crowded && witness => Change::All(vec![
@@ -249,7 +256,7 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         })
     }
 
-    /// Returns the id of a node that was never there, if there may be another.
+    /// Returns the id of a new node, if the run may have another.
     fn newcomer(&self) -> Option<NodeId> {
         let last = self.hosts.keys().next_back().map_or(0, |node| node.number());
         let may = last < self.plan.nodes() + NEWCOMERS_MAX;

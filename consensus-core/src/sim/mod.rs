@@ -1,133 +1,162 @@
-//! Proof by running: a cluster under virtual time with every fault of a seed, and whether what its
-//! callers saw can be explained.
+//! The simulator: a whole group of nodes under virtual time, with faults drawn from a seed.
 //!
-//! [`run`] drives any [`Simulated`] process with the real replica, client and journal, from one
-//! seed: no thread, no clock, and the same seed gives the same trace, byte for byte. Networks lose,
-//! delay, repeat, reorder and split; processes crash between any two effects and within any write;
-//! disks tear, rot, fill and fail; clocks drift and jump. Each fault is [counted](Counts).
+//! [`run`] simulates any [`LogProtocol`](crate::LogProtocol) with the real replica, client and
+//! journal. It uses no thread and no clock: the same seed gives the same trace, byte for byte.
+//! Networks lose, delay, repeat, reorder and split messages. Processes crash between any two
+//! effects and within any write. Disks tear writes, flip bits, fill up and fail. Clocks drift and
+//! jump. Each fault is [counted](Counts).
 //!
-//! After every step the protocol's invariants are checked. In the end everything is mended, and
-//! then every node must serve within bounded time, all replicas must hold the same, and what
-//! callers were told must be true and linearizable, with the log's order as the witness. A failing
-//! run is [shrunk](shrink).
+//! After every step the protocol's invariants are checked. At the end all faults are repaired. Then
+//! every node must serve within a bounded time, all replicas must have the same state, and what
+//! callers were told must be true and linearizable. A failing run is [shrunk](shrink).
 //!
-//! Histories that were seen from outside, without a log, are for [`linearizability`]; reads may be
-//! held to less ([`levels`]), and a history may be checked key by key ([`partition`]).
+//! [`linearizability`] checks histories that were recorded elsewhere, without a log. Reads may be
+//! held to a weaker level ([`levels`]), and a history may be checked key by key ([`partition`]).
 //!
 //! # Files
 //!
-//! * `plan.rs`, `script.rs`: what a run is asked to be; what its seed makes of it: environment,
-//!   faults, calls
-//! * `fault.rs`, `fault_events.rs`: the kinds of fault and their counts; each as it happens
-//! * `incident.rs`, `rollout.rs`: the kinds of incident; which releases of the program a run has,
-//!   and when nodes change them
-//! * `world.rs`, `event.rs`: the event loop, and what happens in it
-//! * `host.rs`, `node.rs`, `writing.rs`, `service.rs`: a node; its process; its disk; its client,
-//!   replica and callers
-//! * `network.rs`, `journal_disk.rs`: what becomes of messages; the journal on a disk that tears,
-//!   rots, fills and fails
-//! * `snapshots.rs`, `snapshot_disk.rs`: what a host does with snapshots; where it keeps them, on
-//!   such a disk too
-//! * `releases.rs`, `disks.rs`, `clocks.rs`: what a host does about releases, about older copies of
-//!   disks, and about wrong clocks
-//! * `protocol.rs`: what a protocol must offer to be simulated: `Simulated`, `Judge`, and the hook
-//!   for an `Adversary`
-//! * `operations.rs`, `log_checker.rs`: what callers saw; the final judgement
-//! * `runner.rs`, `shrinking.rs`, `trace.rs`: one run and its report; making a failing one small;
-//!   what happened, event by event
-//! * `workload.rs`, `store.rs`, `random.rs`: who asks for what; the state machine of runs without a
-//!   user's; numbers from a seed
-//! * `deciding.rs`, `decision_script.rs`, `decide.rs`: protocols that decide one value: what they
-//!   must offer, what a seed makes of a plan, runs and shrinking
-//! * `decision.rs`, `multi_role_node.rs`, `decision_effects.rs`, `decision_faults.rs`,
-//!   `decided.rs`: one decision: the event loop; a node with its roles and their disks; effects;
-//!   faults; the final judgement
-//! * `linearizability.rs`, `search.rs`, `window.rs`, `levels.rs`, `partition.rs`, `models.rs`,
-//!   `history.rs`: the checker of histories seen from outside
+//! For every simulation:
+//! * `plan.rs`: what a caller asks for. `random.rs`: random numbers from a seed.
+//! * `engine.rs`, `group.rs`: virtual time, the queue of events, and the record of a run; what
+//!   every simulated group does.
+//! * `network.rs`, `machine.rs`: how the network delays, loses and repeats messages; whether a
+//!   node's process runs, and its clocks.
+//! * `fault.rs`, `incident.rs`: the kinds of fault and of incident, and their counts.
+//! * `operations.rs`, `trace.rs`, `report.rs`: what callers asked and were told; what happened,
+//!   event by event; the report of a run.
+//! * `shrinking.rs`: how a failing run is made small.
 //!
-//! **What a seed decides.** Parts of a run draw from streams of their own (`random.rs`), so that
-//! leaving out a fault changes little else: that is what makes shrinking work. A run has some kinds
-//! of fault and lacks others. Faults have times and aims (the leader, half of the time); loss,
-//! repetition and reordering have odds. In some runs a leader that writes may end right then. Some
-//! messages have copies that come when their receiver leads again.
+//! For protocols that replicate a log:
+//! * `script.rs`: what a seed makes of a plan: the environment, the faults and the calls.
+//! * `world.rs`, `event.rs`: the group, and its events.
+//! * `host.rs`, `node.rs`, `writing.rs`, `service.rs`: a node; its process; its journal; its
+//!   client, its replica and its callers.
+//! * `journal_disk.rs`, `snapshot_disk.rs`, `snapshots.rs`: the disks of the journal and of
+//!   snapshots; taking, reading and removing snapshots.
+//! * `fault_events.rs`, `lease_faults.rs`, `membership.rs`: what each fault does; faults against
+//!   leases; changes of membership.
+//! * `rollout.rs`, `releases.rs`, `disks.rs`, `clocks.rs`: several releases of the program in one
+//!   group; disks that are replaced by older copies; wall clocks that run ahead.
+//! * `protocol.rs`: the protocol's [`Judge`], and the hook for an [`Adversary`].
+//! * `log_checker.rs`, `execution.rs`: whether what callers were told agrees with the log; running
+//!   commands without a replica.
+//! * `runner.rs`: one run.
+//! * `workload.rs`, `store.rs`: which operations callers send; the state machine of runs without a
+//!   user's own.
 //!
-//! **What is judged.** After every step the protocol's invariants (`raft/invariants.rs`): the
-//! observer keeps a mirror of each replica (`raft/mirror.rs`) from the records that it hands over,
-//! and judges what changed, so that its cost does not grow with the log. It knows what is durable,
-//! so a message that promises more is seen as it leaves, and a restart that finds other than what
-//! was written as it recovers. In the end everything is mended; each node must serve, callers' last
-//! operations end, and replicas come to the same. Then `log_checker.rs` replays the log, each
-//! command once, on three copies of the state machine, one of which goes through a snapshot: what
-//! callers were told must be what they answer, nothing acknowledged may be missing, and whoever
-//! ended before another began must not stand behind it. That takes linear time.
+//! For protocols that decide one value:
+//! * `deciding.rs`: what such a protocol offers.
+//! * `decision_script.rs`, `decide.rs`: what a seed makes of a plan; runs and shrinking.
+//! * `decision.rs`, `multi_role_host.rs`, `decision_effects.rs`, `decision_faults.rs`,
+//!   `decision_checker.rs`: the group; a node with its roles and their disks; effects; faults; the
+//!   check at the end.
 //!
-//! **Who takes part.** Operators add, promote, demote, remove and replace members
-//! (`sim/membership.rs`), the leader among them, and whoever leads may end or be cut off with some
-//! of the others at the very moment. A disk that is emptied or found corrupt is a node lost for
-//! good, since its promises are: peers refuse it, and a node with a new id takes its place.
-//! Operators are careful, or nothing could be expected: whatever becomes of what they asked for,
-//! and of what is lost, a majority of voters that store commands is left. Service is expected of
-//! all members in the end, and the state of all but witnesses.
+//! `saga/` simulates sagas, `transaction/` transactions across groups. `linearizability.rs`,
+//! `search.rs`, `window.rs`, `levels.rs`, `partition.rs`, `models.rs` and `history.rs` check
+//! recorded histories.
 //!
-//! **Leases.** In some runs members keep leases, in some of these a few do not; clocks run as
-//! unlike as declared, and in some runs more unlike: then reads that rest on leases may be old, and
-//! no others. While a leader holds a lease, in true time, nobody may lead a later term
-//! (`raft/leases.rs`). Voters are put to the test (`sim/lease_faults.rs`): they start again while
-//! somebody campaigns whom their leader does not reach, a word to campaign comes late, and
-//! connections are lost as a group comes to rest.
+//! # How a run is drawn
 //!
-//! **Decisions.** A protocol that decides one value (`Deciding`) is played many times in a run:
-//! operations and time are divided among decisions, a group of its own each, whose few hundred
-//! milliseconds are full of faults. Each role has a disk of its own that keeps what was synced and
-//! a beginning of the rest. After every step the invariants are judged (`paxos/invariants.rs`,
-//! `fast_paxos/invariants.rs`): one value a ballot, no proposal while another value may be chosen
-//! in an earlier one, a second value never, promises that only grow and are durable when they are
-//! heard. In the end all nodes that kept their disks are asked, and must answer; and of what
-//! callers were told: one value, that somebody had proposed, and no read misses it that began after
-//! somebody was told.
+//! Parts of a run draw from random streams of their own (`random.rs`). So a run changes little when
+//! a fault is left out, and shrinking works. Each run has some kinds of fault and lacks others.
+//! Most faults have a time and a target; the target is the leader half of the time. Loss,
+//! repetition and reordering have odds. In some runs a leader may crash whenever it writes. Some
+//! messages have copies that arrive when their receiver leads again.
 //!
-//! **Sagas.** `sim/saga/` plays sagas of random graphs: executors that are killed, or replaced and
-//! go on for a while, participants that break off, requests and replies that are lost, late and
-//! doubled, callers that cancel, deadlines. Each effect is judged when it comes about (once;
-//! intended in the log before; in its order; nothing done while the saga is undone, nothing undone
-//! behind the pivot; never for an executor that was replaced), each saga when it has ended: all of
-//! it stands, or nothing does. In half of the runs sagas hold keys and have steps that are sagas,
-//! two levels deep, and operators give some up (`nested.rs`, `isolation.rs`): a step is one saga a
-//! round, taken in while its log asks for it, and ends as its step does; two sagas that name one
-//! key are not under way at once, nobody overtakes or waits in a circle, and in the end all are
-//! over and all keys free. What the executor of the actors (`executor.rs`) keeps of sagas that
-//! ended is modelled there, not run.
+//! # What is checked
 //!
-//! **Releases.** In two runs of five, nodes begin with a former release of the program. It lacks
-//! two commands and a field, and its version is 1. Nodes are restarted with the later release in
-//! any order, while other faults go on. Some go back before the group's version is raised. Some go
-//! back after it: their replicas stop until they are updated. In some of these runs one node has
-//! the first release of this framework, which says nothing of itself; in some, the later release
-//! has more commands under the old version. Hosts follow the rules in `releases/duties.rs`. A
-//! replica may stop only where a node has gone back, or where the version was not raised; a node of
-//! the first release may never meet what it cannot read. `log_checker.rs` replays each command by
-//! the version at its index. In the end all nodes run the later release, and the group must be
-//! raised.
+//! * **After every step**: the protocol's invariants, for example `raft/invariants.rs`. The
+//!   observer copies each replica's state from the records that the replica hands over, and checks
+//!   only what changed. So its cost does not grow with the log. It knows which records are durable:
+//!   it finds a message that promises more as the message leaves, and a restart that recovers less
+//!   than was written.
+//! * **At the end**: all faults are repaired. Each node must serve, all operations must end, and
+//!   all replicas must reach the same state. Then `log_checker.rs` replays the log on three copies
+//!   of the state machine, one of which is read back from a snapshot. Each command is applied once.
+//!   Replies must match, no acknowledged command may be missing, and an operation that ended before
+//!   another began must come first. This takes linear time.
 //!
-//! **Old disks.** In some runs a node's disk is copied, and replaced by the copy later. Nodes
-//! remember how far each other's journals were (`identity`). One of them must refuse the node
-//! before it says anything; then the node is lost, as one with an empty disk is. A node that kept
-//! its disk must never be refused.
+//! # What is simulated
 //!
-//! **Clocks that run ahead.** In some runs the wall clocks of a minority of the voters run ahead by
-//! 25 to 224 hours, also where callers use idempotency keys. No entry may be stamped an hour later
-//! than true time. So no key and no session expires early.
+//! **Membership.** Operators add, promote, demote, remove and replace members, the leader among
+//! them. At that moment the leader may crash, or be cut off together with some other nodes. A node
+//! whose disk is emptied or corrupt has lost its promises. Its peers refuse it, and a node with a
+//! new id takes its place. Operators are careful: a majority of voters that store commands is
+//! always left, whatever becomes of changes that are under way.
 //!
-//! **What is beyond the model.** Majorities that are lost at once. A majority of wall clocks that
-//! is wrong by days, where callers use idempotency keys. A clock counts as wrong for the rest of a
-//! run, since others may go by what it showed. An old disk where no node that knows better is up:
-//! the newer disk is put back then. A node that starts and does not hear, before its first call,
-//! which of the others have the first release. If the programmer has not raised the version either,
-//! such a node passes over a command that others apply.
+//! **Leases.** In some runs all members keep leases, in some a few do not. Clocks differ as much as
+//! declared; in some runs they differ by more, and then reads under a lease may be old, but no
+//! other reads. While a leader holds a lease, in true time, no other node may lead a later term
+//! (`raft/leases.rs`). `lease_faults.rs` tests this rule: voters restart while a node campaigns
+//! that the leader does not reach, a request to campaign arrives late, and connections are lost as
+//! a group becomes quiescent.
 //!
-//! Where a run's time goes (`perf`, five nodes, all checks on): about a quarter into copying and
-//! allocating messages and records, a tenth into the queue of events, a twentieth into the
-//! invariants; the rest is spread over the code under test.
+//! **Decisions.** A run of a protocol that decides one value has many decisions, each by a group of
+//! its own. The operations and the time are divided among them. A decision lasts a few hundred
+//! milliseconds, which are full of faults. Each role has a disk of its own, which keeps the synced
+//! records and some of the others. The invariants are in `single_decree/common/observer.rs`: one
+//! value a ballot; no proposal while another value may be chosen in an earlier ballot; no second
+//! chosen value; promises only grow, and are durable before a message carries them. At the end
+//! every node that kept its disk must answer. Callers must have been told one value that a caller
+//! had proposed, and no read may miss it that began after a caller was told.
+//!
+//! **Sagas.** `saga/` runs random graphs of steps. Executors are killed, or are replaced and go on
+//! for a while. Participants restart. Requests and replies are lost, late or repeated. Callers
+//! cancel sagas, and sagas have deadlines. Each effect is checked when it happens: it happens once,
+//! after its intent is in the log, in order, never for a replaced executor, and never in the wrong
+//! direction. When a saga has ended, all of its effects stand, or none. In half of the runs sagas
+//! lock keys, have steps that are sagas, up to two levels deep, and are given up by operators
+//! (`nested.rs`, `isolation.rs`): two sagas that name one key never run at once, none overtakes
+//! another or deadlocks, and at the end all keys are free. What the actors' executor keeps of sagas
+//! that ended is modelled there, not run.
+//!
+//! **Transactions.** `transaction/` runs transactions across four groups and a service, and single
+//! operations beside them. Coordinators fail between any two effects, or pause until their
+//! transactions have expired. Leaders change and lose entries. Replicas are restored from their
+//! snapshots, and wall clocks differ. Messages are lost, late or repeated. Callers repeat calls
+//! with an idempotency key while these are under way. A model carries out each transaction when its
+//! home commits it, and each other operation when its group does. Every reply must be the model's,
+//! and so must every state that is not locked. No caller may be told that nothing is applied if
+//! something is, or will be. Transactions must never wait for each other in a cycle. At the end
+//! everything is finished, and the versions of accounts that operations have read and written must
+//! allow one order of all operations that agrees with true time (`history.rs`). The logs of the
+//! groups are queues there, and operators' decisions are not simulated.
+//!
+//! **Releases.** In two runs of five, nodes begin with an earlier release of the program, of
+//! version 1, which lacks two commands and a field. Nodes restart with the later release in any
+//! order, while other faults go on. Some return to the earlier release before the group's version
+//! is raised. Some return after it: their replicas stop until they are updated. In some of these
+//! runs one node has the first release of this framework, which does not tell its version. In some,
+//! the later release has more commands under the old version. Hosts follow the rules in
+//! `releases/duties.rs`. A replica may stop only where a node has returned to the earlier release,
+//! or where the version was not raised. A node of the first release must never receive what it
+//! cannot read. `log_checker.rs` replays each command by the version at its index. At the end all
+//! nodes run the later release, and the group's version must be raised.
+//!
+//! **Old disks.** In some runs a node's disk is copied, and later replaced by the copy. Nodes
+//! remember how long each other's journals were (`identity`). One of them must refuse the node
+//! before the node sends anything; then the node counts as lost, like one with an empty disk. A
+//! node that kept its disk must never be refused.
+//!
+//! **Wall clocks that run ahead.** In some runs the wall clocks of a minority of the voters run
+//! ahead by 25 to 224 hours, also where callers use idempotency keys. No entry may be stamped an
+//! hour later than true time. So no key and no session expires early.
+//!
+//! # What is not simulated
+//!
+//! * The loss of a majority at once.
+//! * A majority of wall clocks that is wrong by days, where callers use idempotency keys. A clock
+//!   counts as wrong for the rest of a run, since other nodes may have used its reading.
+//! * An old disk while no node runs that knows of the newer one: then the newer disk is put back.
+//! * A node that starts, and does not learn before its first call which nodes have the first
+//!   release. If the programmer has not raised the version either, such a node skips a command that
+//!   other nodes apply.
+//!
+//! # Speed
+//!
+//! With five nodes and all checks on, a quarter of the time goes into copying and allocating
+//! messages and records, a tenth into the queue of events, and a twentieth into the invariants
+//! (`perf`). The rest is the code under test.
 
 pub mod history;
 pub mod levels;
@@ -135,28 +164,34 @@ pub mod linearizability;
 pub mod models;
 pub mod partition;
 
-mod alone;
 mod callers;
 mod clocks;
+#[doc(hidden)]
+pub mod compiled;
 mod decide;
-mod decided;
 mod deciding;
 mod decision;
+mod decision_checker;
 mod decision_effects;
 mod decision_faults;
 mod decision_script;
 mod disks;
+mod engine;
 mod event;
+mod execution;
+mod failure;
 mod fault;
 mod fault_events;
+mod group;
 mod host;
 mod incident;
 mod journal_disk;
 mod lease_faults;
 mod leases;
 mod log_checker;
+mod machine;
 mod membership;
-mod multi_role_node;
+mod multi_role_host;
 mod network;
 mod node;
 mod operations;
@@ -167,6 +202,7 @@ mod presence;
 mod protocol;
 mod random;
 mod releases;
+mod report;
 mod rollout;
 mod runner;
 mod saga;
@@ -174,11 +210,14 @@ mod script;
 mod search;
 mod served;
 mod service;
+mod setup;
 mod shrinking;
 mod snapshot_disk;
 mod snapshots;
 mod store;
 mod trace;
+mod transaction;
+mod transactional;
 mod window;
 mod workload;
 mod world;
@@ -187,19 +226,31 @@ mod writing;
 pub use decide::{decide, shrink_decisions};
 pub use deciding::{Deciding, DecisionJudge, Seating};
 pub use decision_script::DECISION_FAULTS;
+pub use failure::{Failure, Flaw};
 pub use fault::{Counts, Fault, Faults, Profile};
 pub use incident::Incident;
 pub use operations::{Asked, Ended};
 pub use order::in_true_time;
 pub use plan::{Builder, NODES_MAX, Plan, PlanError};
-pub use protocol::{Adversary, Broken, Judge, Setup, Simulated, Snapshots};
+pub use protocol::{Adversary, Broken, Judge, Snapshots};
 pub use random::Random;
-pub use runner::{Failure, Flaw, Report, Run, run};
-pub use saga::{SAGA_FAULTS, Tally as SagaTally, sagas, shrink_sagas, told as sagas_told};
+pub use report::Report;
+pub use runner::{Run, run};
+pub use saga::{
+    SAGA_FAULTS, Tally as SagaTally, sagas, sagas_with_tally as sagas_told, shrink_sagas,
+};
 pub use search::REMEMBERED_MAX;
 pub use served::{Reads, Served};
+pub use setup::Setup;
 pub use shrinking::{Shrunk, shrink};
 pub use store::{Change, Look, Store, StoreWorkload};
 pub use trace::{Line, What};
+pub use transaction::{
+    TRANSACTION_FAULTS, Tally as TransactionTally, shrink_transactions, transactions,
+    transactions_with_tally,
+};
 pub use window::Window;
 pub use workload::{Body, Made, Operation, Workload};
+
+/// The former name of [`LogProtocol`](crate::LogProtocol).
+pub use crate::log_protocol::LogProtocol as Simulated;

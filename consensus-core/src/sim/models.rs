@@ -1,5 +1,5 @@
-//! Objects that histories are about: a register, a key-value map, a counter, a list, and any state
-//! machine of a user's.
+//! The objects that histories are checked against: a register, a key-value map, a counter, a list,
+//! and any user's state machine.
 
 use std::{borrow::Cow, marker::PhantomData};
 
@@ -13,18 +13,18 @@ use crate::{
     time::WallTime,
 };
 
-/// What is called on one key of an object.
+/// A call on one key of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Returns the value.
     Read,
     /// Sets the value.
     Write(String),
-    /// Sets the value to `to` if it is `from`; it is known to have been.
+    /// Sets the value to `to` if it is `from`. The call is known to have found `from`.
     Swap {
-        /// What the value was; `None` if there was none.
+        /// The value before; `None` if there was none.
         from: Option<String>,
-        /// What it is afterwards.
+        /// The value after.
         to: String,
     },
     /// Adds to the end of a text.
@@ -40,7 +40,7 @@ pub enum Call {
 /// The value of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// None was ever set, or it was deleted.
+    /// There is no value: none was ever set, or it was deleted.
     Absent,
     /// A text.
     Text(String),
@@ -50,9 +50,9 @@ pub enum Value {
     List(Vec<String>),
 }
 
-/// One key of a register, a map, a counter or a list, by what is called on it.
+/// One key of a register, a map, a counter or a list. Which of these it is depends on the calls.
 ///
-/// Reads return the value. Other calls return nothing that is checked: pass [`Value::Absent`].
+/// Reads return the value. What other calls return is not checked: pass [`Value::Absent`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cell;
 
@@ -78,7 +78,7 @@ impl Model for Cell {
                     (Some(from), Value::Text(text)) => from == text,
                     (None | Some(_), _) => false,
                 };
-                // One of unknown outcome may have found another value and changed nothing.
+                // A swap of unknown outcome may have found another value and changed nothing.
                 match (holds, returned) {
                     (true, _) => Value::Text(to.clone()),
                     (false, None) => state.clone(),
@@ -123,7 +123,8 @@ impl Model for Cell {
         *call == Call::Read
     }
 
-    /// What only grows is the beginning of what is seen of it, and all else is gone when it is set.
+    /// A value that only grows is a prefix of what later calls see. Any other value is lost when a
+    /// new one is set.
     fn may_tell(&self, state: &Value, call: &Call, returned: Option<&Value>) -> bool {
         let Some(seen) = seen(call, returned) else { return false };
         match (state, &*seen) {
@@ -167,7 +168,7 @@ fn seen<'a>(call: &Call, returned: Option<&'a Value>) -> Option<Cow<'a, Value>> 
     }
 }
 
-/// A list that only grows: [`Cell`] of which only `Append` and `Read` are called.
+/// A list that only grows: a [`Cell`] on which only `Append` and `Read` are called.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct List;
 
@@ -205,7 +206,7 @@ impl Model for List {
         Cell.may_show(call, other, returned)
     }
 
-    /// A list that only grows has been the beginning of what it is.
+    /// The list only grows, so each state is a prefix of what is read later.
     fn may_reach(&self, state: &Value, call: &Call, returned: &Value) -> bool {
         match (call, state, returned) {
             (Call::Read, Value::List(items), Value::List(read)) => read.starts_with(items),
@@ -215,8 +216,8 @@ impl Model for List {
     }
 }
 
-/// Tells whether a read of `state` may return `returned`: what was never touched reads as zero and
-/// as the empty list too.
+/// Tells whether a read of `state` may return `returned`. A key without a value may also be read as
+/// zero or as an empty list.
 fn reads_as(state: &Value, returned: &Value) -> bool {
     match (state, returned) {
         (Value::Absent, Value::Number(number)) => *number == 0,
@@ -227,8 +228,8 @@ fn reads_as(state: &Value, returned: &Value) -> bool {
 
 /// A user's state machine as the specification of its own histories.
 ///
-/// What a command draws from its `Cx` depends on the log, which a history does not show: commands
-/// that do are beyond this check.
+/// The values that a command takes from its `Cx` depend on the log, which a history does not
+/// contain. So histories with such commands cannot be checked.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Machine<S>(PhantomData<fn() -> S>);
 
@@ -239,7 +240,7 @@ impl<S> Machine<S> {
     }
 }
 
-/// What is called on a state machine, in named MessagePack.
+/// A call on a state machine, in named MessagePack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MachineCall {
     /// A command.
@@ -276,7 +277,7 @@ impl<S: StateMachine> Model for Machine<S> {
     }
 
     fn digest(&self, state: &S) -> u128 {
-        // A state that does not encode cannot be replicated at all; hosts refuse it before.
+        // A state that cannot be encoded cannot be replicated at all, and hosts refuse it earlier.
         twox_hash::XxHash3_128::oneshot(&rmp_serde::to_vec_named(state).unwrap_or_default())
     }
 

@@ -1,4 +1,4 @@
-//! The network between the nodes: what becomes of each message.
+//! The network between the nodes: when each message arrives, and whether it does.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +17,12 @@ pub(super) struct Network {
     calm: bool,
 }
 
-/// A directed link.
+/// A link in one direction.
 #[derive(Clone, Debug)]
 struct Link {
-    /// How many faults cut it.
+    /// How many faults have cut the link.
     cuts: u32,
-    /// Until when it holds back what is put on it.
+    /// Until when the link holds its messages back.
     held_until: Time,
     last_arrival: Time,
     random: Random,
@@ -78,7 +78,7 @@ impl Network {
         if link.held_until > now {
             at = at.max(link.held_until + link.random.between(shortest, longest));
         }
-        // Without reordering a link is a queue, as a connection is.
+        // Without reordering, a link delivers in order, as a connection does.
         if at < link.last_arrival {
             if link.random.happens(environment.reordering) {
                 counts.count(Fault::Reordering);
@@ -90,7 +90,7 @@ impl Network {
         Some(at)
     }
 
-    /// Decides when a copy arrives of a message that arrives at `at`, if there is one.
+    /// Decides whether a message that arrives at `at` has a copy, and when the copy arrives.
     pub(super) fn send_again(
         &mut self,
         from: NodeId,
@@ -104,14 +104,14 @@ impl Network {
             return None;
         }
         counts.count(Fault::Duplication);
-        // Some copies come so late that their sender has been somebody else meanwhile.
+        // Some copies arrive so late that the sender's role or term has changed meanwhile.
         let (shortest, longest) = environment.transit;
         let latest = [longest * 20, environment.election_timeout * 12];
         let latest = link.random.pick(&latest).copied().unwrap_or(longest);
         Some(at + link.random.between(shortest, latest))
     }
 
-    /// Tells whether two nodes hear each other.
+    /// Tells whether two nodes can exchange messages.
     pub(super) fn connects(&self, node: NodeId, other: NodeId) -> bool {
         let is_whole = |link| self.links.get(&link).is_some_and(|link| link.cuts == 0);
         is_whole((node, other)) && is_whole((other, node))
@@ -138,7 +138,7 @@ impl Network {
         }
     }
 
-    /// Lets the links for which `held` is true hold back what is put on them until `until`.
+    /// Makes the links for which `held` is true hold their messages back until `until`.
     pub(super) fn hold(&mut self, until: Time, held: impl Fn(NodeId, NodeId) -> bool) {
         for ((from, to), link) in &mut self.links {
             if held(*from, *to) {
@@ -147,7 +147,7 @@ impl Network {
         }
     }
 
-    /// Mends everything for good.
+    /// Repairs all links, and ends all faults of the network.
     pub(super) fn calm(&mut self) {
         self.calm = true;
         self.links.values_mut().for_each(|link| link.cuts = 0);

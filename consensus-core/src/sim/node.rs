@@ -1,5 +1,4 @@
-//! What a host does for its process: it feeds it inputs, carries out its effects, and starts it
-//! again.
+//! How a host runs its process: it passes inputs to it, carries out its effects, and restarts it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,107 +9,120 @@ use bytes::Bytes;
 
 use super::{
     Failure, Flaw,
-    event::{Event, Said},
+    event::{Event, PeerReport},
     fault::{Fault, Faults},
-    host::{CrashPoint, Decision, Standing},
-    journal_disk::Ending,
-    protocol::{Judge, Setup, Simulated},
+    group::Group,
+    host::ProtocolOutput,
+    journal_disk::CrashKind,
+    machine::{CrashPoint, ProcessState},
+    protocol::Judge,
     trace::What,
     world::World,
 };
 use crate::{
     codec::{Decode, Encode},
+    log_protocol::{LogConfig, LogProtocol},
     members::NodeId,
     process::{Effect, Effects, Input},
     state_machine::StateMachine,
 };
 
-impl<P: Simulated, S: StateMachine> World<'_, P, S> {
-    fn setup(&self, node: NodeId) -> Setup {
+impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+    /// Returns the configuration of a node's process.
+    fn log_config(&self, node: NodeId) -> LogConfig {
         let environment = &self.script.environment;
-        let life = self.hosts.get(&node).map_or(0, |host| host.life);
-        Setup {
-            id: node,
-            group: self.group,
-            membership: self.first_membership(node),
-            seed: self.plan.seed() << 8 | node.number(),
-            reads_from: life << 32,
-            election_timeout: environment.election_timeout,
-            heartbeat: environment.heartbeat,
-            pre_vote: environment.pre_vote,
-            check_quorum: environment.checks_quorum(node.number()),
-            lease: environment.leases.are_kept_by(node.number()),
-            clock_drift: environment.leases.clock_drift(),
-            rests: environment.rests,
-            priority: environment.priority(node.number()),
-            append_bytes_max: environment.append_bytes_max,
-            append_window: environment.append_window,
-            quorums: environment.quorums,
-            catch_up_slack: environment.catch_up_slack,
-            append_window_bytes: environment.append_window_bytes,
-            snapshots: environment.snapshots,
-            #[cfg(feature = "mutants")]
-            bug: self.plan.bug(),
+        let generation = self.hosts.get(&node).map_or(0, |host| host.machine.generation);
+        let mut config = LogConfig::new(node, self.group, self.first_membership(node));
+        config.seed = self.plan.seed() << 8 | node.number();
+        config.reads_from = generation << 32;
+        config.election_timeout = environment.election_timeout;
+        config.heartbeat = environment.heartbeat;
+        config.pre_vote = environment.pre_vote;
+        config.check_quorum = environment.checks_quorum(node.number());
+        config.lease = environment.leases.are_kept_by(node.number());
+        config.clock_drift = environment.leases.clock_drift();
+        config.rests = environment.may_quiesce;
+        config.priority = environment.priority(node.number());
+        config.phase1 = environment.quorums.map(|(phase1, _)| phase1);
+        config.phase2 = environment.quorums.map(|(_, phase2)| phase2);
+        config.append_bytes_max = environment.append_bytes_max;
+        config.append_window = environment.append_window;
+        config.append_window_bytes = environment.append_window_bytes;
+        config.catch_up_slack = environment.catch_up_slack;
+        config.snapshot_entries = environment.snapshots.entries;
+        config.snapshot_bytes = environment.snapshots.bytes;
+        config.snapshot_window = environment.snapshots.window;
+        config.tail_entries = environment.snapshots.tail_entries;
+        config.tail_bytes = environment.snapshots.tail_bytes;
+        config.fed_bytes = environment.snapshots.fed_bytes;
+        #[cfg(feature = "mutants")]
+        {
+            config.bug = self.plan.bug();
         }
+        config
     }
 
     /// Starts a node's process from what its disk holds.
     pub(super) fn start(&mut self, node: NodeId) -> Result<(), Failure> {
-        let now = self.now;
-        self.install(node);
-        self.host(node).begin_life(now);
-        let setup = self.setup(node);
+        let now = self.engine.now;
+        self.prepare_release(node);
+        self.host(node).prepare_start(now);
+        let config = self.log_config(node);
         let host = self.host(node);
-        let life = host.life;
-        let mut offset = host.random.between(Duration::ZERO, Duration::from_millis(5));
-        // Without faults one node looks at the clock before all others: even two candidates at once
-        // would disturb the calm.
+        let generation = host.machine.generation;
+        let mut offset = host.machine.random.between(Duration::ZERO, Duration::from_millis(5));
+        // Without faults, the timer of one node starts before all others, so that there is only one
+        // candidate.
         let calm = self.plan.faults() == Faults::NONE && node.number() > 1;
         offset += self.script.environment.election_timeout * if calm { 3 } else { 0 };
-        self.schedule_in(offset, Event::Tick(node, life));
+        self.engine.schedule_in(offset, Event::Tick(node, generation));
         if self.host(node).adversary.is_some() {
             return Ok(());
         }
 
         let mut opened = self.host(node).journal_disk.open();
-        if opened.is_ok() && !self.greet(node)? {
+        if opened.is_ok() && !self.check_disk_identity(node)? {
             opened = self.host(node).journal_disk.open();
         }
         let durable = self.host(node).durable;
         let records = match opened {
             Ok(records) => records,
-            Err(error) => return self.lose(node, error.to_string()),
+            Err(error) => return self.mark_lost(node, error.to_string()),
         };
         let upto = records.last().map(|(token, _)| *token).unwrap_or_default();
-        // Its peers have heard of more of its journal, and refuse it as they refuse an older disk.
+        // Its peers know of a longer journal, and refuse the node as they refuse one with an older
+        // disk.
         if upto < durable && self.host(node).is_overwritten {
-            return self.lose(node, format!("its journal ends at {} without a trace", upto.0));
+            let why = format!("its journal ends at record {}, and a later one is lost", upto.0);
+            return self.mark_lost(node, why);
         }
         if upto < durable {
             let what = format!(
-                "{node} was told that record {} is durable, and its journal ends at {}",
+                "record {} of {node} was durable, but its journal now ends at {}",
                 durable.0, upto.0
             );
-            return Err(self.broken(Flaw::Durability, what));
+            return Err(self.engine.failure(Flaw::Durability, what));
         }
         let decoded: Result<Vec<_>, _> = records
             .into_iter()
             .map(|(token, bytes)| P::Record::decode_all(bytes).map(|record| (token, record)))
             .collect();
         let decoded = decoded.map_err(|error| {
-            self.broken(Flaw::Durability, format!("{node} cannot read its records: {error}"))
+            let what = format!("{node} cannot read its records: {error}");
+            self.engine.failure(Flaw::Durability, what)
         })?;
-        let local = self.host(node).clock.now(now);
-        let process = P::recover(P::config(&setup), local, decoded);
+        let local = self.host(node).machine.clock.now(now);
+        let config = P::configure(&config).expect("the simulator draws valid settings");
+        let process = P::recover(config, local, decoded);
         let process = process.map_err(|error| {
-            self.broken(Flaw::Durability, format!("{node} does not start: {error}"))
+            self.engine.failure(Flaw::Durability, format!("{node} cannot start: {error}"))
         })?;
-        if self.host(node).is_judged() {
+        if self.host(node).is_checked() {
             let verdict = self.judge.recovered(&process);
-            self.judged(verdict)?;
+            self.check_verdict(verdict)?;
         }
         let status = process.status();
-        self.note(Some(node), [2, status.term, status.last.0], || What::Up {
+        self.engine.note(Some(node), [2, status.term, status.last.0], || What::Up {
             text: format!("term {}, log up to {}", status.term, status.last),
         });
         let host = self.host(node);
@@ -119,32 +131,35 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         self.note_role(node);
         self.find_snapshots(node)?;
         self.announce(node);
-        // Answers to what an earlier life asked come now.
-        self.release_stragglers(node);
+        // Answers to requests of an earlier run of the process arrive now.
+        self.deliver_late_copies(node);
         Ok(())
     }
 
-    /// Takes note that a node cannot start any more; nobody may count on it.
-    fn lose(&mut self, node: NodeId, why: String) -> Result<(), Failure> {
+    /// Records that a node cannot start any more. This is a failure if no fault has damaged its
+    /// disk, or if a majority is lost.
+    fn mark_lost(&mut self, node: NodeId, why: String) -> Result<(), Failure> {
         let host = self.host(node);
-        host.standing = Standing::Lost(why.clone());
-        let is_harmed = host.is_harmed;
-        self.note(Some(node), [3, 0, 0], || What::Down { text: format!("for good: {why}") });
-        if !is_harmed {
-            let what = format!("{node} cannot start, and nothing was done to its disk: {why}");
-            return Err(self.broken(Flaw::Durability, what));
+        host.machine.state = ProcessState::Lost(why.clone());
+        let is_disk_damaged = host.is_disk_damaged;
+        self.engine.note(Some(node), [3, 0, 0], || What::Down {
+            text: format!("it cannot start again: {why}"),
+        });
+        if !is_disk_damaged {
+            let what = format!("{node} cannot start, but no fault has damaged its disk: {why}");
+            return Err(self.engine.failure(Flaw::Durability, what));
         }
-        if !self.keeps_a_majority(None, self.judge.membership()) {
-            let what = format!("{node} is the last of a majority that is lost: {why}");
-            return Err(self.broken(Flaw::Durability, what));
+        if !self.keeps_majority(None, self.judge.membership()) {
+            let what = format!("{node} cannot start, and no majority of voters is left: {why}");
+            return Err(self.engine.failure(Flaw::Durability, what));
         }
         Ok(())
     }
 
     fn note_role(&mut self, node: NodeId) {
         let host = self.host(node);
-        let Some(status) = host.process.as_ref().map(Simulated::status) else { return };
-        self.note_point(node, &status);
+        let Some(status) = host.process.as_ref().map(LogProtocol::status) else { return };
+        self.note_witness_truncation(node, &status);
         let host = self.host(node);
         let role = (status.role, status.term);
         if host.role == role {
@@ -152,73 +167,76 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         }
         host.role = role;
         if status.leader == Some(node) {
-            self.host(node).review_clocks();
-            self.release_stragglers(node);
+            self.host(node).update_peer_clocks();
+            self.deliver_late_copies(node);
         }
-        self.terms.insert(status.term);
+        self.engine.terms.insert(status.term);
         let digest = twox_hash::XxHash3_64::oneshot(status.role.as_bytes());
-        self.note(Some(node), [4, status.term, digest], || What::Role {
+        self.engine.note(Some(node), [4, status.term, digest], || What::Role {
             role: status.role.to_owned(),
             term: status.term,
         });
     }
 
-    /// Feeds an input to a node's process and carries out what it asks for.
+    /// Passes an input to a node's process, and carries out the effects.
     pub(super) fn step(&mut self, node: NodeId, input: Input<P>) -> Result<(), Failure> {
-        let now = self.now;
+        let now = self.engine.now;
         let mut out = Effects::default();
         let host = self.host(node);
-        let (local, is_judged, armed) = (host.clock.now(now), host.is_judged(), host.armed);
+        let (local, is_checked, planned_crash) =
+            (host.machine.clock.now(now), host.is_checked(), host.machine.planned_crash);
         let Some(process) = host.process.as_mut() else { return Ok(()) };
         process.step(local, input, &mut out);
-        if is_judged {
+        if is_checked {
             let process = self.hosts.get(&node).and_then(|host| host.process.as_ref());
             let verdict = match process {
                 Some(process) => self.judge.stepped(process, out.as_slice()),
                 None => Ok(()),
             };
-            self.judged(verdict)?;
-            self.judge_lease(node)?;
+            self.check_verdict(verdict)?;
+            self.check_lease(node)?;
         }
         self.note_role(node);
-        self.note_rest(node);
+        self.note_quiescence(node);
         if out.is_empty() {
             return Ok(());
         }
 
-        let armed = armed.or_else(|| self.crash_leader_on_write(node, out.as_slice()));
-        let armed = armed.or_else(|| self.quarrel(node, out.as_slice().len()));
-        if armed == Some(CrashPoint::Before) {
-            self.counts.count(Fault::CrashBefore);
-            return self.crash(node, Ending::Power);
+        let planned_crash =
+            planned_crash.or_else(|| self.crash_leader_on_write(node, out.as_slice()));
+        let planned_crash =
+            planned_crash.or_else(|| self.split_on_reconfigure(node, out.as_slice().len()));
+        if planned_crash == Some(CrashPoint::Before) {
+            self.engine.counts.count(Fault::CrashBefore);
+            return self.crash(node, CrashKind::Power);
         }
-        let last = match armed {
+        let last = match planned_crash {
             Some(CrashPoint::Between(effects)) if effects < out.as_slice().len() as u64 => effects,
             Some(_) | None => u64::MAX,
         };
         for (place, effect) in out.drain().enumerate() {
             if place as u64 >= last {
-                self.counts.count(Fault::CrashBetween);
-                return self.crash(node, Ending::Power);
+                self.engine.counts.count(Fault::CrashBetween);
+                return self.crash(node, CrashKind::Power);
             }
             self.carry_out(node, effect)?;
         }
         Ok(())
     }
 
-    /// A leader that writes may end right then, in some runs: what it wrote reached some and not
-    /// others.
+    /// In some runs, a leader may crash while it writes. Then its entries have reached some nodes
+    /// and not others.
     fn crash_leader_on_write(&mut self, node: NodeId, effects: &[Effect<P>]) -> Option<CrashPoint> {
-        let odds = self.script.environment.feud;
+        let odds = self.script.environment.leader_crash_odds;
         let writes = effects.iter().any(|effect| matches!(effect, Effect::Persist { .. }));
-        if odds == 0 || self.mended || !writes || !self.host(node).leads() {
+        if odds == 0 || self.engine.mended || !writes || !self.host(node).leads() {
             return None;
         }
         let host = self.host(node);
-        if !host.is_judged() || !host.random.happens(odds) {
+        if !host.is_checked() || !host.machine.random.happens(odds) {
             return None;
         }
-        Some(CrashPoint::Between(host.random.below(effects.len() as u64)))
+        Some(CrashPoint::Between(host.machine.random.below(effects.len() as u64)))
     }
 
     fn carry_out(&mut self, node: NodeId, effect: Effect<P>) -> Result<(), Failure> {
@@ -226,7 +244,7 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
             Effect::Persist { token, record } => {
                 let bytes = record.encoded();
                 let digest = twox_hash::XxHash3_64::oneshot(&bytes);
-                self.note(Some(node), [5, token.0, digest], || What::Persist {
+                self.engine.note(Some(node), [5, token.0, digest], || What::Persist {
                     token: token.0,
                     text: P::describe_record(&record),
                 });
@@ -237,20 +255,22 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
                 let host = self.host(node);
                 match after.filter(|token| *token > host.durable) {
                     Some(token) => host.held.push_back((token, to.node, message)),
-                    None => self.put(node, to.node, &message)?,
+                    None => self.send_message(node, to.node, &message)?,
                 }
             }
             Effect::Apply(decided) => {
                 for decided in decided {
-                    self.decide(node, Decision::Apply(decided));
+                    self.queue_output(node, ProtocolOutput::Apply(decided));
                 }
             }
             Effect::ReadReady { ticket, at } => {
-                self.decide(node, Decision::ReadReady(ticket, at));
+                self.queue_output(node, ProtocolOutput::ReadReady(ticket, at));
             }
-            Effect::Answer { ticket, error } => self.decide(node, Decision::Answer(ticket, error)),
-            Effect::Done { ticket } => self.decide(node, Decision::Done(ticket)),
-            Effect::Route { leader } => self.decide(node, Decision::Route(leader)),
+            Effect::Answer { ticket, error } => {
+                self.queue_output(node, ProtocolOutput::Answer(ticket, error))
+            }
+            Effect::Done { ticket } => self.queue_output(node, ProtocolOutput::Done(ticket)),
+            Effect::Route { leader } => self.queue_output(node, ProtocolOutput::Route(leader)),
             Effect::Snapshot(order) => self.order(node, order),
             Effect::Compact { before } => {
                 let released = self.host(node).journal_disk.release(before);
@@ -262,42 +282,45 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         Ok(())
     }
 
-    pub(super) fn decide(&mut self, node: NodeId, decision: Decision) {
+    pub(super) fn queue_output(&mut self, node: NodeId, output: ProtocolOutput) {
         let (shortest, longest) = self.script.environment.apply;
         let host = self.host(node);
-        host.inbox.push_back(decision);
-        if host.applying {
+        host.inbox.push_back(output);
+        if host.is_applying {
             return;
         }
-        host.applying = true;
-        let (life, pause) = (host.life, host.random.between(shortest, longest));
-        self.schedule_in(pause, Event::Apply(node, life));
+        host.is_applying = true;
+        let (generation, pause) =
+            (host.machine.generation, host.machine.random.between(shortest, longest));
+        self.engine.schedule_in(pause, Event::Apply(node, generation));
     }
 
     // Inputs.
 
-    pub(super) fn on_tick(&mut self, node: NodeId, life: u64) -> Result<(), Failure> {
+    pub(super) fn on_tick(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
         let period = (self.script.environment.heartbeat / 4).max(Duration::from_millis(5));
-        let now = self.now;
+        let now = self.engine.now;
         let host = self.host(node);
-        if !host.lives(life) {
+        if !host.machine.is_running(generation) {
             return Ok(());
         }
-        let local = host.clock.now(now);
-        self.schedule_in(period, Event::Tick(node, life));
-        self.look_around(node)?;
+        let local = host.machine.clock.now(now);
+        self.engine.schedule_in(period, Event::Tick(node, generation));
+        self.update_presence(node)?;
         if let Some(adversary) = &mut self.host(node).adversary {
             let mut out = Vec::new();
             adversary.tick(local, &mut out);
-            return out.into_iter().try_for_each(|(to, message)| self.put(node, to, &message));
+            return out
+                .into_iter()
+                .try_for_each(|(to, message)| self.send_message(node, to, &message));
         }
-        let before = self.host(node).handing_over();
+        let before = self.host(node).transfer_target();
         self.step(node, Input::Tick)?;
-        self.count_unasked(node, before);
-        self.tell_backlog(node)?;
-        self.host(node).review_clocks();
+        self.count_own_transfer(node, before);
+        self.report_backlog(node)?;
+        self.host(node).update_peer_clocks();
         self.review_releases(node)?;
-        self.pump(node);
+        self.run_client(node);
         Ok(())
     }
 
@@ -305,84 +328,96 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         &mut self,
         from: NodeId,
         to: NodeId,
-        (number, said): (u64, Said),
+        (number, report): (u64, PeerReport),
         bytes: Bytes,
     ) -> Result<(), Failure> {
-        let now = self.now;
-        if !self.host(to).is_up() {
+        let now = self.engine.now;
+        if !self.host(to).machine.is_up() {
             return Ok(());
         }
-        self.host(to).hear_clocks(from, said.clocks, now);
-        self.host(to).hear_journal(from, said.journal);
-        self.note(Some(to), [6, from.number(), number], || What::Receive {
+        self.host(to).record_peer_clock(from, report.clocks, now);
+        self.host(to).record_peer_journal(from, report.journal);
+        self.engine.note(Some(to), [6, from.number(), number], || What::Receive {
             from: from.number(),
             message: number,
         });
         let message = P::Message::decode_all(bytes).map_err(|error| {
-            self.broken(Flaw::Invariant, format!("{to} cannot read what {from} sent: {error}"))
+            self.engine
+                .failure(Flaw::Invariant, format!("{to} cannot read a message of {from}: {error}"))
         })?;
-        let local = self.hosts.get(&to).map(|host| host.clock.now(self.now)).unwrap_or_default();
+        let local = self
+            .hosts
+            .get(&to)
+            .map(|host| host.machine.clock.now(self.engine.now))
+            .unwrap_or_default();
         if let Some(adversary) = &mut self.host(to).adversary {
             let mut out = Vec::new();
             adversary.receive(local, from, message, &mut out);
-            return out.into_iter().try_for_each(|(peer, said)| self.put(to, peer, &said));
+            return out
+                .into_iter()
+                .try_for_each(|(peer, reply)| self.send_message(to, peer, &reply));
         }
-        self.hear(to, from, None)?;
+        self.note_contact(to, from, None)?;
         self.step(to, Input::Receive { from, message })
     }
 
     // Ends and beginnings.
 
-    /// Ends a process; it starts again after a while.
-    pub(super) fn crash(&mut self, node: NodeId, ending: Ending) -> Result<(), Failure> {
+    /// Ends a process, and schedules its restart.
+    pub(super) fn crash(&mut self, node: NodeId, kind: CrashKind) -> Result<(), Failure> {
         let timeout = self.script.environment.election_timeout;
         let host = self.host(node);
-        if !host.is_up() {
+        if !host.machine.is_up() {
             return Ok(());
         }
-        let calls = host.end_life();
-        let (life, happened) = (host.life, host.journal_disk.stop(ending));
-        if let Some(disks) = host.disks.as_mut().filter(|_| ending == Ending::Power) {
-            disks.lose_power();
+        let calls = host.clear_process();
+        let (generation, happened) = (host.machine.generation, host.journal_disk.stop(kind));
+        if let Some(disks) = host.peer_disks.as_mut().filter(|_| kind == CrashKind::Power) {
+            disks.clear_memory();
         }
-        let ended = self.judge_lease(node);
+        let ended = self.check_lease(node);
         let host = self.host(node);
-        host.snapshot_disk.stop(ending == Ending::Power);
-        // As often at once as after long.
+        host.snapshot_disk.stop(kind == CrashKind::Power);
+        // Short pauses are as frequent as long ones.
         let longest = [timeout / 100, timeout / 4, timeout * 2, timeout * 10];
-        let longest = host.random.pick(&longest).copied().unwrap_or(timeout);
-        let pause = host.random.between(Duration::from_micros(10), longest);
-        happened.iter().for_each(|fault| self.counts.count(fault));
-        self.note(Some(node), [9, life, 0], || What::Down { text: format!("{ending:?} ends") });
-        self.schedule_in(pause, Event::Restart(node, life));
+        let longest = host.machine.random.pick(&longest).copied().unwrap_or(timeout);
+        let pause = host.machine.random.between(Duration::from_micros(10), longest);
+        happened.iter().for_each(|fault| self.engine.counts.count(fault));
+        let text = match kind {
+            CrashKind::Process => "its process ends",
+            CrashKind::Power => "its machine loses power",
+        };
+        self.engine.note(Some(node), [9, generation, 0], || What::Down { text: text.to_owned() });
+        self.engine.schedule_in(pause, Event::Restart(node, generation));
         calls.into_iter().for_each(|operation| self.interrupt(operation));
         ended
     }
 
-    pub(super) fn on_restart(&mut self, node: NodeId, life: u64) -> Result<(), Failure> {
+    pub(super) fn on_restart(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
         let host = self.host(node);
-        if host.life != life || host.standing != Standing::Down {
+        if host.machine.generation != generation || host.machine.state != ProcessState::Down {
             return Ok(());
         }
         self.start(node)
     }
 
-    pub(super) fn on_resume(&mut self, node: NodeId, life: u64) {
+    pub(super) fn on_resume(&mut self, node: NodeId, generation: u64) {
         let host = self.host(node);
-        if host.life != life {
+        if host.machine.generation != generation {
             return;
         }
-        // It reads its connections in any order, each from its oldest message on.
+        // The process reads its connections in any order, and the messages of each connection in
+        // order.
         let mut sources: BTreeMap<Option<NodeId>, VecDeque<Event>> = BTreeMap::new();
-        for event in host.parked.take().into_iter().flatten() {
+        for event in host.machine.paused_events.take().into_iter().flatten() {
             sources.entry(event.source()).or_default().push_back(event);
         }
         while !sources.is_empty() {
             let names: Vec<Option<NodeId>> = sources.keys().copied().collect();
-            let Some(name) = self.host(node).random.pick(&names).copied() else { return };
+            let Some(name) = self.host(node).machine.random.pick(&names).copied() else { return };
             let Some(waiting) = sources.get_mut(&name) else { return };
             match waiting.pop_front() {
-                Some(event) => self.schedule_in(Duration::ZERO, event),
+                Some(event) => self.engine.schedule_in(Duration::ZERO, event),
                 None => {
                     sources.remove(&name);
                 }

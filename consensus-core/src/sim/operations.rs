@@ -1,4 +1,4 @@
-//! What callers asked for and were told.
+//! The operations of callers, and how they ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,17 +14,17 @@ use crate::{
     time::Time,
 };
 
-/// The identity under which a command applies once.
+/// The identity of a command. Commands with the same identity are applied once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Identity {
     /// A request of a session.
     Request(SessionId, RequestId),
-    /// A command under a key.
+    /// A command with an idempotency key.
     Key(Bytes),
 }
 
 impl Identity {
-    /// Returns the identity of what stands in an envelope, if it has one.
+    /// Returns the identity of the command in an envelope, if it has one.
     pub(super) fn of(body: &replica::Body) -> Option<Self> {
         match body {
             replica::Body::Open => None,
@@ -43,39 +43,39 @@ pub enum Ended {
     Ok(Bytes),
     /// It was applied and has no reply.
     Applied(Rejection),
-    /// It is a query that has no answer.
+    /// It is a query that the state machine could not answer.
     Unanswered(Rejection),
     /// It was not applied and will not be.
     NotApplied(String),
-    /// Nobody knows.
+    /// Its outcome is unknown.
     Unknown(String),
 }
 
 /// An operation of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// Who asked; a process asks for one thing at a time.
+    /// The calling process. A process has one operation at a time.
     pub process: u64,
-    /// What for.
+    /// The command or query.
     pub body: Body,
-    /// When, in the order of all that callers see.
+    /// When it began, in the order of all events that callers see.
     pub invoked: Moment,
-    /// When, in virtual time.
+    /// When it began, in virtual time.
     pub invoked_at: Time,
     /// When and how it ended; `None` while it has not.
     pub returned: Option<(Moment, Time, Ended)>,
     pub(super) key: Option<Bytes>,
     pub(super) deadline: Time,
-    /// Somebody who was asked may have it in a log.
-    pub(super) is_doubtful: bool,
+    /// Whether an earlier attempt may have put the command into a log.
+    pub(super) may_be_in_log: bool,
     pub(super) identities: Vec<Identity>,
-    /// The last index that the state had seen which answered a query.
+    /// The last index in the state that answered the query.
     pub(super) seen: Option<Index>,
-    /// What a query is promised.
+    /// The read level, if it is a query.
     pub level: ReadLevel,
-    /// Clocks are less alike than is declared: what rests on a lease may be old.
+    /// Whether clocks differ by more than is declared. Then a read under a lease may be stale.
     pub clocks_betray: bool,
-    /// The command whose token a query comes after.
+    /// The command whose token the query uses.
     pub(super) after: Option<usize>,
 }
 
@@ -86,22 +86,22 @@ impl Asked {
     }
 }
 
-/// All operations of a run, in the order in which they were asked for.
+/// All operations of a run, in the order in which they began.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Operations {
     list: Vec<Asked>,
     moment: u64,
-    /// Processes that ask for nothing now, and how many there are.
+    /// The processes without an open operation, and the number of all processes.
     idle: BTreeSet<u64>,
     processes: u64,
     open: usize,
-    /// Operations that show whether a node serves, and have not shown it yet.
+    /// Operations that show whether a node serves, and have not succeeded yet.
     probes: Vec<(NodeId, usize)>,
-    /// The nodes of those that are to be tried again.
+    /// The nodes for which such an operation failed and will be tried again.
     retried: Vec<NodeId>,
-    /// The operation that travels under an identity.
+    /// The operation that was sent under each identity.
     by_identity: BTreeMap<Identity, usize>,
-    /// Commands that were answered, with the index that a token of each names.
+    /// Commands that were answered, each with the index in its token.
     tokens: Vec<(usize, Index)>,
 }
 
@@ -111,7 +111,7 @@ impl Operations {
         Moment(self.moment)
     }
 
-    /// Notes that somebody asks; returns the operation.
+    /// Records a new operation, and returns its number.
     pub(super) fn begin(
         &mut self,
         now: Time,
@@ -133,7 +133,7 @@ impl Operations {
             returned: None,
             key,
             deadline,
-            is_doubtful: false,
+            may_be_in_log: false,
             identities: Vec::new(),
             seen: None,
             level: ReadLevel::Linearizable,
@@ -143,12 +143,12 @@ impl Operations {
         self.list.len() - 1
     }
 
-    /// Notes how an operation ended; nothing if it had ended before.
+    /// Records how an operation ended, unless it had ended before.
     pub(super) fn end(&mut self, operation: usize, now: Time, ended: Ended) {
         let moment = self.next_moment();
         let Some(asked) = self.list.get_mut(operation) else { return };
         if asked.returned.is_none() {
-            // Of one whose end is unknown the process is busy for ever.
+            // A process whose operation has an unknown outcome begins no other.
             if !matches!(ended, Ended::Unknown(_)) {
                 self.idle.insert(asked.process);
             }
@@ -157,7 +157,7 @@ impl Operations {
         }
     }
 
-    /// Notes the identity under which an operation travels.
+    /// Records an identity under which an operation was sent.
     pub(super) fn identify(&mut self, operation: usize, identity: Identity) {
         let Some(asked) = self.list.get_mut(operation) else { return };
         if !asked.identities.contains(&identity) {
@@ -166,41 +166,46 @@ impl Operations {
         }
     }
 
-    /// Returns the operation that travels under an identity.
+    /// Returns the operation that was sent under an identity.
     pub(super) fn identified(&self, identity: &Identity) -> Option<usize> {
         self.by_identity.get(identity).copied()
     }
 
-    /// Notes that a command may be in a log, whatever others say who are asked for it again.
-    pub(super) fn doubt(&mut self, operation: usize) {
+    /// Records that a command may be in a log, whatever a later attempt is answered.
+    pub(super) fn set_may_be_in_log(&mut self, operation: usize) {
         if let Some(asked) = self.list.get_mut(operation) {
-            asked.is_doubtful = true;
+            asked.may_be_in_log = true;
         }
     }
 
-    /// Notes the last index that the state had seen which answered a query.
-    pub(super) fn saw(&mut self, operation: usize, seen: Option<Index>) {
+    /// Records the last index in the state that answered a query.
+    pub(super) fn record_seen(&mut self, operation: usize, seen: Option<Index>) {
         if let Some(asked) = self.list.get_mut(operation) {
             asked.seen = seen;
         }
     }
 
-    /// Notes what a query is promised, and the command that it comes after.
-    pub(super) fn promise(&mut self, operation: usize, level: ReadLevel, after: Option<usize>) {
+    /// Records the read level of a query, and the command whose token it uses.
+    pub(super) fn set_read_level(
+        &mut self,
+        operation: usize,
+        level: ReadLevel,
+        after: Option<usize>,
+    ) {
         if let Some(asked) = self.list.get_mut(operation) {
             (asked.level, asked.after) = (level, after);
         }
     }
 
-    /// Notes that what an operation reads from a lease may be old.
-    pub(super) fn mistrust(&mut self, operation: usize) {
+    /// Records that an operation may read a stale state under a lease.
+    pub(super) fn allow_stale_lease_read(&mut self, operation: usize) {
         if let Some(asked) = self.list.get_mut(operation) {
             asked.clocks_betray = true;
         }
     }
 
-    /// Notes the index that the token of a command names.
-    pub(super) fn stands_at(&mut self, operation: usize, index: Option<Index>) {
+    /// Records the index in the token of a command.
+    pub(super) fn record_token(&mut self, operation: usize, index: Option<Index>) {
         let is_command = |asked: &Asked| matches!(asked.body, Body::Command(_));
         if let (Some(index), true) = (index, self.list.get(operation).is_some_and(is_command)) {
             self.tokens.push((operation, index));
@@ -214,7 +219,7 @@ impl Operations {
         self.tokens.iter().rev().nth(back).copied()
     }
 
-    /// Returns when each operation began and ended, in order.
+    /// Returns when operations began and ended, in order.
     pub(super) fn moments(&self) -> Vec<(Time, Moment)> {
         let began = self.list.iter().map(|asked| (asked.invoked_at, asked.invoked));
         let ended = self
@@ -242,31 +247,32 @@ impl Operations {
         self.open == 0
     }
 
-    /// Notes that an operation shows, once all is mended, whether a node serves.
+    /// Records an operation that shows whether a node serves after all faults are repaired.
     pub(super) fn add_probe(&mut self, node: NodeId, operation: usize) {
         self.probes.push((node, operation));
     }
 
-    /// Takes an operation from the probes; returns the node that it was to try.
+    /// Removes an operation from the probes. Returns the node that it was sent to.
     pub(super) fn take_probe(&mut self, operation: usize) -> Option<NodeId> {
         let place = self.probes.iter().position(|(_, probe)| *probe == operation)?;
         Some(self.probes.swap_remove(place).0)
     }
 
-    /// Notes that a node was not served and will ask again; and that it does.
-    pub(super) fn will_retry(&mut self, node: NodeId) {
+    /// Records that a probe of a node failed and will be sent again. `remove_probe_retry` records
+    /// that it was.
+    pub(super) fn add_probe_retry(&mut self, node: NodeId) {
         self.retried.push(node);
     }
 
-    pub(super) fn retries(&mut self, node: NodeId) {
+    pub(super) fn remove_probe_retry(&mut self, node: NodeId) {
         let place = self.retried.iter().position(|other| *other == node);
         place.map(|place| self.retried.swap_remove(place));
     }
 
-    /// Tells whether every node that serves has been served.
-    pub(super) fn probes_are_answered(&self, serves: impl Fn(NodeId) -> bool) -> bool {
+    /// Tells whether all probes of the nodes for which `must_serve` is true were answered.
+    pub(super) fn probes_are_answered(&self, must_serve: impl Fn(NodeId) -> bool) -> bool {
         let mut waiting = self.probes.iter().map(|(node, _)| node).chain(&self.retried);
-        !waiting.any(|node| serves(*node))
+        !waiting.any(|node| must_serve(*node))
     }
 }
 
@@ -276,10 +282,11 @@ pub(super) fn rejection(error: &CallError) -> Rejection {
         CallError::Rejected(rejection) | CallError::Unanswered(rejection) => *rejection,
         CallError::Deadline { .. }
         | CallError::Busy { .. }
+        | CallError::Locked
         | CallError::StorageFull
         | CallError::SessionExpired
         | CallError::TooStale { .. }
         | CallError::Behind { .. }
-        | CallError::Refused(_) => unreachable!("only a decided call is applied and silent"),
+        | CallError::Refused(_) => unreachable!("only an applied call has no reply"),
     }
 }

@@ -1,5 +1,5 @@
-//! Whether the places that operations have in the log fit what their callers saw of time, each
-//! query at its level.
+//! Checks that the order of operations in the log agrees with real time. Each query is held to its
+//! read level.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{
     Flaw,
     history::Moment,
-    log_checker::{Contradiction, Executed, Judged, place_of},
+    log_checker::{CheckResult, Contradiction, Executed, find_execution},
     operations::{Asked, Ended, Identity, Operations},
     workload::Body,
 };
@@ -16,14 +16,14 @@ use crate::{read::ReadLevel, time::Time};
 
 /// An operation's place in the log, the operation, when it began, and when it ended if that is
 /// known.
-type Stand = (u64, usize, Moment, Option<Moment>);
+type LogPosition = (u64, usize, Moment, Option<Moment>);
 
-/// Who ended before another began does not stand behind it.
-pub(super) fn real_time(
+/// Checks that no operation that ended before another began comes after it in the log.
+pub(super) fn check_real_time(
     operations: &Operations,
     executed: &BTreeMap<Identity, Executed>,
-) -> Judged<()> {
-    let mut stands: Vec<Stand> = Vec::new();
+) -> CheckResult<()> {
+    let mut positions: Vec<LogPosition> = Vec::new();
     let mut first: BTreeMap<(&Bytes, &Bytes), Moment> = BTreeMap::new();
     let moments = operations.moments();
     for (operation, asked) in operations.all().iter().enumerate() {
@@ -31,32 +31,32 @@ pub(super) fn real_time(
             Ended::Ok(_) | Ended::Applied(_) | Ended::Unanswered(_) => Some(*moment),
             Ended::NotApplied(_) | Ended::Unknown(_) => None,
         });
-        // Who repeats a command under its key asks for what began with the first who did.
-        let mut began = bound(asked, &moments);
+        // A command that is repeated under its idempotency key counts from its first call.
+        let mut began = earliest_state(asked, &moments);
         if let (Some(key), Body::Command(command)) = (&asked.key, &asked.body) {
             began = *first.entry((key, command)).or_insert(began);
         }
         let place = match &asked.body {
             Body::Command(_) => {
-                place_of(operation, asked, executed)?.map(|executed| executed.index.0 * 2)
+                find_execution(operation, asked, executed)?.map(|executed| executed.index.0 * 2)
             }
-            // Behind what it saw, before what it did not see.
+            // A query comes after the last entry that it saw, and before the next one.
             Body::Query(_) => ended.and(asked.seen).map(|seen| seen.0 * 2 + 1),
         };
         if let Some(place) = place {
-            stands.push((place, operation, began, ended));
+            positions.push((place, operation, began, ended));
         }
     }
-    stands.sort_unstable();
+    positions.sort_unstable();
 
-    // The last to begin of all that stand before.
+    // The operation that began last, of all at earlier places.
     let mut latest: Option<(Moment, usize)> = None;
-    for equal in stands.chunk_by(|left, right| left.0 == right.0) {
+    for equal in positions.chunk_by(|left, right| left.0 == right.0) {
         for (_, operation, _, ended) in equal {
             if let (Some(ended), Some((began, other))) = (ended, latest)
                 && *ended < began
             {
-                let what = disorder(operations, *operation, other, equal);
+                let what = describe_disorder(operations, *operation, other, equal);
                 let involved = [*operation, other];
                 return Err(Contradiction::new(Flaw::Linearizability, what, &involved));
             }
@@ -67,22 +67,24 @@ pub(super) fn real_time(
     Ok(())
 }
 
-/// Says how an operation that ended before `other` began stands behind it in the log.
-fn disorder(operations: &Operations, operation: usize, other: usize, at: &[Stand]) -> String {
+/// Describes an operation that ended before `other` began and comes after it in the log.
+fn describe_disorder(
+    operations: &Operations,
+    operation: usize,
+    other: usize,
+    at: &[LogPosition],
+) -> String {
     let body = |operation| operations.get(operation).map(|asked| &asked.body);
     let index = at.first().map_or(0, |(place, ..)| place / 2);
-    let when = match operations.get(other).map(|asked| asked.level) {
-        Some(ReadLevel::Stale { max_lag }) => {
-            format!("may see a state {max_lag:?} old and began later")
-        }
+    let lag = match operations.get(other).map(|asked| asked.level) {
+        Some(ReadLevel::Stale { max_lag }) => format!(" more than {max_lag:?}"),
         Some(ReadLevel::Linearizable | ReadLevel::Lease | ReadLevel::After { .. }) | None => {
-            "began".to_owned()
+            String::new()
         }
     };
     match (body(operation), body(other)) {
         (Some(Body::Command(_)), Some(Body::Query(_))) => format!(
-            "a query {when} after the command at {index} was acknowledged, and saw the log only up \
-             to what lies before it"
+            "a query began{lag} after the command at {index} was acknowledged, but does not see it"
         ),
         (Some(Body::Command(_) | Body::Query(_)) | None, _) => {
             "an operation that ended before another began takes effect after it".to_owned()
@@ -90,11 +92,11 @@ fn disorder(operations: &Operations, operation: usize, other: usize, at: &[Stand
     }
 }
 
-/// Returns the moment before which whatever had ended must be seen by a query.
-fn bound(asked: &Asked, moments: &[(Time, Moment)]) -> Moment {
+/// Returns a moment for a query: the query must see every operation that ended before it.
+fn earliest_state(asked: &Asked, moments: &[(Time, Moment)]) -> Moment {
     match asked.level {
         ReadLevel::Linearizable => asked.invoked,
-        // While clocks are as unlike as declared, a lease is as good.
+        // While clocks differ by no more than is declared, reads under a lease are linearizable.
         ReadLevel::Lease if !asked.clocks_betray => asked.invoked,
         ReadLevel::Lease => Moment(0),
         ReadLevel::Stale { max_lag } => {
@@ -102,22 +104,22 @@ fn bound(asked: &Asked, moments: &[(Time, Moment)]) -> Moment {
             let at = moments.partition_point(|(time, _)| *time < since);
             moments.get(at).map_or(asked.invoked, |(_, moment)| *moment)
         }
-        // It sees what the command did whose token it has, whenever that was.
+        // Such a query must see the command that its token belongs to. `check_tokens` checks that.
         ReadLevel::After { .. } => Moment(0),
     }
 }
 
-/// Returns how much true time may pass while a simulated node's clock counts `local`: it runs
-/// slower by a twentieth at most.
+/// Returns how much true time may pass while a simulated node's clock counts `local`. The clock is
+/// slow by a twentieth at most.
 pub fn in_true_time(local: Duration) -> Duration {
     local + local / 19 + Duration::from_micros(1)
 }
 
-/// A query after a token sees the command that the token came with.
-pub(super) fn tokens(
+/// Checks that each query with a token saw the command that the token belongs to.
+pub(super) fn check_tokens(
     operations: &Operations,
     executed: &BTreeMap<Identity, Executed>,
-) -> Judged<()> {
+) -> CheckResult<()> {
     for (operation, asked) in operations.all().iter().enumerate() {
         let (Some(Ended::Ok(_) | Ended::Unanswered(_)), Some(seen), Some(after)) =
             (asked.ended(), asked.seen, asked.after)
@@ -125,10 +127,10 @@ pub(super) fn tokens(
             continue;
         };
         let Some(command) = operations.get(after) else { continue };
-        let Some(place) = place_of(after, command, executed)? else { continue };
+        let Some(place) = find_execution(after, command, executed)? else { continue };
         if seen < place.index {
             let what = format!(
-                "a query after the token of the command at {} saw the log only up to {seen}",
+                "a query with the token of the command at {} saw the log only up to {seen}",
                 place.index
             );
             return Err(Contradiction::new(Flaw::Session, what, &[operation, after]));

@@ -1,4 +1,4 @@
-//! Histories that fall into parts, which are checked one by one.
+//! Checks histories part by part, for example key by key.
 //!
 //! A history over independent objects is linearizable exactly if the part of each object is
 //! (Herlihy and Wing 1990, "Linearizability: A Correctness Condition for Concurrent Objects", 4.1),
@@ -16,8 +16,8 @@ use super::{
 };
 use crate::state_machine::{Key, StateMachine};
 
-/// Sorts the operations of a history, by place, under their keys; under none if one of them has no
-/// key, since it depends on all.
+/// Groups the operations of a history by key, as places in the history. If an operation has no key,
+/// it depends on all keys, so all operations are in one group without a key.
 pub fn by_key<C, R, K: Ord>(
     history: &[Operation<C, R>],
     key: impl Fn(&C) -> Option<K>,
@@ -32,7 +32,8 @@ pub fn by_key<C, R, K: Ord>(
     parts
 }
 
-/// Checks each part of `history` against `model`, giving one up after `steps_max` applications.
+/// Checks each part of `history` against `model`. Gives up on a part after `steps_max` applications
+/// of the model.
 ///
 /// Two calls with different keys must commute, and neither may read what the other writes. A window
 /// names places in the whole history. Memory is bounded by the largest part.
@@ -54,11 +55,12 @@ pub fn check<M: Model, K: Ord>(
     all
 }
 
-/// Checks `history` against the state machine that it is of, key by key where the machine names the
-/// keys of all calls ([`StateMachine::command_key`]), giving one up after `steps_max` applications.
+/// Checks `history` against its state machine, key by key if the machine names the keys of all
+/// calls ([`StateMachine::command_key`]). Gives up on a part after `steps_max` applications.
 ///
-/// What a command draws from its `Cx` depends on the log, which a history does not show: commands
-/// that do are beyond this check. A call that does not decode has no order.
+/// The values that a command takes from its `Cx` depend on the log, which a history does not
+/// contain. So histories with such commands cannot be checked. A call that does not decode has no
+/// order.
 pub fn check_machine<S: StateMachine>(
     history: &[Operation<MachineCall, Bytes>],
     steps_max: u64,
@@ -66,7 +68,7 @@ pub fn check_machine<S: StateMachine>(
     check(&Machine::<S>::new(), history, key::<S>, steps_max)
 }
 
-/// Returns the key of a call, if the machine says one.
+/// Returns the key of a call, if the state machine names one.
 fn key<S: StateMachine>(call: &MachineCall) -> Option<Key> {
     match call {
         MachineCall::Command(command) => S::command_key(&rmp_serde::from_slice(command).ok()?),

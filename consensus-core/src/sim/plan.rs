@@ -1,4 +1,4 @@
-//! What a run is made of: its seed, its size and its faults.
+//! The plan of a run: its seed, its size and its faults.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::fault::{Faults, Profile};
 /// The most nodes of a run.
 pub const NODES_MAX: u64 = 9;
 
-/// What a run is made of. One that exists is valid; the same plan gives the same run.
+/// The plan of a run. Every `Plan` is valid, and the same plan gives the same run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     seed: u64,
@@ -24,7 +24,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Starts a plan of five nodes, a minute, 2,000 operations and every fault.
+    /// Returns a builder. By default, a run has five nodes, takes a minute, and has 2,000
+    /// operations and every fault.
     pub fn builder() -> Builder {
         Builder {
             plan: Self {
@@ -63,7 +64,7 @@ impl Plan {
         Self { faults, ..self.clone() }
     }
 
-    /// Returns the same plan, its trace kept or not.
+    /// Returns the same plan, with its trace kept or not.
     #[must_use]
     pub fn recording(&self, recording: bool) -> Self {
         Self { recording, ..self.clone() }
@@ -79,12 +80,12 @@ impl Plan {
         self.nodes
     }
 
-    /// Returns how many operations callers ask for.
+    /// Returns how many operations callers send.
     pub fn operations(&self) -> usize {
         self.operations
     }
 
-    /// Returns how many callers ask at about the same time.
+    /// Returns how many callers call at about the same time.
     pub fn callers(&self) -> usize {
         self.callers
     }
@@ -99,7 +100,7 @@ impl Plan {
         self.faults
     }
 
-    /// Returns how many times as often as usual faults strike.
+    /// Returns the factor by which faults are more frequent than usual.
     pub fn pace(&self) -> u64 {
         self.pace
     }
@@ -112,7 +113,7 @@ impl Plan {
         self.recording
     }
 
-    /// Returns the bug that is put back, if one is.
+    /// Returns the known bug that is put back, if there is one.
     #[cfg(feature = "mutants")]
     pub fn bug(&self) -> Option<crate::mutants::Bug> {
         self.bug
@@ -140,15 +141,15 @@ impl Builder {
         self
     }
 
-    /// Sets how many operations callers ask for. Default 2,000.
+    /// Sets how many operations callers send. Default 2,000.
     #[must_use]
     pub fn operations(mut self, operations: usize) -> Self {
         self.plan.operations = operations;
         self
     }
 
-    /// Sets how many callers ask at about the same time, so that their operations overlap.
-    /// Default 1: each asks when it likes.
+    /// Sets how many callers call at about the same time, so that their operations overlap. Default
+    /// 1: each call has a random time of its own.
     #[must_use]
     pub fn callers(mut self, callers: usize) -> Self {
         self.plan.callers = callers;
@@ -169,8 +170,8 @@ impl Builder {
         self
     }
 
-    /// Sets how many times as often as usual faults strike, so that short runs have as many as long
-    /// ones. Default 1.
+    /// Sets the factor by which faults are more frequent than usual, so that short runs have as
+    /// many as long ones. Default 1.
     #[must_use]
     pub fn pace(mut self, pace: u64) -> Self {
         self.plan.pace = pace;
@@ -192,10 +193,10 @@ impl Builder {
         self
     }
 
-    /// Finishes the plan.
+    /// Builds the plan.
     ///
     /// # Errors
-    /// [`PlanError`] with the bound that a value is out of.
+    /// [`PlanError`] with the bound that a value violates.
     pub fn build(self) -> Result<Plan, PlanError> {
         let plan = self.plan;
         if !(1..=NODES_MAX).contains(&plan.nodes) {
@@ -217,51 +218,52 @@ impl Builder {
     }
 }
 
-/// Shorter, and no election would be over.
+/// The shortest run. In less time, no election would end.
 const DURATION_MIN: Duration = Duration::from_secs(2);
-/// Longer runs show nothing that more seeds do not, and logs are never compacted in them.
+/// The longest run. Longer ones show nothing that more seeds do not, and the simulator keeps the
+/// whole log in memory.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// The whole history is kept in memory.
+/// The most operations. The whole history is kept in memory.
 const OPERATIONS_MAX: usize = 1_000_000;
 
-/// With more, all operations of a usual run would be asked for in a few moments.
+/// The most callers. With more, all operations of a usual run would begin within a few moments.
 const CALLERS_MAX: usize = 64;
 
-/// Beyond it, nothing works for long enough that anything could go wrong.
+/// The highest pace. Beyond it, nothing works for long enough to go wrong.
 const PACE_MAX: u64 = 10;
 
-/// Why values make no plan.
+/// The reason why values do not make a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PlanError {
     /// Too few nodes, or too many.
     #[error("{nodes} nodes are out of range; simulate 1 to {NODES_MAX}, 5 is usual")]
     Nodes {
-        /// As asked.
+        /// The given number.
         nodes: u64,
     },
     /// Too short, or too long.
     #[error("{duration:?} of virtual time is out of range; simulate 2 s to 24 h, 60 s is usual")]
     Duration {
-        /// As asked.
+        /// The given duration.
         duration: Duration,
     },
     /// Too few callers, or too many.
     #[error("{callers} callers at once are out of range; simulate 1 to {CALLERS_MAX}, 4 is usual")]
     Callers {
-        /// As asked.
+        /// The given number.
         callers: usize,
     },
-    /// Faults that strike too rarely, or too often.
+    /// Faults that are too rare, or too frequent.
     #[error("faults {pace} times as often are out of range; simulate 1 to {PACE_MAX} times")]
     Pace {
-        /// As asked.
+        /// The given factor.
         pace: u64,
     },
     /// Too many operations.
     #[error("{operations} operations are too many; simulate up to {OPERATIONS_MAX}")]
     Operations {
-        /// As asked.
+        /// The given number.
         operations: usize,
     },
 }

@@ -1,127 +1,138 @@
-//! What hosts tell their processes of their surroundings: who is there, by signs of life between
-//! nodes, and how far the replica is behind.
+//! What a host reports to its process: which other nodes are present, which it knows from
+//! heartbeats between nodes, and whether its replica is behind.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Failure, event::Event, fault::Fault, protocol::Simulated, world::World};
-use crate::{members::NodeId, state_machine::StateMachine, time::Time};
+use super::{Failure, event::Event, fault::Fault, world::World};
+use crate::{log_protocol::LogProtocol, members::NodeId, state_machine::StateMachine, time::Time};
 
-/// What a host knows of the presence of others.
+/// What a host knows of the presence of other nodes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Presence {
-    /// When the next sign is due.
+    /// When the next heartbeat is due.
     due: Time,
     peers: BTreeMap<NodeId, Peer>,
 }
 
-/// Another node, as it is heard of.
+/// What a host knows of another node.
 #[derive(Clone, Copy, Debug)]
 struct Peer {
-    heard: Time,
-    /// Which of its processes was heard.
-    life: u64,
+    last_contact: Time,
+    /// The latest run of the peer's process from which a heartbeat has arrived.
+    generation: u64,
     is_silent: bool,
 }
 
 impl Presence {
-    /// Returns a peer, who counts as present until it is silent for too long.
+    /// Returns the entry of a peer. A new peer counts as present until it is silent for too long.
     fn peer(&mut self, node: NodeId, now: Time) -> &mut Peer {
-        self.peers.entry(node).or_insert(Peer { heard: now, life: 0, is_silent: false })
+        self.peers.entry(node).or_insert(Peer {
+            last_contact: now,
+            generation: 0,
+            is_silent: false,
+        })
     }
 
-    /// Tells whether a peer was heard of within this time.
+    /// Tells whether a message of the peer has arrived within this time.
     pub(super) fn is_reached(&self, node: NodeId, now: Time, patience: Duration) -> bool {
-        self.peers.get(&node).is_some_and(|peer| now.since(peer.heard) < patience)
+        self.peers.get(&node).is_some_and(|peer| now.since(peer.last_contact) < patience)
     }
 }
 
-impl<P: Simulated, S: StateMachine> World<'_, P, S> {
-    /// Lets a node say that it is there, if that is due, and look who else is.
-    pub(super) fn look_around(&mut self, node: NodeId) -> Result<(), Failure> {
-        if !self.script.environment.rests {
+impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+    /// Sends heartbeats if they are due, and reports peers that have become silent to the process.
+    pub(super) fn update_presence(&mut self, node: NodeId) -> Result<(), Failure> {
+        if !self.script.environment.may_quiesce {
             return Ok(());
         }
-        let (now, heartbeat) = (self.now, self.script.environment.heartbeat);
+        let (now, heartbeat) = (self.engine.now, self.script.environment.heartbeat);
         let others: Vec<NodeId> = self.hosts.keys().copied().filter(|it| *it != node).collect();
         let host = self.host(node);
-        let life = host.life;
+        let generation = host.machine.generation;
         if now >= host.presence.due {
             host.presence.due = now + heartbeat;
             for to in &others {
-                if let Some(at) = self.send(node, *to) {
-                    self.schedule(at, Event::Sign { from: node, to: *to, life });
+                if let Some(at) = self.arrival(node, *to) {
+                    self.engine.schedule(at, Event::Heartbeat { from: node, to: *to, generation });
                 }
             }
         }
         let patience = self.script.environment.election_timeout;
         for peer in others {
-            let known = self.host(node).presence.peer(peer, now);
-            if !known.is_silent && now.since(known.heard) >= patience {
-                known.is_silent = true;
-                self.tell_presence(node, peer, false)?;
+            let entry = self.host(node).presence.peer(peer, now);
+            if !entry.is_silent && now.since(entry.last_contact) >= patience {
+                entry.is_silent = true;
+                self.report_presence(node, peer, false)?;
             }
         }
         Ok(())
     }
 
-    /// Another node was heard of: by a sign of the process `life`, or by whatever it sent.
-    pub(super) fn hear(
+    /// Handles a sign of life of another node: a heartbeat of its run `generation`, or any other
+    /// message.
+    pub(super) fn note_contact(
         &mut self,
         node: NodeId,
         peer: NodeId,
-        life: Option<u64>,
+        generation: Option<u64>,
     ) -> Result<(), Failure> {
-        let now = self.now;
+        let now = self.engine.now;
         let host = self.host(node);
-        let is_up = host.is_up();
-        let known = host.presence.peer(peer, now);
-        let life = life.unwrap_or(known.life);
-        if !is_up || life < known.life {
+        let is_up = host.machine.is_up();
+        let entry = host.presence.peer(peer, now);
+        let generation = generation.unwrap_or(entry.generation);
+        if !is_up || generation < entry.generation {
             return Ok(());
         }
-        // Another process in its place is what a lost connection shows.
-        let was_there = !known.is_silent;
-        let is_another = known.life > 0 && life > known.life;
-        *known = Peer { heard: now, life, is_silent: false };
+        // A new run of the peer's process means that the connection to the earlier one was lost.
+        let was_there = !entry.is_silent;
+        let is_another = entry.generation > 0 && generation > entry.generation;
+        *entry = Peer { last_contact: now, generation, is_silent: false };
         if was_there && is_another {
-            self.tell_presence(node, peer, false)?;
+            self.report_presence(node, peer, false)?;
         }
         if !was_there || is_another {
-            self.tell_presence(node, peer, true)?;
+            self.report_presence(node, peer, true)?;
         }
         Ok(())
     }
 
-    /// Loses the connection to another node; the next sign of it shows that it is there.
-    pub(super) fn on_severed(&mut self, node: NodeId, peer: NodeId) -> Result<(), Failure> {
-        let now = self.now;
+    /// Drops the connection to another node. The peer counts as present again after its next
+    /// heartbeat.
+    pub(super) fn on_connection_lost(&mut self, node: NodeId, peer: NodeId) -> Result<(), Failure> {
+        let now = self.engine.now;
         let host = self.host(node);
-        let known = host.presence.peer(peer, now);
-        let was_silent = std::mem::replace(&mut known.is_silent, true);
-        if was_silent || !self.host(node).is_awake() {
+        let entry = host.presence.peer(peer, now);
+        let was_silent = std::mem::replace(&mut entry.is_silent, true);
+        if was_silent || !self.host(node).machine.is_responsive() {
             return Ok(());
         }
-        self.tell_presence(node, peer, false)
+        self.report_presence(node, peer, false)
     }
 
-    fn tell_presence(&mut self, node: NodeId, peer: NodeId, present: bool) -> Result<(), Failure> {
-        let rests = |world: &Self| {
+    fn report_presence(
+        &mut self,
+        node: NodeId,
+        peer: NodeId,
+        present: bool,
+    ) -> Result<(), Failure> {
+        let is_quiescent = |world: &Self| {
             let process = world.hosts.get(&node).and_then(|host| host.process.as_ref());
             process.is_some_and(P::is_at_rest)
         };
-        let rested = rests(self);
+        let was_quiescent = is_quiescent(self);
         self.step(node, P::presence(peer, present))?;
         let led = |process: &P| process.status().leader == Some(peer);
         let follows = self.host(node).process.as_ref().is_some_and(led);
-        if rested && follows && !rests(self) {
-            self.counts.count(Fault::Unrest);
+        if was_quiescent && follows && !is_quiescent(self) {
+            self.engine.counts.count(Fault::Unrest);
         }
         Ok(())
     }
 
-    /// Tells a process that its replica is behind, or is not any more.
-    pub(super) fn tell_backlog(&mut self, node: NodeId) -> Result<(), Failure> {
-        let now = self.now;
+    /// Tells a process when its replica falls behind, and when it has caught up.
+    pub(super) fn report_backlog(&mut self, node: NodeId) -> Result<(), Failure> {
+        let now = self.engine.now;
         let host = self.host(node);
         let is_behind = host.behind_until > now;
         if std::mem::replace(&mut host.is_behind, is_behind) == is_behind {
@@ -130,13 +141,13 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         self.step(node, P::behind(is_behind))
     }
 
-    /// Notes that a group comes to rest: its leader does.
-    pub(super) fn note_rest(&mut self, node: NodeId) {
+    /// Counts each time that a leader becomes quiescent, and its group with it.
+    pub(super) fn note_quiescence(&mut self, node: NodeId) {
         let host = self.host(node);
-        let rests = host.process.as_ref().is_some_and(P::is_at_rest) && host.leads();
-        if !std::mem::replace(&mut host.rests, rests) && rests {
-            self.counts.count(Fault::Rest);
-            self.sever_some(node);
+        let is_quiescent = host.process.as_ref().is_some_and(P::is_at_rest) && host.leads();
+        if !std::mem::replace(&mut host.is_quiescent_leader, is_quiescent) && is_quiescent {
+            self.engine.counts.count(Fault::Rest);
+            self.drop_connections_to(node);
         }
     }
 }

@@ -7,13 +7,13 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-/// A source of numbers: the same seed and stream give the same numbers, everywhere and always.
+/// A source of random numbers. The same seed and stream give the same numbers on every machine.
 #[derive(Clone, Debug)]
 pub struct Random(ChaCha8Rng);
 
 impl Random {
-    /// Makes the source `stream` of `seed`; streams of a seed are independent of each other, so
-    /// that what one draws does not change what another does.
+    /// Makes the source `stream` of `seed`. The streams of a seed are independent, so that drawing
+    /// from one does not change the numbers of another.
     pub fn new(seed: u64, stream: u64) -> Self {
         let mut source = ChaCha8Rng::seed_from_u64(seed);
         source.set_stream(stream);
@@ -51,7 +51,7 @@ impl Random {
         (i128::from(low) + offset) as i64
     }
 
-    /// Tells whether something happens that does so in `odds` of a million cases.
+    /// Tells, at random, whether something happens that has odds of `odds` in a million.
     pub fn happens(&mut self, odds: u64) -> bool {
         self.below(1_000_000) < odds
     }
@@ -62,7 +62,7 @@ impl Random {
         shortest + Duration::from_nanos(self.below(spread + 1))
     }
 
-    /// Puts a list into any order.
+    /// Shuffles a list.
     pub fn shuffle<T>(&mut self, list: &mut [T]) {
         for last in (1..list.len()).rev() {
             list.swap(last, self.place(last + 1));

@@ -1,19 +1,24 @@
-//! Releases of the program in a run: which one each node begins with, and when it is restarted with
-//! another.
+//! Releases of the program in a run: the release that each node begins with, and when nodes are
+//! restarted with another.
 
 use std::time::Duration;
 
-use super::{incident::Incident, plan::Plan, random::Random, script::Occurrence};
+use super::{
+    incident::{Incident, PlannedIncident},
+    plan::Plan,
+    random::Random,
+};
 use crate::{replica::Program, state_machine::StateMachine, time::Time};
 
 /// A release that a node may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Edition {
-    /// The former one, with the first release of this framework, which says nothing of itself.
+    /// The earlier release, with the first release of this framework, which does not report its
+    /// version.
     First,
-    /// The former one.
+    /// The earlier release.
     Former,
-    /// The later one.
+    /// The later release.
     Later,
 }
 
@@ -24,14 +29,15 @@ pub(super) struct Rollout {
     later: Program,
     /// The node that begins with the first release of this framework.
     first: Option<u64>,
-    /// Whether the later release has more commands under the version of the former one.
-    pub(super) is_forgotten: bool,
+    /// Whether the programmer forgot to raise the version: the later release has more commands
+    /// under the version of the earlier one.
+    pub(super) is_version_forgotten: bool,
 }
 
 const RELEASES: u64 = 9;
 
 impl Rollout {
-    /// Draws which releases a run has, if it has several.
+    /// Draws the releases of a run; `None` if the run has only one.
     pub(super) fn draw<S: StateMachine>(plan: &Plan, former: Program) -> Option<Self> {
         let mut random = Random::new(plan.seed(), RELEASES);
         let faults = plan.faults();
@@ -40,26 +46,26 @@ impl Rollout {
         }
         let has_first = faults.has_incident(Incident::FirstRelease) && random.happens(400_000);
         let first = has_first.then(|| 1 + random.below(plan.nodes()));
-        let is_forgotten = random.happens(if has_first { 400_000 } else { 150_000 });
+        let is_version_forgotten = random.happens(if has_first { 400_000 } else { 150_000 });
         let (mut former, mut later) = (former, Program::of::<S>());
         if random.happens(500_000) {
-            // The state is encoded otherwise, and has no new field.
+            // The later release encodes the state differently, and adds no field.
             later = later.with_form(later.version());
             former = former.with_fields(S::FIELDS);
         }
-        if is_forgotten {
-            // A programmer who forgets to raise the version has changed neither what commands do
-            // nor the state.
+        if is_version_forgotten {
+            // The later release only adds commands. It changes neither what commands do nor the
+            // state.
             let version = former.version();
             let all = Program::former(version, &[]);
             return Some(Self {
                 former: former.with_fields(S::FIELDS),
                 later: all,
                 first,
-                is_forgotten,
+                is_version_forgotten,
             });
         }
-        Some(Self { former, later, first, is_forgotten })
+        Some(Self { former, later, first, is_version_forgotten })
     }
 
     /// Tells whether a node begins with the first release of this framework.
@@ -80,9 +86,9 @@ impl Rollout {
         if self.first == Some(node) { Edition::First } else { Edition::Former }
     }
 
-    /// Draws when nodes are restarted with another release: one after the other as a rule, and some
-    /// of them go back.
-    pub(super) fn occurrences(&self, plan: &Plan) -> Vec<Occurrence> {
+    /// Draws when nodes are restarted with another release. Usually they are updated one after the
+    /// other, and some return to the earlier release for a while.
+    pub(super) fn draw_incidents(&self, plan: &Plan) -> Vec<PlannedIncident> {
         let mut random = Random::new(plan.seed(), RELEASES + (1 << 8));
         let whole = plan.duration();
         let mut nodes: Vec<u64> = (1..=plan.nodes()).collect();
@@ -91,7 +97,7 @@ impl Rollout {
         let pause = random.between(Duration::ZERO, whole / 10);
         let mut all = Vec::new();
         let mut add = |at: Duration, incident, node, pick| {
-            all.push(Occurrence { at: Time::ZERO + at, incident, node, pick });
+            all.push(PlannedIncident { at: Time::ZERO + at, incident, node, pick });
         };
         for node in &nodes {
             add(at, Incident::Update, *node, random.any());
@@ -103,7 +109,8 @@ impl Rollout {
             }
             at += random.between(pause / 2, pause * 3 / 2);
         }
-        // Some go back when it is too late, and stop until they are updated.
+        // Some nodes return to the earlier release after the group's version was raised. Their
+        // replicas stop until the nodes are updated.
         for node in nodes.iter().take(random.place(3)) {
             let back = random.between(at.min(whole), whole);
             add(back, Incident::LateRollback, *node, random.any());

@@ -1,5 +1,5 @@
-//! What a seed makes of a plan: how the cluster is set up, which faults strike when, and who asks
-//! for what. A failing run is shrunk by leaving out parts of it.
+//! The script of a run, drawn from a plan's seed: the environment, the faults and the calls. A
+//! failing run is shrunk by leaving out parts of the script.
 
 mod calls;
 
@@ -8,9 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    decision_script::quorums,
     fault::{Fault, Faults},
-    incident::Incident,
+    incident::{Incident, PlannedIncident},
     leases::Leases,
     plan::Plan,
     protocol::Snapshots,
@@ -19,43 +18,33 @@ use super::{
     workload::Body,
 };
 use crate::{
-    raft::PRIORITY_DEFAULT,
+    leadership::PRIORITY_DEFAULT,
     read::ReadLevel,
     replica::{Program, Versions},
     time::Time,
 };
 use calls::calls;
 
-/// All that is fixed before a run begins.
+/// Everything that is fixed before a run begins.
 #[derive(Clone, Debug)]
 pub(super) struct Script {
     pub(super) environment: Environment,
-    /// By time.
+    /// Ordered by time.
     pub(super) fault_events: Vec<FaultEvent>,
-    /// By time.
-    pub(super) calls: Vec<Planned>,
-    /// What every node is asked for in the end: a command and a query, as far as there are any.
+    /// Ordered by time.
+    pub(super) calls: Vec<PlannedCall>,
+    /// The operations that every node must answer at the end: a command and a query, if the
+    /// workload has any.
     pub(super) probes: Vec<Body>,
-    /// The program of runs without several releases.
+    /// The program of runs with one release.
     pub(super) program: Program,
-    /// What the group goes by from the beginning.
+    /// The versions that the group uses at the beginning.
     pub(super) versions: Versions,
     pub(super) rollout: Option<Rollout>,
-    pub(super) occurrences: Vec<Occurrence>,
+    pub(super) planned_incidents: Vec<PlannedIncident>,
 }
 
-/// An incident at a moment.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Occurrence {
-    pub(super) at: Time,
-    pub(super) incident: Incident,
-    /// The number of the node that it befalls.
-    pub(super) node: u64,
-    /// Decides whatever else is to be decided.
-    pub(super) pick: u64,
-}
-
-/// How a cluster and its surroundings behave all the time. Odds are in millionths.
+/// The behaviour of the group and its environment during a whole run. Odds are in millionths.
 #[derive(Clone, Debug)]
 pub(super) struct Environment {
     pub(super) election_timeout: Duration,
@@ -63,8 +52,8 @@ pub(super) struct Environment {
     pub(super) pre_vote: bool,
     pub(super) check_quorum: bool,
     pub(super) leases: Leases,
-    /// Whether the group comes to rest, for which callers leave it time.
-    pub(super) rests: bool,
+    /// Whether the group may become quiescent. Then callers make pauses.
+    pub(super) may_quiesce: bool,
     pub(super) append_bytes_max: usize,
     pub(super) append_window: usize,
     pub(super) append_window_bytes: usize,
@@ -73,9 +62,9 @@ pub(super) struct Environment {
     pub(super) loss: u64,
     pub(super) duplication: u64,
     pub(super) reordering: u64,
-    /// How often a leader ends while it writes.
-    pub(super) feud: u64,
-    /// How long a message takes, and a sync, and applying what is decided.
+    /// How often a leader crashes while it writes.
+    pub(super) leader_crash_odds: u64,
+    /// The shortest and the longest time for a message, for a sync, and for applying entries.
     pub(super) transit: (Duration, Duration),
     pub(super) sync: (Duration, Duration),
     pub(super) apply: (Duration, Duration),
@@ -83,69 +72,70 @@ pub(super) struct Environment {
     pub(super) drift: Vec<i64>,
     /// How much each node is preferred as a leader.
     priorities: Vec<u8>,
-    /// Which faults this run has; only what a crash leaves is asked of it.
+    /// The kinds of fault that this run has.
     pub(super) faults: Faults,
-    /// Whether wall clocks jump so far that sessions expire. Keys would too, and who repeats one
-    /// then may apply it again: nobody uses any.
+    /// Whether wall clocks jump so far that sessions expire. Idempotency keys would expire too, and
+    /// a command that is repeated after that may be applied again. So callers use no keys in such a
+    /// run.
     pub(super) sessions_expire: bool,
-    /// How many nodes may be lost for good, and not replaced, at a time.
+    /// How many nodes may be lost for good, and not replaced, at the same time.
     pub(super) losses_max: usize,
-    /// How many entries a learner may lack to be let vote.
+    /// How many entries a learner may lack to become a voter.
     pub(super) catch_up_slack: u64,
-    /// Whether one of the first voters stores no commands.
+    /// Whether one of the first voters is a witness, which stores no commands.
     pub(super) witness: bool,
-    /// How many members make each phase, where that is not majorities.
+    /// How many members make a quorum in each phase; majorities if `None`.
     pub(super) quorums: Option<(usize, usize)>,
 }
 
-/// A fault at a moment.
+/// A planned fault.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FaultEvent {
     pub(super) at: Time,
     pub(super) fault: Fault,
     pub(super) lasts: Duration,
     pub(super) aim: Aim,
-    /// Decides whatever else is to be decided.
+    /// Random bits for all other choices.
     pub(super) pick: u64,
 }
 
-/// Whom a fault befalls.
+/// The node that a fault hits.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Aim {
-    /// Who leads then: it has more consequences.
+    /// The node that leads when the fault begins, since that has more consequences.
     Leader,
-    /// This one of the nodes.
+    /// The node at this position.
     Node(u64),
 }
 
-/// An operation that a caller will ask for.
+/// A planned call.
 #[derive(Clone, Debug)]
-pub(super) struct Planned {
+pub(super) struct PlannedCall {
     pub(super) at: Time,
     pub(super) body: Body,
-    /// Which node is asked, counted among those that are there.
+    /// Selects the node that is called, among those that run.
     pub(super) pick: u64,
-    /// An idempotency key, under which the caller may ask other nodes again.
+    /// An idempotency key, with which the caller may repeat the command at other nodes.
     pub(super) key: Option<Bytes>,
     pub(super) patience: Duration,
-    /// What is asked of the answer, if it is a query.
-    pub(super) wish: Wish,
+    /// The read level, if it is a query.
+    pub(super) read_level: RequestedLevel,
 }
 
 /// At what level a caller reads.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Wish {
-    /// At this one.
+pub(super) enum RequestedLevel {
+    /// This level.
     Level(ReadLevel),
-    /// After a command that was answered, which the number picks.
+    /// After a command that was answered. The number selects the command.
     AfterCommand(u64),
 }
 
-/// More than most entries have.
+/// The length of an entry in bytes. Most are shorter.
 const ENTRY_BYTES: usize = 128;
 
 const SETUP: u64 = 1;
-const STRIKES: u64 = 2;
+const FAULT_EVENTS: u64 = 2;
 const CALLS: u64 = 3;
 const PRIORITIES: u64 = 5;
 const SNAPSHOTS: u64 = 6;
@@ -153,7 +143,7 @@ const QUORUMS: u64 = 8;
 const INCIDENTS: u64 = 10;
 
 impl Script {
-    /// Draws what `plan` leaves open; callers ask for `bodies`, and in the end for `probes`.
+    /// Draws the script of `plan`. Callers send `bodies`, and `probes` at the end.
     pub(super) fn draw(
         plan: &Plan,
         (program, versions): (Program, Versions),
@@ -162,26 +152,35 @@ impl Script {
     ) -> Self {
         let declared = bodies.iter().any(|(_, level)| *level == ReadLevel::Lease);
         let mut environment = Environment::draw(plan, declared);
-        // A segment takes the longest record there may be.
+        // A segment must have room for the longest possible record.
         let all = bodies.iter().map(|(body, _)| body).chain(&probes);
         let longest = all.map(|body| body.bytes().len()).max();
         let needed = (longest.unwrap_or(0) + environment.append_bytes_max) * 2 + 2_048;
         environment.segment_bytes = environment.segment_bytes.max(needed.next_multiple_of(512));
-        let fault_events = fault_events(plan, &environment);
+        let fault_events = draw_fault_events(plan, &environment);
         let calls = calls(plan, &environment, bodies, &fault_events);
-        let (rollout, occurrences) = (None, Vec::new());
-        Self { environment, fault_events, calls, probes, program, versions, rollout, occurrences }
+        let (rollout, planned_incidents) = (None, Vec::new());
+        Self {
+            environment,
+            fault_events,
+            calls,
+            probes,
+            program,
+            versions,
+            rollout,
+            planned_incidents,
+        }
     }
 
-    /// Lets the run have several releases of the program.
+    /// Adds several releases of the program to the run.
     pub(super) fn roll_out(&mut self, plan: &Plan, rollout: Rollout) {
         self.rollout = Some(rollout);
-        self.occurrences.extend(rollout.occurrences(plan));
+        self.planned_incidents.extend(rollout.draw_incidents(plan));
     }
 
-    /// Tells whether a kind of incident is planned.
+    /// Tells whether incidents of this kind are planned.
     pub(super) fn has(&self, incident: Incident) -> bool {
-        self.occurrences.iter().any(|occurrence| occurrence.incident == incident)
+        self.planned_incidents.iter().any(|planned| planned.incident == incident)
     }
 
     /// Draws the incidents that are not about releases.
@@ -190,7 +189,7 @@ impl Script {
         let mut random = Random::new(plan.seed(), INCIDENTS);
         for incident in [Incident::OldDisk, Incident::ClockAhead] {
             let happens = random.happens(300_000);
-            // Where sessions expire clocks are set by days anyway, and no caller uses keys.
+            // If sessions expire, clocks are set by days anyway, and no caller uses keys.
             let is_set = incident == Incident::ClockAhead && self.environment.sessions_expire;
             if !happens || !faults.has_incident(incident) || is_set {
                 continue;
@@ -198,24 +197,24 @@ impl Script {
             for _ in 0..1 + random.below(4) {
                 let at = Time::ZERO + random.between(Duration::ZERO, plan.duration());
                 let (node, pick) = (1 + random.below(plan.nodes()), random.any());
-                self.occurrences.push(Occurrence { at, incident, node, pick });
+                self.planned_incidents.push(PlannedIncident { at, incident, node, pick });
             }
         }
     }
 
-    /// Leaves a kind of incident out.
-    pub(super) fn spare(&mut self, spared: Incident) {
-        self.occurrences.retain(|occurrence| occurrence.incident != spared);
+    /// Removes the incidents of a kind.
+    pub(super) fn remove_incidents(&mut self, spared: Incident) {
+        self.planned_incidents.retain(|planned| planned.incident != spared);
     }
 }
 
 impl Environment {
-    /// Draws how the cluster of a plan and its surroundings behave.
+    /// Draws the behaviour of the group and its environment.
     pub(super) fn draw(plan: &Plan, declares_leases: bool) -> Self {
         let mut random = Random::new(plan.seed(), SETUP);
         let leases = Leases::draw(plan, declares_leases);
-        // Each run has some kinds of fault and lacks others: all together they would hide what each
-        // alone shows (Groce et al., "Swarm Testing", 2012).
+        // Each run has some kinds of fault and lacks others. All of them together would hide what
+        // each alone shows (Groce et al., "Swarm Testing", 2012).
         let all = plan.faults();
         let some: Faults = all.iter().filter(|_| random.happens(600_000)).collect();
         let faults = if some == Faults::NONE { all } else { some };
@@ -228,12 +227,12 @@ impl Environment {
             if faults.has(fault) { drawn } else { 0 }
         };
         let loss = odds(Fault::Loss, 60_000);
-        let feud = odds(Fault::CrashBetween, 100_000);
+        let leader_crash_odds = odds(Fault::CrashBetween, 100_000);
         let duplication = odds(Fault::Duplication, 60_000);
         let reordering = odds(Fault::Reordering, 200_000);
-        let feud = if random.happens(200_000) { feud } else { 0 };
+        let leader_crash_odds = if random.happens(200_000) { leader_crash_odds } else { 0 };
         let loss = if random.happens(100_000) { loss * 5 } else { loss };
-        // Now and then messages, or syncs, take as long as elections.
+        // In some runs, messages or syncs take as long as elections.
         let far = if faults.has(Fault::Delay) && random.happens(100_000) { 1 } else { 0 };
         let slow = if faults.has(Fault::SlowDisk) && random.happens(100_000) { 1 } else { 0 };
         let timeout = election_timeout.as_micros() as u64 / 2;
@@ -246,8 +245,8 @@ impl Environment {
             .collect::<Vec<_>>();
         let drift = leases.drift(drift);
         let minority = (plan.nodes() as usize - 1) / 2;
-        // Most have both, as users do. Without either, who was removed and has not heard of it ends
-        // every tenure (dissertation 4.2.3).
+        // Most runs have both, as most users do. Without either, a removed node that does not know
+        // of its removal ends the term of every leader (dissertation 4.2.3).
         let pre_vote = !random.happens(400_000);
         let removes = faults.has(Fault::MembershipChange);
         let check_quorum = !random.happens(400_000) || removes && !pre_vote;
@@ -257,21 +256,21 @@ impl Environment {
             pre_vote,
             check_quorum: check_quorum || leases.is_on(),
             leases,
-            rests: faults.has(Fault::Rest),
+            may_quiesce: faults.has(Fault::Rest),
             append_bytes_max: *random.pick(&[1, 64, 512, 4_096]).unwrap_or(&64),
             append_window: *random.pick(&[1, 2, 8, 64]).unwrap_or(&8),
             append_window_bytes: *random.pick(&[1, 512, 16_384]).unwrap_or(&512),
             segment_bytes: *random.pick(&[8_192, 16_384, 32_768]).unwrap_or(&16_384),
-            snapshots: snapshots(plan, faults),
+            snapshots: draw_snapshots(plan, faults),
             loss,
             duplication,
             reordering,
-            feud,
+            leader_crash_odds,
             transit,
             sync,
             apply,
             drift,
-            priorities: priorities(plan),
+            priorities: draw_priorities(plan),
             sessions_expire: faults.has(Fault::ClockJump) && random.happens(300_000),
             faults,
             catch_up_slack: *random.pick(&[0, 3, 20]).unwrap_or(&3),
@@ -281,8 +280,9 @@ impl Environment {
         }
     }
 
-    /// Draws how many members make each phase. No more are lost than a phase can do without. Where
-    /// members change, so do sizes: majorities make both.
+    /// Draws how many members make a quorum in each phase. No more nodes are lost than both phases
+    /// can do without. Runs with changes of membership use majorities, since the sizes would have
+    /// to change too.
     pub(super) fn draw_quorums(&mut self, plan: &Plan) {
         if self.faults.has(Fault::MembershipChange) {
             return;
@@ -296,31 +296,32 @@ impl Environment {
 }
 
 impl Environment {
-    /// Returns how long what takes `duration` by the slowest clock takes in truth.
-    pub(super) fn by_the_slowest(&self, duration: Duration) -> Duration {
+    /// Returns the true time that passes while the slowest clock counts `duration`.
+    pub(super) fn by_slowest_clock(&self, duration: Duration) -> Duration {
         let slowest = self.drift.iter().copied().min().unwrap_or_default().min(0);
         let rate = u32::try_from(1_000_000 + slowest).unwrap_or(1_000_000);
         duration * 1_000 / (rate / 1_000).max(1)
     }
 
-    /// Returns how long an entry takes at the most to be sent to another node and answered, among
-    /// as many as may be on their way.
-    pub(super) fn entry_takes(&self) -> Duration {
+    /// Returns the longest time that it takes to send an entry to another node and receive the
+    /// answer, divided by the number of entries that may be in flight.
+    pub(super) fn time_per_entry(&self) -> Duration {
         let in_flight = self.append_window.min(self.append_window_bytes.div_ceil(ENTRY_BYTES));
         (self.transit.1 * 2 + self.sync.1) / u32::try_from(in_flight).unwrap_or(u32::MAX).max(1)
     }
 
-    /// Tells whether a node checks that it has a quorum, and is loyal: some that keep no leases
-    /// where others do are not. But all are where nothing else holds back who was removed.
+    /// Tells whether a node checks for a quorum: as a leader it steps down without one, and it does
+    /// not vote while it has a leader. In a group with leases, the nodes that keep none do neither.
+    /// But all nodes do both if nothing else stops removed nodes from campaigning.
     pub(super) fn checks_quorum(&self, node: u64) -> bool {
         let is_held_back = self.pre_vote || !self.faults.has(Fault::MembershipChange);
-        self.check_quorum && !(is_held_back && self.leases.may_be_disloyal(node))
+        self.check_quorum && !(is_held_back && self.leases.may_vote_during_lease(node))
     }
 
     /// Returns how much a node is preferred as a leader.
     pub(super) fn priority(&self, node: u64) -> u8 {
-        // Whoever is free campaigns at once: a lease that lasts too long shows.
-        if self.leases.are_hurried() {
+        // A node that may campaign does so at once, which shows a lease that lasts too long.
+        if self.leases.has_early_campaigns() {
             return u8::MAX;
         }
         let place = (node as usize).checked_sub(1);
@@ -328,8 +329,8 @@ impl Environment {
     }
 }
 
-/// Draws how much nodes are preferred: in most runs all alike, as with users.
-fn priorities(plan: &Plan) -> Vec<u8> {
+/// Draws how much nodes are preferred as leaders. In most runs all are equal, as with most users.
+fn draw_priorities(plan: &Plan) -> Vec<u8> {
     let mut random = Random::new(plan.seed(), PRIORITIES);
     if plan.faults() == Faults::NONE || random.happens(600_000) {
         return Vec::new();
@@ -338,14 +339,15 @@ fn priorities(plan: &Plan) -> Vec<u8> {
     (0..plan.nodes()).filter_map(|_| random.pick(&some).copied()).collect()
 }
 
-/// Draws when snapshots are taken: every few entries, or, in runs without, hardly ever.
-fn snapshots(plan: &Plan, faults: Faults) -> Snapshots {
+/// Draws when snapshots are taken: every few entries, or hardly ever in runs without that fault.
+fn draw_snapshots(plan: &Plan, faults: Faults) -> Snapshots {
     let mut random = Random::new(plan.seed(), SNAPSHOTS);
     let takes = faults.has(Fault::SnapshotTaken) || faults.has(Fault::WitnessLetGo);
     let takes = takes || plan.faults() == Faults::NONE;
     let mut pick = |choices: &[u64]| random.pick(choices).copied().unwrap_or(1);
     let entries = pick(&[3, 10, 30, 100]);
-    // Who is only slow finds all it lacks in the log: without faults nobody needs a snapshot.
+    // Without faults, no follower may need a snapshot. A slow one finds all missing entries in the
+    // log.
     let tail = if plan.faults() == Faults::NONE { 1 << 40 } else { 0 };
     Snapshots {
         entries: if takes { entries } else { 1 << 40 },
@@ -359,8 +361,8 @@ fn snapshots(plan: &Plan, faults: Faults) -> Snapshots {
     }
 }
 
-/// Returns how often a fault strikes in a minute, in thousandths; zero for one that has odds
-/// instead or follows from others.
+/// Returns how often a fault happens in a minute, in thousandths. Zero for faults that happen with
+/// a probability, or follow from others.
 fn rate(fault: Fault) -> u64 {
     match fault {
         Fault::Loss | Fault::Duplication | Fault::Reordering | Fault::Drift => 0,
@@ -383,12 +385,12 @@ fn rate(fault: Fault) -> u64 {
     }
 }
 
-fn fault_events(plan: &Plan, environment: &Environment) -> Vec<FaultEvent> {
-    let mut random = Random::new(plan.seed(), STRIKES);
+fn draw_fault_events(plan: &Plan, environment: &Environment) -> Vec<FaultEvent> {
+    let mut random = Random::new(plan.seed(), FAULT_EVENTS);
     let intensity = *random.pick(&[500, 1_000, 1_000, 2_000]).unwrap_or(&1_000);
     let mut fault_events = Vec::new();
     for fault in environment.faults.iter() {
-        // Millionths of a fault that are due over the whole run.
+        // How many of these faults the whole run has, in millionths.
         let due = rate(fault) * intensity / 60 * plan.duration().as_secs() * plan.pace();
         let count = due / 1_000_000 + u64::from(random.happens(due % 1_000_000));
         for _ in 0..count {
@@ -406,28 +408,31 @@ fn fault_events(plan: &Plan, environment: &Environment) -> Vec<FaultEvent> {
     fault_events
 }
 
-/// Draws when `count` operations are asked for: as many at one time as there are callers.
-fn times(
+/// Draws the times of `count` calls. As many as there are callers begin at about the same time.
+fn draw_times(
     plan: &Plan,
     (environment, fault_events): (&Environment, &[FaultEvent]),
     random: &mut Random,
     count: usize,
 ) -> Vec<Time> {
-    // The first leader should be there.
+    // The first leader should be elected before that.
     let first = (environment.election_timeout * 5).min(plan.duration() / 4);
     let mut times = Vec::with_capacity(count);
     let mut together = Time::ZERO;
-    // Where clocks betray leases, reads of other levels stand beside those that rest on them.
-    let callers = if environment.leases.clocks_betray() { 4 } else { 1 }.max(plan.callers());
-    // A group that may rest is used in bursts; and leases are in danger where the log stands still,
-    // since whoever lacks nothing may be elected.
-    let betrayed = environment.leases.clocks_betray();
-    let in_bursts = (environment.rests || environment.leases.are_quiet()) && !betrayed;
+    // If clocks break leases, reads of other levels must run at the same time as reads under a
+    // lease.
+    let callers = if environment.leases.has_excess_drift() { 4 } else { 1 }.max(plan.callers());
+    // A group that may become quiescent is used in bursts. So are groups with leases: leases are in
+    // danger while the log does not grow, since every node whose log is complete may be elected.
+    let has_excess_drift = environment.leases.has_excess_drift();
+    let in_bursts =
+        (environment.may_quiesce || environment.leases.has_quiet_periods()) && !has_excess_drift;
     let count_bursts = if in_bursts { 3 + random.below(6) } else { 0 };
     let mut bursts: Vec<_> =
         (0..count_bursts).map(|_| random.between(first, plan.duration())).collect();
-    if betrayed {
-        // When others are elected while a leader thinks that nobody can be.
+    if has_excess_drift {
+        // The calls begin while another leader may be elected and the old one still relies on its
+        // lease.
         let elects = |it: &&FaultEvent| matches!(it.fault, Fault::Temptation | Fault::LeaderCutOff);
         let struck =
             fault_events.iter().filter(elects).map(|fault_event| fault_event.at.since(Time::ZERO));
@@ -447,4 +452,15 @@ fn times(
         }
     }
     times
+}
+
+/// Draws the sizes of the quorums in both phases: mostly majorities, otherwise any sizes that
+/// overlap.
+pub(super) fn quorums(nodes: usize, random: &mut Random) -> (usize, usize) {
+    let majority = nodes / 2 + 1;
+    if random.happens(700_000) {
+        return (majority, majority);
+    }
+    let prepare = 1 + random.place(nodes);
+    (prepare, (nodes + 1 - prepare).max(1))
 }

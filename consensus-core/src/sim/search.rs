@@ -1,9 +1,9 @@
-//! The walk that looks for an order of the operations of a history.
+//! The search for an order of the operations of a history.
 //!
-//! Depth first over what may come next, never twice from the same set of placed operations with the
-//! same state (Lowe 2017, "Testing for Linearizability"). It judges nothing: [`super::window`] asks
-//! it about histories in which some operations are weakened, [`super::levels`] about reads that may
-//! stand earlier than they were invoked.
+//! It walks depth first over the operations that may come next, and never twice from the same set
+//! of placed operations with the same state (Lowe 2017, "Testing for Linearizability"). It gives no
+//! verdict by itself: [`super::window`] runs it on histories in which some operations are weakened,
+//! [`super::levels`] on reads that may take effect before they were invoked.
 
 mod seen;
 
@@ -19,37 +19,37 @@ use super::{
 };
 use seen::Seen;
 
-/// How many points a search remembers, of some forty bytes each. A full memory is given up and
-/// begun anew, which costs steps and changes no answer.
+/// How many points a search remembers, of about forty bytes each. A full memory is cleared, which
+/// costs steps and changes no answer.
 pub const REMEMBERED_MAX: usize = 2_000_000;
 
-/// How many points it remembers that differ only in the optional operations that were placed.
+/// How many points a search remembers that differ only in the optional operations that were placed.
 const ALIKE_MAX: usize = 32;
 
-/// How many of the operations that must still come are asked whether a state leads to them: the
-/// next few tell, and all would cost as much as the search saves.
+/// How many of the remaining required operations [`Model::may_reach`] is called for. The next few
+/// are enough, and calling it for all would cost as much as the search saves.
 const LOOKED_AT_MAX: usize = 8;
 
-/// How many operations are asked whether they might tell a state from others. Where there are more,
-/// one is taken to.
+/// Up to how many operations [`Model::may_tell`] and [`Model::may_show`] are called for. With more,
+/// the search assumes that one of them returns true.
 const OBSERVERS_MAX: usize = 512;
 
-/// After how many steps a search looks whether it is to go on.
+/// After how many steps a search checks whether it must give up.
 const STEPS_AT_ONCE: u64 = 1 << 10;
 
 /// Which operations of a history are to be ordered, and by which rules.
 pub(super) struct Problem<'a, M: Model> {
     pub(super) model: &'a M,
     pub(super) history: &'a [Operation<M::Call, M::Return>],
-    /// The operations, by place in the history, ascending.
+    /// The operations, as ascending places in the history.
     pub(super) places: Vec<usize>,
-    /// What each operation is held to, by place; beyond the end, all are linearizable.
+    /// The level of each operation, by place. Operations beyond the end are linearizable.
     pub(super) levels: &'a [Level],
-    /// Tells a search that takes longer whether it is to be given up.
+    /// Called during a long search. The search gives up when it returns true.
     pub(super) is_over: &'a dyn Fn() -> bool,
 }
 
-/// How much of an operation counts.
+/// How strictly an operation is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Strength {
     /// It took effect between its invocation and its end, and returned what it did.
@@ -60,11 +60,11 @@ pub(super) enum Strength {
     Open,
     /// It may take effect at any moment.
     Free,
-    /// It is not looked at.
+    /// It is left out.
     Absent,
 }
 
-/// What a search came to.
+/// The result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     Order,
@@ -72,21 +72,22 @@ pub(super) enum Found {
     GaveUp,
 }
 
-/// An operation that must be placed.
+/// An operation that an order must contain.
 struct Required {
     place: usize,
     /// The first moment at which it may take effect.
     from: Moment,
     ended: Moment,
     is_read: bool,
-    /// Whether what it does shows in no result.
-    is_mute: bool,
-    /// What must be placed before it whatever its moments say, by position among the required.
+    /// Whether its effect shows in no result.
+    is_invisible: bool,
+    /// The operations that must come before it whatever their moments are, as positions in
+    /// `required`.
     after: Vec<usize>,
     hash: u128,
 }
 
-/// An operation that may be placed.
+/// An operation that an order may contain.
 struct Optional {
     place: usize,
     from: Moment,
@@ -94,23 +95,23 @@ struct Optional {
     until: Option<Moment>,
 }
 
-/// An operation that may come next, by its position among its kind.
+/// An operation that may come next, by its position in `required` or `optional`.
 #[derive(Clone, Copy)]
 enum Candidate {
     Required(usize),
     Optional(usize),
 }
 
-/// A point of the walk.
+/// A point of the search: a state, after some operations were placed.
 struct Point<S> {
     state: Rc<S>,
-    /// Whether something that comes later might tell the state from others.
-    is_told: bool,
-    /// The latest first moment of all that is placed.
+    /// Whether a later operation might tell the state from others.
+    is_distinguishable: bool,
+    /// The latest of the moments from which the placed operations may take effect.
     latest: Moment,
-    /// What was placed last.
+    /// The operation that was placed last.
     placed: Option<Candidate>,
-    /// What may come next, and how many of them were tried.
+    /// The operations that may come next, and how many of them were tried.
     candidates: Vec<Candidate>,
     tried: usize,
 }
@@ -120,7 +121,7 @@ pub(super) struct Search<'a, M: Model> {
     model: &'a M,
     is_over: &'a dyn Fn() -> bool,
     history: &'a [Operation<M::Call, M::Return>],
-    /// By first moment.
+    /// Sorted by the first moment.
     required: Vec<Required>,
     optional: Vec<Optional>,
     /// The last moments of the optional operations, ascending.
@@ -145,7 +146,7 @@ impl<'a, M: Model> Problem<'a, M> {
         self.levels.get(place).copied().unwrap_or(Level::Linearizable)
     }
 
-    /// Prepares the search for an order in which operations count as `strength` says.
+    /// Prepares the search for an order. `strength` returns how strictly each operation is checked.
     pub(super) fn search(&self, strength: impl Fn(usize) -> Strength) -> Search<'a, M> {
         let (mut required, mut optional) = (Vec::new(), Vec::new());
         for &place in &self.places {
@@ -160,23 +161,31 @@ impl<'a, M: Model> Problem<'a, M> {
                         Level::Session | Level::Stale { since: None } => Moment(0),
                         Level::Stale { since: Some(since) } => since.min(invoked),
                     };
-                    let (after, is_mute) = (Vec::new(), false);
-                    required.push(Required { place, from, ended, is_read, is_mute, after, hash });
+                    let (after, is_invisible) = (Vec::new(), false);
+                    required.push(Required {
+                        place,
+                        from,
+                        ended,
+                        is_read,
+                        is_invisible,
+                        after,
+                        hash,
+                    });
                     continue;
                 }
                 (Strength::Weakened, until) => (invoked, until),
                 (Strength::Kept, None) | (Strength::Open, _) => (invoked, None),
                 (Strength::Free, _) => (Moment(0), None),
             };
-            // A read whose result does not count explains nothing.
+            // A read whose result is not checked cannot change anything.
             if !is_read {
                 optional.push(Optional { place, from, until });
             }
         }
         required.sort_by_key(|operation| (operation.from, operation.place));
         optional.sort_by_key(|operation| (operation.from, operation.place));
-        self.follow(&mut required);
-        self.mute(&mut required, &optional);
+        self.set_session_order(&mut required);
+        self.mark_invisible(&mut required, &optional);
         let mut untils: Vec<_> = optional.iter().filter_map(|operation| operation.until).collect();
         untils.sort_unstable();
         Search {
@@ -192,8 +201,8 @@ impl<'a, M: Model> Problem<'a, M> {
         }
     }
 
-    /// Finds the operations whose effects show in no result.
-    fn mute(&self, required: &mut [Required], optional: &[Optional]) {
+    /// Marks the operations whose effects show in no result.
+    fn mark_invisible(&self, required: &mut [Required], optional: &[Optional]) {
         if required.len() + optional.len() > OBSERVERS_MAX {
             return;
         }
@@ -201,7 +210,7 @@ impl<'a, M: Model> Problem<'a, M> {
         let others: Vec<_> = others.chain(optional.iter().map(|it| (it.place, false))).collect();
         for it in required.iter_mut().filter(|it| !it.is_read) {
             let Some(operation) = self.history.get(it.place) else { continue };
-            it.is_mute = !others.iter().any(|(place, is_known)| {
+            it.is_invisible = !others.iter().any(|(place, is_known)| {
                 self.history.get(*place).is_some_and(|other| {
                     let returned = other.returned.as_ref().filter(|_| *is_known);
                     let returned = returned.map(|(_, result)| result);
@@ -211,14 +220,16 @@ impl<'a, M: Model> Problem<'a, M> {
         }
     }
 
-    /// Says what each session's read must follow: all that its process has completed.
-    fn follow(&self, required: &mut [Required]) {
-        /// What the next read of a session must follow; the rest stands before these anyway.
+    /// Sets the operations that each session read must follow: all that its process has completed.
+    fn set_session_order(&self, required: &mut [Required]) {
+        /// The operations that the next read of a session must follow. All others that its process
+        /// has completed come before these anyway.
         #[derive(Default)]
         struct Completed {
-            /// The last linearizable operation: real time has all that ended before it go before.
+            /// The last linearizable operation. By real time, operations that ended before it come
+            /// before it.
             linearizable: Option<usize>,
-            /// The weak reads since, from the session's last one on.
+            /// The weaker reads after that one, from the last session read on.
             reads: Vec<usize>,
         }
 
@@ -253,7 +264,7 @@ impl<'a, M: Model> Problem<'a, M> {
 }
 
 impl<M: Model> Search<'_, M> {
-    /// Walks until an order is found, none is left, or no step is `left`.
+    /// Searches until an order is found, no order is left to try, or `left` steps are used.
     pub(super) fn run(mut self, left: &mut u64) -> Found {
         let (mut seen, mut steps) = (Seen::default(), 0_u64);
         let initial = Rc::new(self.model.initial());
@@ -276,16 +287,16 @@ impl<M: Model> Search<'_, M> {
             }
             steps += 1;
             let Some((state, latest)) = self.place(point, candidate) else { continue };
-            if self.hides(point, before.last(), candidate, &state) {
+            if self.makes_previous_redundant(point, before.last(), candidate, &state) {
                 self.take_back(candidate);
                 continue;
             }
-            let is_told = self.is_told(&state);
-            if self.settles(point, candidate, is_told) {
+            let is_distinguishable = self.is_distinguishable(&state);
+            if self.skips_alternatives(point, candidate, is_distinguishable) {
                 point.candidates.truncate(point.tried);
             }
-            if seen.adds(&self, (&state, is_told), latest) {
-                path.push(self.point((state, is_told), latest, Some(candidate)));
+            if seen.adds(&self, (&state, is_distinguishable), latest) {
+                path.push(self.point((state, is_distinguishable), latest, Some(candidate)));
             } else {
                 self.take_back(candidate);
             }
@@ -293,7 +304,8 @@ impl<M: Model> Search<'_, M> {
         Found::NoOrder
     }
 
-    /// Places an operation, if it could have taken effect here.
+    /// Places an operation after `point`, if it could have taken effect there. Returns the new
+    /// state, and the new `latest`.
     fn place(
         &mut self,
         point: &Point<M::State>,
@@ -307,7 +319,7 @@ impl<M: Model> Search<'_, M> {
                 let state = self.model.apply(&point.state, &operation.call, result)?;
                 self.open.remove(&at);
                 self.hash ^= required.hash;
-                // A read's state is shared: it is as it was.
+                // A read does not change the state, so the state is shared.
                 let state = if required.is_read { Rc::clone(&point.state) } else { Rc::new(state) };
                 Some((state, point.latest.max(required.from)))
             }
@@ -315,10 +327,11 @@ impl<M: Model> Search<'_, M> {
                 let optional = self.optional.get(at)?;
                 let operation = self.history.get(optional.place)?;
                 let state = self.model.apply(&point.state, &operation.call, None)?;
-                // Without effect it explains nothing, whenever it took place.
+                // An optional operation is skipped if it has no effect, if its effect cannot be
+                // seen, or if the required operations cannot follow.
                 if self.model.digest(&state) == self.model.digest(&point.state)
-                    || !self.leads_on(&state)
-                    || !self.is_told(&state)
+                    || !self.can_continue(&state)
+                    || !self.is_distinguishable(&state)
                 {
                     return None;
                 }
@@ -328,10 +341,10 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// Tells whether `candidate` makes the same `state` without the optional operation that was
-    /// placed just before it. Then that one explains nothing, and the order without it is another
-    /// way.
-    fn hides(
+    /// Tells whether `candidate` leads to the same `state` without the optional operation that was
+    /// placed just before it. Then that operation explains nothing, and the order without it is
+    /// tried separately.
+    fn makes_previous_redundant(
         &self,
         point: &Point<M::State>,
         before: Option<&Point<M::State>>,
@@ -354,8 +367,8 @@ impl<M: Model> Search<'_, M> {
         without.is_some_and(|without| self.model.digest(&without) == self.model.digest(state))
     }
 
-    /// Tells whether something that comes later might tell `state` from others.
-    fn is_told(&self, state: &M::State) -> bool {
+    /// Tells whether a later operation might tell `state` from others.
+    fn is_distinguishable(&self, state: &M::State) -> bool {
         if self.open.len() + self.optional.len() > OBSERVERS_MAX {
             return true;
         }
@@ -384,16 +397,24 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// Tells whether `candidate`, which was just placed, need not be tried later: a read that fits
-    /// leaves the state as it was, and everything may follow that might have gone before it, but
-    /// for an optional operation whose last moment it lets pass. So it is with an operation whose
-    /// effect shows in no result, between two states that no later call tells from others.
-    fn settles(&self, point: &Point<M::State>, candidate: Candidate, is_told: bool) -> bool {
+    /// Tells whether the alternatives to `candidate`, which was just placed, can be skipped.
+    ///
+    /// A read that fits does not change the state. So every operation that might come before it may
+    /// also come after it, except an optional operation whose last moment passes with the read. The
+    /// same is true of an operation whose effect shows in no result, between two states that no
+    /// later call tells from others.
+    fn skips_alternatives(
+        &self,
+        point: &Point<M::State>,
+        candidate: Candidate,
+        is_distinguishable: bool,
+    ) -> bool {
         let latest = point.latest;
         match candidate {
             Candidate::Required(at) => self.required.get(at).is_some_and(|required| {
                 let passed = |moment| self.passed(latest.max(moment));
-                let is_unseen = required.is_mute && !point.is_told && !is_told;
+                let is_unseen =
+                    required.is_invisible && !point.is_distinguishable && !is_distinguishable;
                 (required.is_read || is_unseen) && passed(required.from) == passed(latest)
             }),
             Candidate::Optional(_) => false,
@@ -405,18 +426,19 @@ impl<M: Model> Search<'_, M> {
         self.untils.partition_point(|until| *until < latest)
     }
 
-    /// Tells whether what must come can come after `state`, as far as the model knows.
-    fn leads_on(&self, state: &M::State) -> bool {
+    /// Tells whether the next required operations can follow `state`, as far as the model knows.
+    fn can_continue(&self, state: &M::State) -> bool {
         let next = self.open.iter().take(LOOKED_AT_MAX);
         let next = next.filter_map(|at| self.history.get(self.required.get(*at)?.place));
         next.filter_map(|operation| Some((&operation.call, &operation.returned.as_ref()?.1)))
             .all(|(call, returned)| self.model.may_reach(state, call, returned))
     }
 
-    /// Makes a point: what comes next may take effect before anything that is not placed has ended.
+    /// Makes a point. An operation may come next only if it may take effect before the first end of
+    /// an operation that is not placed.
     fn point(
         &self,
-        (state, is_told): (Rc<M::State>, bool),
+        (state, is_distinguishable): (Rc<M::State>, bool),
         latest: Moment,
         placed: Option<Candidate>,
     ) -> Point<M::State> {
@@ -427,8 +449,9 @@ impl<M: Model> Search<'_, M> {
                 break;
             }
             first_end = Some(first_end.map_or(required.ended, |end| end.min(required.ended)));
-            let settles = required.is_read || required.is_mute && !is_told;
-            open.push((!settles, required.ended, at));
+            let skips_alternatives =
+                required.is_read || required.is_invisible && !is_distinguishable;
+            open.push((!skips_alternatives, required.ended, at));
         }
         open.retain(|(_, _, at)| {
             self.required.get(*at).is_some_and(|required| {
@@ -436,7 +459,8 @@ impl<M: Model> Search<'_, M> {
                     && required.after.iter().all(|before| !self.open.contains(before))
             })
         });
-        // What settles comes first; then, what ended first most likely took effect first.
+        // First the operations for which `skips_alternatives` is true. Then the ones that ended
+        // first, which most likely took effect first.
         open.sort_unstable();
         let optional = self.optional.iter().enumerate();
         let optional = optional
@@ -445,14 +469,14 @@ impl<M: Model> Search<'_, M> {
                 optional.until.is_none_or(|until| until >= latest) && !self.taken.contains(at)
             })
             .map(|(at, _)| Candidate::Optional(at))
-            // What passes over the most comes first: the ways that pass over less are then known
-            // to lead nowhere new.
+            // The last optional operation comes first, since it skips the most others. `seen` then
+            // rules out the ways that place more of them and lead nowhere new.
             .collect::<Vec<_>>()
             .into_iter()
             .rev();
         let required = open.iter().map(|(_, _, at)| Candidate::Required(*at));
         let candidates = required.chain(optional).collect();
-        Point { state, is_told, latest, placed, candidates, tried: 0 }
+        Point { state, is_distinguishable, latest, placed, candidates, tried: 0 }
     }
 
     /// Returns the last moment of an optional operation; `None` if it has none.

@@ -1,22 +1,22 @@
-//! The ways in which queries are answered: a run tests those that it has had.
+//! The ways in which queries are answered, with counts. A run tests only the ways that it has used.
 
 /// A way in which a query is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Served {
     /// Linearizably, by a replica that does not lead.
     Follower,
-    /// By a group whose members keep leases, at the level that may rest on them.
+    /// At the level that may use a lease, by a group whose members keep leases.
     Lease,
     /// From a state of bounded age.
     Stale,
-    /// After the command that its token came with.
+    /// After the command to which the query's token belongs.
     After,
 }
 
 const KINDS: usize = 4;
 
 impl Served {
-    /// All kinds.
+    /// All ways.
     pub const ALL: [Self; KINDS] = [Self::Follower, Self::Lease, Self::Stale, Self::After];
 
     /// Returns its name.
@@ -35,25 +35,25 @@ impl Served {
 pub struct Reads([u64; KINDS]);
 
 impl Reads {
-    /// Counts one.
+    /// Counts a query.
     pub(super) fn count(&mut self, served: Served) {
         if let Some(count) = self.0.get_mut(served as usize) {
             *count += 1;
         }
     }
 
-    /// Returns how many were answered so.
+    /// Returns how many queries were answered in this way.
     pub fn of(&self, served: Served) -> u64 {
         self.0.get(served as usize).copied().unwrap_or_default()
     }
 
-    /// Adds what another run had.
+    /// Adds the counts of another run.
     pub fn add(&mut self, other: &Self) {
         self.0.iter_mut().zip(other.0).for_each(|(mine, theirs)| *mine += theirs);
     }
 
-    /// Returns the ways that `runs` runs had fewer often than one in ten: they are hardly tested
-    /// then. Fewer than ten runs promise nothing.
+    /// Returns the ways that were used less than once in ten runs, and so were hardly tested.
+    /// Returns none for fewer than ten runs.
     pub fn missing(&self, runs: u64) -> Vec<Served> {
         Served::ALL.into_iter().filter(|served| self.of(*served) < runs / 10).collect()
     }

@@ -1,4 +1,4 @@
-//! What stands between callers and the protocol: clients, requests between nodes, and replicas.
+//! The parts between callers and the protocol: clients, requests between nodes, and replicas.
 
 use std::time::Duration;
 
@@ -7,10 +7,9 @@ use bytes::Bytes;
 use super::{
     Failure, Flaw,
     event::Event,
-    host::{Asker, Decision},
+    host::{ProtocolOutput, Requester},
     log_checker,
     operations::Identity,
-    protocol::Simulated,
     served::Served,
     trace::{What, nanoseconds},
     workload::Body,
@@ -22,6 +21,7 @@ use crate::{
     },
     codec::{Decode, Encode},
     log::{Decided, Index},
+    log_protocol::LogProtocol,
     members::NodeId,
     process::{Input, Submission, Ticket},
     read::{Read, ReadLevel},
@@ -30,57 +30,57 @@ use crate::{
     time::Time,
 };
 
-impl<P: Simulated, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
     // Clients.
 
-    /// Lets a node's client look at the clock and send what is ready.
-    pub(super) fn pump(&mut self, node: NodeId) {
-        let now = self.now;
+    /// Runs the timer of a node's client, and sends the requests that are ready.
+    pub(super) fn run_client(&mut self, node: NodeId) {
+        let now = self.engine.now;
         let host = self.host(node);
-        let (local, wall) = (host.clock.now(now), host.clock.wall(now));
+        let (local, wall) = (host.machine.clock.now(now), host.machine.clock.wall(now));
         let mut out = Vec::new();
         host.client.tick(local, &mut out);
         host.client.flush(local, wall, &mut out);
-        self.carry_out_calls(node, out);
+        self.carry_out_client_effects(node, out);
     }
 
-    fn carry_out_calls(&mut self, node: NodeId, effects: Vec<ClientEffect>) {
+    fn carry_out_client_effects(&mut self, node: NodeId, effects: Vec<ClientEffect>) {
         for effect in effects {
             match effect {
-                // It is sent again later, when another node may lead.
+                // The client sends the entry again later, when another node may lead.
                 ClientEffect::Request { to, request: Request::Propose(entry), .. }
                     if !self.may_send(node, to, &entry) => {}
                 ClientEffect::Request { to, attempt, call, request } => {
-                    self.identify(node, call, &request);
+                    self.record_identity(node, call, &request);
                     let bytes = Bytes::from(request.encoded());
-                    self.travel(node, to, Event::Request { from: node, to, attempt, bytes });
+                    self.send_event(node, to, Event::Request { from: node, to, attempt, bytes });
                 }
                 ClientEffect::Finish { call, result, .. } => {
                     let host = self.host(node);
                     if let Some(operation) = host.calls.remove(&call) {
                         self.end(operation, result);
                     } else if let Some(admin) = host.requests.remove(&call) {
-                        self.administered(&admin, &result);
+                        self.on_admin_result(&admin, &result);
                     }
                 }
             }
         }
     }
 
-    fn identify(&mut self, node: NodeId, call: CallId, request: &Request) {
+    fn record_identity(&mut self, node: NodeId, call: CallId, request: &Request) {
         let Request::Propose(envelope) = request else { return };
         let Some(operation) = self.host(node).calls.get(&call).copied() else { return };
         let envelope = Envelope::decode_all(envelope.clone()).ok();
         if let Some(identity) = envelope.and_then(|envelope| Identity::of(&envelope.body)) {
-            self.operations.identify(operation, identity);
+            self.engine.operations.identify(operation, identity);
         }
     }
 
-    /// Lets something travel between a client's node and a leader's: it may be lost or late, but
-    /// connections repeat nothing, and clients rely on that.
-    fn travel(&mut self, from: NodeId, to: NodeId, event: Event) {
-        if let Some(at) = self.send(from, to) {
-            self.schedule(at, event);
+    /// Sends a request or a response to another node. It may be lost or late, but is never
+    /// duplicated: connections do not repeat messages, and clients rely on that.
+    fn send_event(&mut self, from: NodeId, to: NodeId, event: Event) {
+        if let Some(at) = self.arrival(from, to) {
+            self.engine.schedule(at, event);
         }
     }
 
@@ -91,19 +91,23 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         attempt: Attempt,
         bytes: Bytes,
     ) -> Result<(), Failure> {
-        let now = self.now;
+        let now = self.engine.now;
         let host = self.host(to);
-        if !host.is_up() || host.adversary.is_some() {
+        if !host.machine.is_up() || host.adversary.is_some() {
             return Ok(());
         }
         let ticket = host.next_ticket();
-        let request = Request::decode_all(bytes)
-            .map_err(|error| self.broken(Flaw::Invariant, format!("a request: {error}")))?;
+        let request = Request::decode_all(bytes).map_err(|error| {
+            let what = format!("{to} cannot read a request of {from}: {error}");
+            self.engine.failure(Flaw::Invariant, what)
+        })?;
         let query = match request {
             Request::Propose(command) => {
                 let command = self.host(to).stamped(command, from, now);
-                if let Some(refusal) = self.objects(to, &command) {
-                    self.host(to).asked.insert(ticket, Asker { node: from, attempt, query: None });
+                if let Some(refusal) = self.refusal_reason(to, &command) {
+                    self.host(to)
+                        .requesters
+                        .insert(ticket, Requester { node: from, attempt, query: None });
                     self.respond(to, ticket, Err(refusal), None);
                     return Ok(());
                 }
@@ -120,34 +124,34 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
             }
         };
         let host = self.host(to);
-        host.asked.insert(ticket, Asker { node: from, attempt, query });
-        if !host.gathering {
-            // What comes within a moment goes in as one.
-            host.gathering = true;
-            let (life, longest) = (host.life, Duration::from_micros(200));
-            let pause = host.random.between(Duration::ZERO, longest);
-            self.schedule_in(pause, Event::Gather(to, life));
+        host.requesters.insert(ticket, Requester { node: from, attempt, query });
+        if !host.is_batching {
+            // Requests that arrive within a short time are passed to the process together.
+            host.is_batching = true;
+            let (generation, longest) = (host.machine.generation, Duration::from_micros(200));
+            let pause = host.machine.random.between(Duration::ZERO, longest);
+            self.engine.schedule_in(pause, Event::FlushCalls(to, generation));
         }
         Ok(())
     }
 
-    pub(super) fn on_gather(&mut self, node: NodeId, life: u64) -> Result<(), Failure> {
+    pub(super) fn on_flush_calls(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
         let host = self.host(node);
-        if !host.lives(life) {
+        if !host.machine.is_running(generation) {
             return Ok(());
         }
-        host.gathering = false;
+        host.is_batching = false;
         let (submissions, reads) =
             (std::mem::take(&mut host.submissions), std::mem::take(&mut host.reads));
         let admins = std::mem::take(&mut host.admins);
         if !submissions.is_empty() {
             self.step(node, Input::Submit(submissions))?;
         }
-        if !reads.is_empty() && self.host(node).life == life {
+        if !reads.is_empty() && self.host(node).machine.generation == generation {
             self.step(node, P::read(reads))?;
         }
         for (ticket, admin) in admins {
-            if self.host(node).life == life {
+            if self.host(node).machine.generation == generation {
                 self.step(node, P::admin(ticket, admin))?;
             }
         }
@@ -160,33 +164,35 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         bytes: Bytes,
         seen: Option<Index>,
     ) -> Result<(), Failure> {
-        if !self.host(to).is_up() {
+        if !self.host(to).machine.is_up() {
             return Ok(());
         }
-        let response = Response::decode_all(bytes)
-            .map_err(|error| self.broken(Flaw::Invariant, format!("an answer: {error}")))?;
-        self.answered(to, response, seen);
-        self.pump(to);
+        let response = Response::decode_all(bytes).map_err(|error| {
+            let what = format!("{to} cannot read a response: {error}");
+            self.engine.failure(Flaw::Invariant, what)
+        })?;
+        self.on_answer(to, response, seen);
+        self.run_client(to);
         Ok(())
     }
 
-    fn answered(&mut self, node: NodeId, response: Response, seen: Option<Index>) {
-        let now = self.now;
+    fn on_answer(&mut self, node: NodeId, response: Response, seen: Option<Index>) {
+        let now = self.engine.now;
         let host = self.host(node);
-        let local = host.clock.now(now);
+        let local = host.machine.clock.now(now);
         let mut out = Vec::new();
         host.client.answered(local, response.attempt, response.result, &mut out);
         for effect in &out {
             if let ClientEffect::Finish { call, .. } = effect
                 && let Some(operation) = self.host(node).calls.get(call).copied()
             {
-                self.operations.saw(operation, seen);
+                self.engine.operations.record_seen(operation, seen);
             }
         }
-        self.carry_out_calls(node, out);
+        self.carry_out_client_effects(node, out);
     }
 
-    /// Sends the answer to whoever asked.
+    /// Sends the answer to the client that waits for it.
     pub(super) fn respond(
         &mut self,
         node: NodeId,
@@ -194,63 +200,65 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         result: Result<Answered, Refusal>,
         seen: Option<Index>,
     ) {
-        let Some(asker) = self.host(node).asked.remove(&ticket) else { return };
-        let response = Response { attempt: asker.attempt, result };
-        if asker.node == node {
-            self.answered(node, response, seen);
+        let Some(requester) = self.host(node).requesters.remove(&ticket) else { return };
+        let response = Response { attempt: requester.attempt, result };
+        if requester.node == node {
+            self.on_answer(node, response, seen);
             return;
         }
         let bytes = Bytes::from(response.encoded());
-        let to = asker.node;
-        self.travel(node, to, Event::Response { from: node, to, bytes, seen });
+        let to = requester.node;
+        self.send_event(node, to, Event::Response { from: node, to, bytes, seen });
     }
 
     // Replicas.
 
-    pub(super) fn on_apply(&mut self, node: NodeId, life: u64) -> Result<(), Failure> {
+    pub(super) fn on_apply(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
         let host = self.host(node);
-        if !host.lives(life) {
+        if !host.machine.is_running(generation) {
             return Ok(());
         }
-        host.applying = false;
-        let mut decisions = std::mem::take(&mut host.inbox);
-        while let Some(decision) = decisions.pop_front() {
-            match decision {
-                Decision::Apply(_) | Decision::Take(_) if self.host(node).is_stopped() => {
-                    let held = self.hold(node, decision);
-                    held.into_iter().rev().for_each(|decision| decisions.push_front(decision));
+        host.is_applying = false;
+        let mut outputs = std::mem::take(&mut host.inbox);
+        while let Some(output) = outputs.pop_front() {
+            match output {
+                ProtocolOutput::Apply(_) | ProtocolOutput::Take(_)
+                    if self.host(node).is_stopped() =>
+                {
+                    let held = self.hold(node, output);
+                    held.into_iter().rev().for_each(|output| outputs.push_front(output));
                 }
-                Decision::Apply(decided) => self.apply(node, &decided)?,
-                Decision::ReadReady(ticket, at) => {
+                ProtocolOutput::Apply(decided) => self.apply(node, &decided)?,
+                ProtocolOutput::ReadReady(ticket, at) => {
                     self.host(node).waiting.insert((at, ticket));
                     if self.host(node).is_stopped() {
                         self.refuse_reads(node);
                     }
                 }
-                Decision::Answer(ticket, _) | Decision::Done(ticket)
-                    if self.ends_with(node, ticket)? =>
+                ProtocolOutput::Answer(ticket, _) | ProtocolOutput::Done(ticket)
+                    if self.finish_shutdown(node, ticket)? =>
                 {
                     return Ok(());
                 }
-                Decision::Answer(ticket, error) => {
+                ProtocolOutput::Answer(ticket, error) => {
                     self.respond(node, ticket, Err(Refusal::Refused(error)), None);
                 }
-                Decision::Done(ticket) => {
+                ProtocolOutput::Done(ticket) => {
                     let leader = self.host(node).client.leader();
                     self.respond(node, ticket, Ok(Admin::reply(leader).into()), None);
                 }
-                Decision::Route(leader) => self.host(node).client.route(leader),
-                Decision::Take(cut) => self.take_snapshot(node, cut),
-                Decision::Restore(snapshot) => {
+                ProtocolOutput::Route(leader) => self.host(node).client.route(leader),
+                ProtocolOutput::Take(cut) => self.take_snapshot(node, cut),
+                ProtocolOutput::Restore(snapshot) => {
                     self.restore(node, snapshot)?;
-                    if !self.host(node).lives(life) {
+                    if !self.host(node).machine.is_running(generation) {
                         return Ok(());
                     }
                 }
             }
             self.answer_reads(node);
         }
-        self.pump(node);
+        self.run_client(node);
         Ok(())
     }
 
@@ -259,15 +267,15 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         if self.host(node).is_stopped() {
             return self.on_stopped(node, decided);
         }
-        self.progressed = self.now;
+        self.last_progress = self.engine.now;
         let index = decided.index;
         let digest = decided.command.as_deref().map_or(0, twox_hash::XxHash3_64::oneshot);
-        self.note(Some(node), [14, index.0, digest], || What::Apply {
+        self.engine.note(Some(node), [14, index.0, digest], || What::Apply {
             index: index.0,
-            text: described(decided),
+            text: describe_entry(decided),
         });
-        if self.host(node).is_judged() {
-            self.agree(node, decided, reply.as_ref())?;
+        if self.host(node).is_checked() {
+            self.check_agreement(node, decided, reply.as_ref())?;
         }
         if let (Some(ticket), Some(reply)) = (decided.ticket, reply) {
             let index = Some(decided.index);
@@ -277,8 +285,8 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         Ok(())
     }
 
-    /// All replicas decide the same, and answer the same.
-    fn agree(
+    /// Checks that all replicas apply the same command at an index, and return the same reply.
+    fn check_agreement(
         &mut self,
         node: NodeId,
         decided: &Decided,
@@ -286,46 +294,53 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
     ) -> Result<(), Failure> {
         let place = (decided.index.0 as usize).saturating_sub(1);
         if place == self.decided.len() {
-            self.judge_raise(decided)?;
-            self.judge_time(decided)?;
+            self.check_raise(decided)?;
+            self.check_entry_time(decided)?;
             let (command, reply) = (decided.command.clone(), reply.cloned());
             self.decided.push(Entry { command, reply });
             return Ok(());
         }
         let known = self.decided.get(place);
         if known.map(|entry| &entry.command) != Some(&decided.command) {
-            let what = format!("{node} applies another command at {}", decided.index);
-            return Err(self.broken(Flaw::Invariant, what));
+            let what =
+                format!("{node} applies another command at {} than the others", decided.index);
+            return Err(self.engine.failure(Flaw::Invariant, what));
         }
         if known.and_then(|entry| entry.reply.as_ref()) != reply {
-            let (index, origin) = (decided.index, self.host(node).origin());
+            let (index, snapshot_remark) = (decided.index, self.host(node).snapshot_remark());
             let known = self.decided.get(place);
-            let what =
-                format!("{node}{origin} answers the command at {index} otherwise than others");
-            let mut failure = self.broken(Flaw::Divergence, what);
+            let what = format!(
+                "{node}{snapshot_remark} answers the command at {index} differently from the others"
+            );
+            let mut failure = self.engine.failure(Flaw::Divergence, what);
             let known = known.and_then(|entry| entry.reply.as_ref());
-            failure.evidence = self.replies(decided, &node.to_string(), [reply, known]);
+            failure.evidence = self.describe_replies(decided, &node.to_string(), [reply, known]);
             return Err(failure);
         }
         Ok(())
     }
 
-    /// Tells what a command is, and how `who` and the others answer it.
-    fn replies(&self, decided: &Decided, who: &str, replies: [Option<&Reply>; 2]) -> Vec<String> {
+    /// Describes a command, and the replies of `who` and of the other replicas.
+    fn describe_replies(
+        &self,
+        decided: &Decided,
+        who: &str,
+        replies: [Option<&Reply>; 2],
+    ) -> Vec<String> {
         let envelope = decided.command.clone().map(Envelope::decode_all);
         let Some(Ok(Envelope { body, .. })) = envelope else { return Vec::new() };
         let operation =
-            Identity::of(&body).and_then(|identity| self.operations.identified(&identity));
+            Identity::of(&body).and_then(|identity| self.engine.operations.identified(&identity));
         let (Stamped::InSession { command, .. } | Stamped::Keyed { command, .. }) = body else {
             return Vec::new();
         };
         let body = Body::Command(command);
-        let shown = |(who, reply): (&str, Option<&Reply>)| {
-            let text = reply.map(|reply| log_checker::shown(self.describe, &body, reply));
+        let line = |(who, reply): (&str, Option<&Reply>)| {
+            let text = reply.map(|reply| log_checker::describe_reply(self.workload, &body, reply));
             format!("{who}: {}", text.unwrap_or_else(|| "no reply".to_owned()))
         };
-        let told = operation.map(|operation| self.told(operation));
-        told.into_iter().chain([who, "others"].into_iter().zip(replies).map(shown)).collect()
+        let told = operation.map(|operation| self.describe_operation(operation));
+        told.into_iter().chain([who, "others"].into_iter().zip(replies).map(line)).collect()
     }
 
     fn answer_reads(&mut self, node: NodeId) {
@@ -337,7 +352,7 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
                 return;
             }
             host.waiting.remove(&(at, ticket));
-            let query = host.asked.get(&ticket).and_then(|asker| asker.query.clone());
+            let query = host.requesters.get(&ticket).and_then(|requester| requester.query.clone());
             let Some((query, level)) = query else { continue };
             let leads = host.leads();
             let answer = host.replica.query(&query);
@@ -354,7 +369,7 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
     }
 }
 
-fn described(decided: &Decided) -> String {
+fn describe_entry(decided: &Decided) -> String {
     let Some(command) = &decided.command else { return "an entry of the protocol".to_owned() };
     let Ok(envelope) = Envelope::decode_all(command.clone()) else {
         return format!("{} bytes", command.len());
@@ -368,7 +383,7 @@ fn described(decided: &Decided) -> String {
     }
 }
 
-/// Returns a moment in milliseconds with a fraction, for people.
+/// Formats a time in milliseconds with a fraction, for people.
 pub(super) fn milliseconds(at: Time) -> String {
     let microseconds = nanoseconds(at) / 1_000;
     format!("{}.{:03} ms", microseconds / 1_000, microseconds % 1_000)

@@ -1,43 +1,62 @@
-//! Making a failing run small: fewer faults and fewer operations that still break the same.
+//! Shrinking a failing run: fewer faults and fewer operations that still cause the same kind of
+//! failure.
 
 use super::{
-    Failure,
-    incident::Incident,
-    plan::Plan,
-    protocol::Simulated,
-    runner::{Report, Run},
-    script::Script,
+    Failure, incident::Incident, plan::Plan, report::Report, runner::Run, script::Script,
     workload::Workload,
 };
-use crate::state_machine::StateMachine;
+use crate::{log_protocol::LogProtocol, state_machine::StateMachine};
 
-/// A failing run made small.
+/// A failing run that was shrunk.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The small run, its trace kept.
+    /// The shrunk run, with its trace.
     pub report: Report,
-    /// How many faults were struck on purpose, before and after.
+    /// How many planned faults there were, before and after.
     pub faults: (usize, usize),
-    /// How many operations were asked for, before and after.
+    /// How many operations there were, before and after.
     pub operations: (usize, usize),
     /// How many runs it took.
     pub runs: usize,
 }
 
+/// Shrinks a run that fails, by leaving out the operations with the highest numbers. `run` runs a
+/// plan with the given number of operations. Returns `None` if the run does not fail.
+pub(super) fn shrink_operations(
+    plan: &Plan,
+    run: impl Fn(&Plan, usize) -> Report,
+) -> Option<Shrunk> {
+    let all = plan.operations();
+    let (mut count, mut runs) = (all, 1);
+    run(plan, count).failure?;
+    let mut step = count / 2;
+    while step > 0 {
+        runs += 1;
+        if count > step && run(plan, count - step).failure.is_some() {
+            count -= step;
+        } else {
+            step /= 2;
+        }
+    }
+    let report = run(&plan.recording(true), count);
+    let faults = plan.faults().iter().count();
+    Some(Shrunk { report, faults: (faults, faults), operations: (all, count), runs })
+}
+
 /// The most runs that shrinking takes.
 const RUNS_MAX: usize = 300;
 
-/// How often the small run is run again if it passes.
+/// How often the shrunk run is repeated if it passes.
 const AGAIN_MAX: usize = 20;
 
-/// Shrinks a run that fails; `None` if it does not.
+/// Shrinks a run that fails; returns `None` if it does not fail.
 ///
-/// The parts of a run draw from streams of their own, so what is left behaves much as before. The
-/// same plan is shrunk to the same run.
+/// The parts of a run draw from random streams of their own, so what is left behaves much as
+/// before. The same plan is always shrunk to the same run.
 ///
 /// # Errors
-/// A text for people, where the workload cannot make up an operation.
-pub fn shrink<P: Simulated, S: StateMachine>(
+/// A text for people, if the workload cannot make an operation.
+pub fn shrink<P: LogProtocol, S: StateMachine>(
     plan: &Plan,
     workload: &dyn Workload<S>,
 ) -> Result<Option<Shrunk>, String> {
@@ -47,18 +66,18 @@ pub fn shrink<P: Simulated, S: StateMachine>(
     let Some(failure) = run(&script) else { return Ok(None) };
     let before = (script.fault_events.len(), script.calls.len());
     let mut shrinking = Shrinking { failure, script, runs: 1, run };
-    shrinking.settle_surroundings();
-    // Operations cost the most time, so most of them go first.
-    shrinking.calls();
-    shrinking.fault_events();
-    shrinking.calls();
+    shrinking.drop_random_faults();
+    // Operations take the most time, so most of them are removed first.
+    shrinking.drop_calls();
+    shrinking.drop_fault_events();
+    shrinking.drop_calls();
 
     let Shrinking { script, runs, .. } = shrinking;
     let after = (script.fault_events.len(), script.calls.len());
     let plan = plan.recording(true);
     let report = || Run::<P, S>::scripted(&plan, workload, script.clone()).report();
     let mut last = report();
-    // A state machine that is not deterministic fails now and then.
+    // A state machine that is not deterministic fails only sometimes.
     for _ in 0..AGAIN_MAX {
         if last.failure.is_some() {
             break;
@@ -70,7 +89,7 @@ pub fn shrink<P: Simulated, S: StateMachine>(
     Ok(Some(Shrunk { report, faults, operations, runs }))
 }
 
-/// A script of a run that fails, on its way to a small one.
+/// A failing run while it is shrunk.
 pub(super) struct Shrinking<T, R> {
     pub(super) failure: Failure,
     pub(super) script: T,
@@ -79,8 +98,8 @@ pub(super) struct Shrinking<T, R> {
 }
 
 impl<T: Clone, R: Fn(&T) -> Option<Failure>> Shrinking<T, R> {
-    /// Takes `script` if it breaks the same; tells whether it does.
-    pub(super) fn take(&mut self, script: T) -> bool {
+    /// Takes over `script` if it causes the same kind of failure. Returns whether it does.
+    pub(super) fn try_script(&mut self, script: T) -> bool {
         if self.runs >= RUNS_MAX {
             return false;
         }
@@ -93,8 +112,9 @@ impl<T: Clone, R: Fn(&T) -> Option<Failure>> Shrinking<T, R> {
         true
     }
 
-    /// Drops parts of a list as long as the run still breaks: halves, quarters, and so on to single
-    /// ones (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", 2002).
+    /// Removes parts of a list as long as the run still fails: halves, quarters, and so on to
+    /// single items (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input",
+    /// 2002).
     pub(super) fn drop_parts(&mut self, length: fn(&T) -> usize, drop: fn(&mut T, usize, usize)) {
         let mut part = length(&self.script).div_ceil(2);
         while part > 0 && self.runs < RUNS_MAX {
@@ -103,7 +123,7 @@ impl<T: Clone, R: Fn(&T) -> Option<Failure>> Shrinking<T, R> {
                 let mut script = self.script.clone();
                 let to = (from + part).min(length(&script));
                 drop(&mut script, from, to);
-                if !self.take(script) {
+                if !self.try_script(script) {
                     from = to;
                 }
             }
@@ -113,29 +133,29 @@ impl<T: Clone, R: Fn(&T) -> Option<Failure>> Shrinking<T, R> {
 }
 
 impl<R: Fn(&Script) -> Option<Failure>> Shrinking<Script, R> {
-    /// Tries without each of the faults that have odds, and without the kinds of incident.
-    fn settle_surroundings(&mut self) {
-        let settled: [fn(&mut Script); 7] = [
+    /// Tries to remove each fault that happens with a probability, and each kind of incident.
+    fn drop_random_faults(&mut self) {
+        let simplifications: [fn(&mut Script); 7] = [
             |script| script.rollout = None,
-            |script| script.spare(Incident::OldDisk),
-            |script| script.spare(Incident::ClockAhead),
+            |script| script.remove_incidents(Incident::OldDisk),
+            |script| script.remove_incidents(Incident::ClockAhead),
             |script| script.environment.loss = 0,
             |script| script.environment.duplication = 0,
             |script| script.environment.reordering = 0,
             |script| script.environment.drift.iter_mut().for_each(|drift| *drift = 0),
         ];
-        for settle in settled {
+        for simplify in simplifications {
             let mut script = self.script.clone();
-            settle(&mut script);
-            self.take(script);
+            simplify(&mut script);
+            self.try_script(script);
         }
     }
 
-    fn fault_events(&mut self) {
+    fn drop_fault_events(&mut self) {
         self.drop_parts(
-            |script| script.occurrences.len(),
+            |script| script.planned_incidents.len(),
             |script, from, to| {
-                script.occurrences.drain(from..to);
+                script.planned_incidents.drain(from..to);
             },
         );
         self.drop_parts(
@@ -146,7 +166,7 @@ impl<R: Fn(&Script) -> Option<Failure>> Shrinking<Script, R> {
         );
     }
 
-    fn calls(&mut self) {
+    fn drop_calls(&mut self) {
         self.drop_parts(
             |script| script.calls.len(),
             |script, from, to| {

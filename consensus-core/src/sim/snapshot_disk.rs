@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{fault::Faults, journal_disk::Platter, protocol::Snapshots, random::Random};
+use super::{fault::Faults, journal_disk::FaultyDisk, protocol::Snapshots, random::Random};
 #[cfg(feature = "mutants")]
 use crate::mutants::Bug;
 use crate::{
@@ -13,16 +13,16 @@ use crate::{
     state_machine::StateMachine,
 };
 
-/// Why a replica cannot be read back.
+/// The reason why a replica cannot be read from a snapshot.
 #[derive(Clone, Debug)]
-pub(super) enum Unread {
+pub(super) enum SnapshotReadError {
     /// The snapshot is damaged or gone.
     Damaged(String),
-    /// It is whole, and of another release than the program's.
+    /// The snapshot is intact, but this release of the program cannot read it.
     OfAnotherRelease(StopReason),
 }
 
-impl From<RestoreError> for Unread {
+impl From<RestoreError> for SnapshotReadError {
     fn from(error: RestoreError) -> Self {
         match error {
             RestoreError::OtherVersion(reason) => Self::OfAnotherRelease(reason),
@@ -36,19 +36,19 @@ impl From<RestoreError> for Unread {
 pub(super) struct SnapshotDisk {
     group: GroupId,
     snapshots: Snapshots,
-    store: Option<Store<Platter>>,
+    store: Option<Store<FaultyDisk>>,
     /// The disk while the node is down.
-    platter: Platter,
+    idle_disk: FaultyDisk,
     random: Random,
     faults: Faults,
     #[cfg(feature = "mutants")]
     bug: Option<crate::snapshot::Mutant>,
 }
 
-const SHELVES: u64 = 4 << 32;
+const SNAPSHOT_DISKS: u64 = 4 << 32;
 
 impl SnapshotDisk {
-    /// Makes an empty shelf for the node of this number.
+    /// Makes an empty disk for the node of this number.
     pub(super) fn new(
         (seed, node): (u64, u64),
         group: GroupId,
@@ -59,8 +59,8 @@ impl SnapshotDisk {
             group,
             snapshots,
             store: None,
-            platter: Platter::default(),
-            random: Random::new(seed, SHELVES + node),
+            idle_disk: FaultyDisk::default(),
+            random: Random::new(seed, SNAPSHOT_DISKS + node),
             faults,
             #[cfg(feature = "mutants")]
             bug: None,
@@ -79,16 +79,20 @@ impl SnapshotDisk {
                 | Bug::Paxos(_)
                 | Bug::MultiPaxos(_)
                 | Bug::FastPaxos(_)
-                | Bug::Saga(_),
+                | Bug::Saga(_)
+                | Bug::Transaction(_)
+                | Bug::PaxosCommit(_)
+                | Bug::ThreePhaseCommit(_)
+                | Bug::Pbft(_),
             )
             | None => None,
         };
         self
     }
 
-    /// Opens it.
+    /// Opens the disk when the node starts.
     pub(super) fn open(&mut self) -> Result<Opened, DiskError> {
-        let (store, opened) = Store::open(std::mem::take(&mut self.platter), self.group)?;
+        let (store, opened) = Store::open(std::mem::take(&mut self.idle_disk), self.group)?;
         #[cfg(feature = "mutants")]
         let store = match self.bug {
             Some(mutant) => store.with_mutant(mutant),
@@ -98,11 +102,11 @@ impl SnapshotDisk {
         Ok(opened)
     }
 
-    fn store(&mut self) -> &mut Store<Platter> {
-        self.store.as_mut().expect("a node that runs has opened its shelf")
+    fn store(&mut self) -> &mut Store<FaultyDisk> {
+        self.store.as_mut().expect("a running node has opened its snapshots")
     }
 
-    /// Returns the manifests of whole snapshots, oldest first.
+    /// Returns the manifests of complete snapshots, oldest first.
     pub(super) fn manifests(&mut self) -> Vec<Manifest> {
         self.store().manifests().cloned().collect()
     }
@@ -128,22 +132,22 @@ impl SnapshotDisk {
         Ok(manifest)
     }
 
-    /// Reads a replica back, as this program does.
+    /// Reads a replica from a snapshot, with this release of the program.
     pub(super) fn restore<S: StateMachine>(
         &mut self,
         program: Program,
         id: SnapshotId,
-    ) -> Result<Replica<S>, Unread> {
+    ) -> Result<Replica<S>, SnapshotReadError> {
         let store = self.store();
-        let read = store.read(id).map_err(|error| Unread::Damaged(error.to_string()));
+        let read = store.read(id).map_err(|error| SnapshotReadError::Damaged(error.to_string()));
         let restored = read.and_then(|mut reader| {
             reader.restore_with(program).map_err(|error| {
-                // It may be damaged all the same.
+                // The snapshot may also be damaged, so the rest is read too.
                 let rest = io::copy(&mut reader, &mut io::sink());
                 rest.err().map_or(error, RestoreError::from).into()
             })
         });
-        if matches!(restored, Err(Unread::Damaged(_))) {
+        if matches!(restored, Err(SnapshotReadError::Damaged(_))) {
             store.forget(id);
         }
         restored
@@ -154,7 +158,7 @@ impl SnapshotDisk {
         self.store().part(id, part).ok()
     }
 
-    /// Takes a part that a peer sent.
+    /// Stores a part that a peer has sent.
     pub(super) fn receive(
         &mut self,
         id: SnapshotId,
@@ -170,46 +174,46 @@ impl SnapshotDisk {
         received
     }
 
-    /// Removes old snapshots but for those that are `used`.
+    /// Removes old snapshots, except those that are `used`.
     pub(super) fn prune(&mut self, used: &[SnapshotId]) -> Result<(), DiskError> {
         let keep = self.snapshots.keep;
         self.store().prune(keep, used)
     }
 
-    pub(super) fn disk(&mut self) -> &mut Platter {
+    pub(super) fn disk(&mut self) -> &mut FaultyDisk {
         match &mut self.store {
             Some(store) => store.disk_mut(),
-            None => &mut self.platter,
+            None => &mut self.idle_disk,
         }
     }
 
-    /// Changes a bit of a file; false if there is none.
+    /// Flips a bit in a file. Returns false if there is none.
     pub(super) fn rot(&mut self) -> bool {
         let pick = self.random.any();
         self.disk().rot(pick)
     }
 
     /// Returns a copy of what is durable on its disk.
-    pub(super) fn copy(&mut self) -> Platter {
+    pub(super) fn copy(&mut self) -> FaultyDisk {
         self.disk().copy()
     }
 
-    /// Puts another disk in the place of its own, while the node is down; returns the former.
-    pub(super) fn replace(&mut self, platter: Platter) -> Platter {
-        std::mem::replace(&mut self.platter, platter)
+    /// Replaces the disk while the node is down. Returns the previous disk.
+    pub(super) fn replace(&mut self, idle_disk: FaultyDisk) -> FaultyDisk {
+        std::mem::replace(&mut self.idle_disk, idle_disk)
     }
 
-    /// Empties it.
+    /// Empties the disk.
     pub(super) fn wipe(&mut self) {
-        self.platter = Platter::default();
+        self.idle_disk = FaultyDisk::default();
     }
 
-    /// Ends the process, with its machine or without.
+    /// Ends the process. If `with_power`, the machine loses its power too.
     pub(super) fn stop(&mut self, with_power: bool) {
         if let Some(store) = self.store.take() {
-            self.platter = store.into_disk();
+            self.idle_disk = store.into_disk();
         }
         let torn = self.faults.has(super::fault::Fault::TornWrite);
-        self.platter.end(with_power, || if torn { self.random.below(2) == 0 } else { false });
+        self.idle_disk.end(with_power, || if torn { self.random.below(2) == 0 } else { false });
     }
 }

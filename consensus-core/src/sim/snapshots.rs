@@ -1,57 +1,62 @@
-//! What a host does with snapshots: it takes, keeps, sends and restores them, and crashes at it.
+//! How a host handles snapshots. It takes, keeps, sends and restores them, and may crash while it
+//! does.
 
 use super::{
     Failure, Flaw,
     event::Event,
     fault::Fault,
-    host::{CrashPoint, Decision, Errand},
-    protocol::Simulated,
-    snapshot_disk::Unread,
+    host::{ProtocolOutput, SnapshotJob},
+    machine::CrashPoint,
+    snapshot_disk::SnapshotReadError,
     trace::What,
     world::World,
 };
 use crate::{
     journal::DiskError,
+    log_protocol::LogProtocol,
     members::NodeId,
     process::{Input, Status},
-    sim::journal_disk::Ending,
+    sim::journal_disk::CrashKind,
     snapshot::{Cut, Order, Report, Saved, SnapshotError, SnapshotId},
     state_machine::StateMachine,
 };
 
-impl<P: Simulated, S: StateMachine> World<'_, P, S> {
-    /// Restores what the log of a node that has just started rests on, and tells its process of
-    /// whatever snapshots its disk holds.
+impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+    /// Restores the snapshot at which the log of a starting node begins, and reports the intact
+    /// snapshots on its disk to its process.
     pub(super) fn find_snapshots(&mut self, node: NodeId) -> Result<(), Failure> {
         let host = self.host(node);
-        let Some(cut) = host.process.as_ref().map(Simulated::snapshot) else { return Ok(()) };
+        let Some(cut) = host.process.as_ref().map(LogProtocol::snapshot) else { return Ok(()) };
         if let Err(error) = host.snapshot_disk.open() {
             return self.fail_disk(node, &error.to_string());
         }
         let manifests = self.host(node).snapshot_disk.manifests();
-        let life = self.host(node).life;
+        let generation = self.host(node).machine.generation;
         if let Some(Cut { index, term, .. }) = &cut {
             let mine = manifests.iter().map(Saved::from);
             let mine = mine.filter(|it| it.id.index == *index && it.id.term == *term);
             let host = self.host(node);
-            let program = host.place.program;
+            let program = host.settings.program;
             let mut read = mine.rev().map(|it| host.snapshot_disk.restore::<S>(program, it.id));
-            let restored = read.find(|read| !matches!(read, Err(Unread::Damaged(_))));
+            let restored = read.find(|read| !matches!(read, Err(SnapshotReadError::Damaged(_))));
             match restored {
-                Some(Ok(replica)) => host.put(replica),
-                Some(Err(Unread::OfAnotherRelease(reason))) => self.on_unreadable(node, &reason)?,
-                Some(Err(Unread::Damaged(_))) | None if !host.is_harmed => {
-                    let what = format!("the log of {node} rests on a snapshot that is not there");
-                    return Err(self.broken(Flaw::Durability, what));
+                Some(Ok(replica)) => host.install_replica(replica),
+                Some(Err(SnapshotReadError::OfAnotherRelease(reason))) => {
+                    self.on_unreadable(node, &reason)?
                 }
-                Some(Err(Unread::Damaged(_))) | None => {
+                Some(Err(SnapshotReadError::Damaged(_))) | None if !host.is_disk_damaged => {
+                    let what = format!("the log of {node} begins at a snapshot that is missing");
+                    return Err(self.engine.failure(Flaw::Durability, what));
+                }
+                Some(Err(SnapshotReadError::Damaged(_))) | None => {
                     self.step(node, Input::Snapshot(Report::Lost))?;
                 }
             }
         }
         let covered = cut.map(|cut| cut.index).unwrap_or_default();
         for saved in manifests.iter().map(Saved::from).filter(|it| it.id.index >= covered) {
-            let sound = self.host(node).lives(life) && self.host(node).is_sound(saved.id);
+            let sound = self.host(node).machine.is_running(generation)
+                && self.host(node).is_snapshot_intact(saved.id);
             if sound {
                 self.step(node, Input::Snapshot(Report::Saved(saved)))?;
             }
@@ -59,143 +64,156 @@ impl<P: Simulated, S: StateMachine> World<'_, P, S> {
         Ok(())
     }
 
-    /// Counts when a witness lets its log go, or goes on from a point that it was sent.
-    pub(super) fn note_point(&mut self, node: NodeId, status: &Status) {
+    /// Counts each time that a witness truncates its log, or continues from a point that the leader
+    /// has sent.
+    pub(super) fn note_witness_truncation(&mut self, node: NodeId, status: &Status) {
         let host = self.host(node);
         let former = std::mem::replace(&mut host.covered, status.snapshot);
         if status.snapshot > former && status.membership.is_witness(node) {
-            self.counts.count(Fault::WitnessLetGo);
+            self.engine.counts.count(Fault::WitnessLetGo);
         }
     }
 
-    /// Carries out what a process asks for.
+    /// Carries out an order of a node's process.
     pub(super) fn order(&mut self, node: NodeId, order: Order) {
         match order {
-            Order::Take(cut) => self.decide(node, Decision::Take(cut)),
-            Order::Restore(snapshot) => self.decide(node, Decision::Restore(snapshot)),
-            // Nobody waits for it.
+            Order::Take(cut) => self.queue_output(node, ProtocolOutput::Take(cut)),
+            Order::Restore(snapshot) => self.queue_output(node, ProtocolOutput::Restore(snapshot)),
+            // No caller waits for this snapshot.
             Order::Decline => {}
             Order::Fetch { .. } | Order::Store { .. } | Order::Prune { .. } => {
-                self.begin_errand(node, Errand::Order(order));
+                self.queue_snapshot_job(node, SnapshotJob::Order(order));
             }
         }
     }
 
-    /// Copies the state, which goes on while the copy is written.
+    /// Copies the state, so that the replica continues while the copy is written.
     pub(super) fn take_snapshot(&mut self, node: NodeId, cut: Cut) {
         let replica = self.host(node).replica.clone();
-        assert!(replica.applied() == cut.index, "a snapshot is taken where it was asked for");
+        assert!(replica.applied() == cut.index, "a snapshot is taken at the requested index");
         if !replica.is_saveable() {
-            // Members of the former release could not read it: the log is kept instead.
-            return self.begin_errand(node, Errand::Skip);
+            // Members with the earlier release could not read the snapshot, so the log is kept
+            // instead.
+            return self.queue_snapshot_job(node, SnapshotJob::Skip);
         }
-        self.begin_errand(node, Errand::Save(cut, Box::new(replica)));
+        self.queue_snapshot_job(node, SnapshotJob::Save(cut, Box::new(replica)));
     }
 
-    /// Puts a snapshot in the place of the state.
+    /// Replaces a replica's state by a snapshot.
     pub(super) fn restore(&mut self, node: NodeId, snapshot: SnapshotId) -> Result<(), Failure> {
         let host = self.host(node);
-        let replica = match host.snapshot_disk.restore::<S>(host.place.program, snapshot) {
+        let replica = match host.snapshot_disk.restore::<S>(host.settings.program, snapshot) {
             Ok(replica) => replica,
-            Err(Unread::Damaged(error)) => return self.fail_disk(node, &error),
-            Err(Unread::OfAnotherRelease(reason)) => return self.on_unreadable(node, &reason),
+            Err(SnapshotReadError::Damaged(error)) => return self.fail_disk(node, &error),
+            Err(SnapshotReadError::OfAnotherRelease(reason)) => {
+                return self.on_unreadable(node, &reason);
+            }
         };
         if replica.applied() != snapshot.index || snapshot.index.0 as usize > self.decided.len() {
-            let what = format!("{node} restores {snapshot}, which is of what nobody has applied");
-            return Err(self.broken(Flaw::Invariant, what));
+            let what =
+                format!("{node} restores {snapshot}, which covers entries that no replica has");
+            return Err(self.engine.failure(Flaw::Invariant, what));
         }
-        self.host(node).put(replica);
+        self.host(node).install_replica(replica);
         self.note_stopped(node);
-        self.progressed = self.now;
-        self.counts.count(Fault::SnapshotInstalled);
-        self.told_of(node, snapshot, "restores");
+        self.last_progress = self.engine.now;
+        self.engine.counts.count(Fault::SnapshotInstalled);
+        self.note_snapshot(node, snapshot, "restores");
         Ok(())
     }
 
-    fn told_of(&mut self, node: NodeId, snapshot: SnapshotId, what: &str) {
+    fn note_snapshot(&mut self, node: NodeId, snapshot: SnapshotId, what: &str) {
         let (index, text) = (snapshot.index.0, format!("{what} {snapshot}"));
         let numbers = [16, index, snapshot.digest];
-        self.note(Some(node), numbers, || What::Snapshot { index, text });
+        self.engine.note(Some(node), numbers, || What::Snapshot { index, text });
     }
 
-    fn begin_errand(&mut self, node: NodeId, errand: Errand<S>) {
+    fn queue_snapshot_job(&mut self, node: NodeId, job: SnapshotJob<S>) {
         let (shortest, longest) = self.script.environment.sync;
         let host = self.host(node);
-        host.errands.push_back(errand);
-        if host.errands.len() > 1 {
+        host.snapshot_jobs.push_back(job);
+        if host.snapshot_jobs.len() > 1 {
             return;
         }
-        let (life, pause) = (host.life, host.random.between(shortest, longest));
-        self.schedule_in(pause, Event::Errand(node, life));
+        let (generation, pause) =
+            (host.machine.generation, host.machine.random.between(shortest, longest));
+        self.engine.schedule_in(pause, Event::SnapshotJob(node, generation));
     }
 
-    pub(super) fn on_errand(&mut self, node: NodeId, life: u64) -> Result<(), Failure> {
+    pub(super) fn on_snapshot_job(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
         let (shortest, longest) = self.script.environment.sync;
         let host = self.host(node);
-        if !host.lives(life) {
+        if !host.machine.is_running(generation) {
             return Ok(());
         }
-        let Some(errand) = host.errands.pop_front() else { return Ok(()) };
-        if !host.errands.is_empty() {
-            let pause = host.random.between(shortest, longest);
-            self.schedule_in(pause, Event::Errand(node, life));
+        let Some(job) = host.snapshot_jobs.pop_front() else { return Ok(()) };
+        if !host.snapshot_jobs.is_empty() {
+            let pause = host.machine.random.between(shortest, longest);
+            self.engine.schedule_in(pause, Event::SnapshotJob(node, generation));
         }
-        match errand {
-            Errand::Skip => self.report(node, Ok(Report::Failed)),
-            Errand::Save(cut, replica) => self.armed(node, |world| {
+        match job {
+            SnapshotJob::Skip => self.report(node, Ok(Report::Failed)),
+            SnapshotJob::Save(cut, replica) => self.with_planned_crash(node, |world| {
                 let saved = world.host(node).snapshot_disk.save(cut, *replica);
                 let report = saved.map(|manifest| Report::Saved(Saved::from(&manifest)));
                 if let Ok(Report::Saved(saved)) = &report {
-                    world.counts.count(Fault::SnapshotTaken);
-                    world.told_of(node, saved.id, "has taken");
+                    world.engine.counts.count(Fault::SnapshotTaken);
+                    world.note_snapshot(node, saved.id, "has taken");
                 }
                 world.report(node, report)
             }),
-            Errand::Order(Order::Store { from, snapshot, part, bytes }) => {
-                self.armed(node, |world| {
+            SnapshotJob::Order(Order::Store { from, snapshot, part, bytes }) => self
+                .with_planned_crash(node, |world| {
                     let received = world.host(node).snapshot_disk.receive(snapshot, part, &bytes);
                     let report = received.map(|received| {
                         let (next, whole) = (received.next, received.whole);
                         Report::Stored { from, snapshot, next, whole }
                     });
                     world.report(node, report)
-                })
+                }),
+            // The part is not sent. The leader tries again until `to` runs a release that can read
+            // the snapshot.
+            SnapshotJob::Order(Order::Fetch { to, .. }) if !self.can_read_snapshots(node, to) => {
+                Ok(())
             }
-            // The leader asks again until the node runs a release that can read it.
-            Errand::Order(Order::Fetch { to, .. }) if !self.can_read_snapshots(node, to) => Ok(()),
-            Errand::Order(Order::Fetch { to, snapshot, part }) => {
+            SnapshotJob::Order(Order::Fetch { to, snapshot, part }) => {
                 let bytes = self.host(node).snapshot_disk.part(snapshot, part);
                 self.report(node, Ok(Report::Fetched { to, snapshot, part, bytes }))
             }
-            Errand::Order(Order::Prune { used }) => {
+            SnapshotJob::Order(Order::Prune { used }) => {
                 match self.host(node).snapshot_disk.prune(&used) {
                     Ok(()) => Ok(()),
                     Err(error) => self.fail_disk(node, &error.to_string()),
                 }
             }
-            Errand::Order(Order::Take(_) | Order::Restore(_) | Order::Decline) => Ok(()),
+            SnapshotJob::Order(Order::Take(_) | Order::Restore(_) | Order::Decline) => Ok(()),
         }
     }
 
-    /// Does what changes the disk, and ends the process within it if that is due.
-    fn armed(
+    /// Runs an action that changes the disk. If a crash is planned, the process ends during the
+    /// action.
+    fn with_planned_crash(
         &mut self,
         node: NodeId,
         act: impl FnOnce(&mut Self) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        match self.host(node).armed {
+        match self.host(node).machine.planned_crash {
             Some(CrashPoint::Between(changes)) => {
                 self.host(node).snapshot_disk.disk().stop_after(changes);
-                self.counts.count(Fault::CrashBetween);
-                let life = self.host(node).life;
+                self.engine.counts.count(Fault::CrashBetween);
+                let generation = self.host(node).machine.generation;
                 act(self)?;
-                if self.host(node).lives(life) { self.crash(node, Ending::Power) } else { Ok(()) }
+                if self.host(node).machine.is_running(generation) {
+                    self.crash(node, CrashKind::Power)
+                } else {
+                    Ok(())
+                }
             }
             Some(CrashPoint::Before | CrashPoint::After | CrashPoint::Torn) | None => act(self),
         }
     }
 
-    /// Tells a process what has come of its snapshots, or ends it with its disk.
+    /// Reports the result of a snapshot job to the process. A disk error ends the process instead.
     fn report(
         &mut self,
         node: NodeId,

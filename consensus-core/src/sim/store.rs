@@ -1,4 +1,4 @@
-//! The state machine of simulations that are not about a user's: texts under keys.
+//! The state machine of simulations without a user's state machine: texts under keys.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -15,10 +15,11 @@ use crate::{
     state_machine::{Cx, StateMachine},
 };
 
-/// Texts under keys, and what commands were told of time and chance.
+/// Texts under keys, and values that commands have made from the time and from random numbers.
 ///
-/// Version 2 has more commands, notes how often a text was set, and says so where one is appended
-/// to. Texts are the same in both, as histories of them are about one kind of map.
+/// Version 2 has more commands. It also counts how often each text was set, and returns the count
+/// when a text is appended to. The texts are the same in both versions, since histories are checked
+/// against one kind of map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Store {
     texts: BTreeMap<String, String>,
@@ -27,7 +28,7 @@ pub struct Store {
     changes: BTreeMap<String, u64>,
 }
 
-/// The commands and the field that version 2 has brought.
+/// The commands and the field that are new in version 2.
 const NEW_COMMANDS: &[&str] = &["delete", "stamp"];
 const NEW_FIELD: &str = "changes";
 
@@ -35,21 +36,22 @@ const NEW_FIELD: &str = "changes";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Sets a text; answers what it was.
+    /// Sets a text. Returns the previous one.
     Put {
         /// The key.
         key: String,
         /// The text.
         value: String,
     },
-    /// Adds to the end of a text; answers the whole, from version 2 on behind how often it was set.
+    /// Adds to the end of a text. Returns the whole text. From version 2 on, the reply begins with
+    /// the count of how often the text was set.
     Append {
         /// The key.
         key: String,
-        /// The end.
+        /// The text to add.
         value: String,
     },
-    /// Removes a text; answers what it was.
+    /// Removes a text, and returns it.
     Delete {
         /// The key.
         key: String,
@@ -61,7 +63,7 @@ pub enum Change {
         /// The text.
         value: String,
     },
-    /// Notes the time and a random number, of which every replica must get the same.
+    /// Stores a value made from the time and a random number. It must be the same on every replica.
     Stamp {
         /// The key.
         key: String,
@@ -72,7 +74,7 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Look {
-    /// Answers a text.
+    /// Returns a text.
     Get {
         /// The key.
         key: String,
@@ -101,7 +103,8 @@ impl StateMachine for Store {
     fn apply(&mut self, cx: &mut Cx, command: Change) -> Option<String> {
         match command {
             Change::Put { key, value } => {
-                // This is for all versions: until the group goes by the second, nothing is kept.
+                // This runs in all versions. Until the group uses version 2, the count is cleared
+                // again.
                 *self.changes.entry(key.clone()).or_default() += 1;
                 self.texts.insert(key, value)
             }
@@ -122,7 +125,8 @@ impl StateMachine for Store {
             }
             Change::Stamp { key } => {
                 let drawn = crate::Rng::next_u64(cx.rng());
-                // To the minute: whoever was asked a little earlier may come a little later.
+                // Rounded to minutes, since a command that was sent a little earlier may come a
+                // little later.
                 let stamp = drawn ^ (cx.time().0 / 60_000) ^ cx.index();
                 self.stamps.insert(key, stamp).map(|stamp| stamp.to_string())
             }
@@ -156,8 +160,8 @@ const fn operation(name: &'static str, arguments: &'static [Argument]) -> interf
     interface::Operation { name, arguments, doc: "" }
 }
 
-/// Callers of a [`Store`]: few keys, so that they meet, and no text twice, so that each tells who
-/// wrote it.
+/// The callers of a [`Store`]. They use few keys, so that operations conflict, and no text twice,
+/// so that a text identifies the command that wrote it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StoreWorkload;
 
@@ -168,7 +172,7 @@ impl Workload<Store> for StoreWorkload {
         let key = format!("k{}", random.below(KEYS));
         let mut value = format!("{:x},", random.below(1 << 24));
         if random.below(16) == 0 {
-            // Long enough for several sectors of a disk.
+            // Long enough to fill several sectors of a disk.
             value = value.repeat(1 + random.place(200));
         }
         Ok(match random.below(40) {
@@ -190,14 +194,14 @@ impl Workload<Store> for StoreWorkload {
             Body::Command(bytes) => rmp_serde::from_slice::<Change>(bytes).map(|c| c.to_string()),
             Body::Query(bytes) => rmp_serde::from_slice::<Look>(bytes).map(|q| q.to_string()),
         };
-        described.unwrap_or_else(|_| "something else".to_owned())
+        described.unwrap_or_else(|_| "unreadable".to_owned())
     }
 
     fn describe_reply(&self, _: &Body, reply: &Bytes) -> String {
         match rmp_serde::from_slice::<Option<String>>(reply) {
             Ok(Some(text)) => format!("{text:?}"),
             Ok(None) => "nothing".to_owned(),
-            Err(_) => "something else".to_owned(),
+            Err(_) => "unreadable".to_owned(),
         }
     }
 }

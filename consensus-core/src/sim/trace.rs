@@ -1,5 +1,5 @@
-//! What happened in a run, event by event: a digest of it always, and all of it where it is to be
-//! looked at.
+//! The events of a run. A digest of them is always computed; the events themselves are kept on
+//! request.
 
 use serde::Serialize;
 
@@ -10,108 +10,108 @@ use crate::{members::NodeId, time::Time};
 pub struct Line {
     /// When it happened, in nanoseconds of virtual time from the start.
     pub time: u64,
-    /// On which node; `None` for what befalls several, or none.
+    /// The node on which it happened; `None` if it concerns several nodes, or none.
     pub node: Option<u64>,
-    /// What it was.
+    /// The kind of event, with its details.
     #[serde(flatten)]
     pub what: What,
 }
 
-/// What an event was.
+/// The kind of an event, with its details.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum What {
     /// The node's role or term changed.
     Role {
-        /// The role, in the paper's noun.
+        /// The role, as the protocol's paper names it.
         role: String,
-        /// The leadership clock.
+        /// The term, view or ballot number.
         term: u64,
     },
     /// The node sent a message.
     Send {
-        /// To which node.
+        /// The node that it was sent to.
         to: u64,
-        /// Names the message.
+        /// The number of the message.
         message: u64,
-        /// What it says.
+        /// The content of the message, for people.
         text: String,
-        /// When it arrives, if it does: in nanoseconds from the start.
+        /// When it arrives, in nanoseconds from the start; `None` if it is lost.
         arrives: Option<u64>,
     },
-    /// The node was given a message.
+    /// The node received a message.
     Receive {
-        /// From which node.
+        /// The node that sent it.
         from: u64,
-        /// Which message.
+        /// The number of the message.
         message: u64,
     },
     /// The node handed a record to its disk.
     Persist {
         /// The record's number.
         token: u64,
-        /// What it says.
+        /// The content of the record, for people.
         text: String,
     },
     /// The node's records are durable.
     Durable {
-        /// Up to this one.
+        /// The number of the last durable record.
         upto: u64,
     },
     /// The node's replica applied an entry.
     Apply {
-        /// Its index.
+        /// The entry's index.
         index: u64,
-        /// What it says, and what it answered.
+        /// The command and its reply, for people.
         text: String,
     },
-    /// Something was done with the node's snapshots.
+    /// The node took or restored a snapshot.
     Snapshot {
-        /// Up to this index.
+        /// The index of the last entry that the snapshot covers.
         index: u64,
-        /// What.
+        /// What was done, for people.
         text: String,
     },
     /// A caller calls the node.
     Call {
-        /// Names the operation.
+        /// The number of the operation.
         operation: u64,
-        /// Who calls.
+        /// The number of the caller.
         process: u64,
-        /// What.
+        /// The operation, for people.
         text: String,
     },
-    /// A caller was answered, or gave up.
+    /// A caller was answered, or stopped waiting.
     Return {
-        /// Which operation.
+        /// The number of the operation.
         operation: u64,
-        /// How it ended.
+        /// The answer or the error, for people.
         text: String,
     },
-    /// A fault begins, or strikes.
+    /// A fault begins.
     Fault {
-        /// Which.
+        /// The name of the fault.
         fault: &'static str,
-        /// What it means here.
+        /// What the fault does to this node, for people.
         text: String,
         /// How long it lasts, in nanoseconds.
         lasts: u64,
     },
     /// The node's process ended.
     Down {
-        /// Why.
+        /// The reason.
         text: String,
     },
     /// The node's process started.
     Up {
-        /// What it recovered.
+        /// What the process recovered, for people.
         text: String,
     },
-    /// From here on everything is mended.
+    /// All faults are repaired.
     Mended,
-    /// What must hold does not.
+    /// A check has failed.
     Broken {
-        /// What.
+        /// The failure, for people.
         text: String,
     },
 }
@@ -129,7 +129,7 @@ impl Trace {
         Self { digest: 0, lines: recording.then(Vec::new) }
     }
 
-    /// Adds an event: the numbers that tell it from others always, the line where lines are kept.
+    /// Adds an event. `numbers` always go into the digest. The line is made only if lines are kept.
     pub(super) fn note(
         &mut self,
         now: Time,
@@ -162,7 +162,7 @@ impl Trace {
     }
 }
 
-/// Returns a moment in nanoseconds from the start.
+/// Returns a time in nanoseconds from the start.
 pub(super) fn nanoseconds(at: Time) -> u64 {
     at.since(Time::ZERO).as_nanos() as u64
 }

@@ -1,9 +1,9 @@
-//! Where a history without an order goes wrong: few operations that cannot be reconciled.
+//! The reason why a history has no order: a few operations that contradict each other.
 //!
-//! An operation cannot simply be left out: of a read whose write is missing nothing is left that
-//! explains it. So those outside the window are *weakened*: what they returned does not count, and
-//! each may have taken effect between its invocation and its end, or never. What still has no order
-//! then contradicts itself, whatever the others did.
+//! An operation cannot simply be left out: if a write is missing, nothing explains the reads that
+//! returned its value. So the operations outside the window are *weakened*: what they returned does
+//! not count, and each may have taken effect between its invocation and its end, or never. If there
+//! is still no order, the operations in the window contradict each other, whatever the others did.
 
 use std::{
     cmp::Reverse,
@@ -16,31 +16,33 @@ use super::{
     search::{Found, Problem, Strength},
 };
 
-/// How many of the last operations before the contradiction may be weakened. What ended before them
-/// counts as it is: a search over many weakened ones tries too many states.
+/// How many of the last operations before the contradiction may be weakened. Operations that ended
+/// before them count as they are: with many weakened ones, a search tries too many states.
 const WEAKENED_MAX: usize = 512;
 /// How many steps all searches for the smallest window may take.
 const STEPS_MAX: u64 = 8_000_000;
-/// How many of them one search may take, beyond one for each operation.
+/// How many of these steps one search may take, beyond one for each operation.
 const SEARCH_STEPS_MAX: u64 = 600_000;
 /// How many steps the searches for the operations around the window may take.
 const CONTEXT_STEPS_MAX: u64 = 100_000;
-/// How many operations around the window are worth reading.
+/// The most operations that are shown around the window.
 const CONTEXT_MAX: usize = 8;
 
 /// Operations that cannot be ordered, by place in the history.
 ///
-/// Operations outside it are *weakened*: what they returned does not count, and each may have taken
-/// effect between its invocation and its end, or never. Those in it still have no order. If the
-/// window is minimal, weakening any one of them too gives them one.
+/// Operations outside the window are *weakened*: what they returned does not count, and each may
+/// have taken effect between its invocation and its end, or never. Those in the window still have
+/// no order. If the window is minimal, they have one as soon as any of them is weakened too.
 ///
-/// What ended before the contradiction's last 512 operations is not weakened but counts as it is.
+/// Only the last 512 operations before the contradiction are weakened. Earlier ones count as they
+/// are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Window {
-    /// The operations, by invocation.
+    /// The operations, sorted by invocation.
     pub operations: Vec<usize>,
-    /// Operations to read beside them, by invocation: those that would explain the window if they
-    /// might have taken effect at any other time. If there are none, those around it.
+    /// Operations that help to understand the window, sorted by invocation: those that would
+    /// explain it if they might have taken effect at any other time. If there are none, those
+    /// around it.
     pub context: Vec<usize>,
     /// Whether each operation was shown to be needed. If not, the search for the smallest window
     /// took too many steps.
@@ -48,11 +50,11 @@ pub struct Window {
 }
 
 /// A prefix of a history that has no order.
-struct Stuck<'a, M: Model> {
+struct UnorderablePrefix<'a, M: Model> {
     problem: Problem<'a, M>,
-    /// Its operations that ended, by end; the last one is what nothing explains.
+    /// Its operations that ended, sorted by end. Nothing explains the last one.
     ended: Vec<usize>,
-    /// The last of them, which may be weakened.
+    /// The last of these, which may be weakened.
     droppable: BTreeSet<usize>,
     /// Operations that ended later, or never.
     open: BTreeSet<usize>,
@@ -62,13 +64,13 @@ struct Stuck<'a, M: Model> {
 
 /// Finds the smallest window of a problem that has no order.
 pub(super) fn find<M: Model>(problem: &Problem<'_, M>, steps_max: u64) -> Window {
-    let Some(mut stuck) = prefix(problem, steps_max) else { return Window::default() };
-    let (mut kept, mut minimal) = stuck.shrink();
-    let around = stuck.around();
+    let Some(mut unorderable) = prefix(problem, steps_max) else { return Window::default() };
+    let (mut kept, mut minimal) = unorderable.shrink();
+    let around = unorderable.around();
     if !minimal && kept.len() > around.len() {
         (kept, minimal) = (around.clone(), false);
     }
-    let mut context = if minimal { stuck.context(&kept) } else { BTreeSet::new() };
+    let mut context = if minimal { unorderable.context(&kept) } else { BTreeSet::new() };
     if context.is_empty() {
         context = around.difference(&kept).copied().collect();
     }
@@ -87,7 +89,10 @@ fn by_invocation<C, R>(history: &[Operation<C, R>], places: BTreeSet<usize>) -> 
 }
 
 /// Finds the shortest prefix, by end of operations, that has no order.
-fn prefix<'a, M: Model>(problem: &Problem<'a, M>, steps_max: u64) -> Option<Stuck<'a, M>> {
+fn prefix<'a, M: Model>(
+    problem: &Problem<'a, M>,
+    steps_max: u64,
+) -> Option<UnorderablePrefix<'a, M>> {
     let history = problem.history;
     let operation = |place: &usize| history.get(*place);
     let mut ends: Vec<(Moment, usize)> =
@@ -105,8 +110,8 @@ fn prefix<'a, M: Model>(problem: &Problem<'a, M>, steps_max: u64) -> Option<Stuc
             Strength::Open
         }
     };
-    // A history has an order only if every prefix has one, so the longest that has one can be
-    // halved for; one that took too many steps is taken for one that has.
+    // A history has an order only if every prefix has one. So the longest prefix with an order is
+    // found by bisection. A prefix whose search takes too many steps counts as one with an order.
     let (mut orderable, mut length) = (0, ends.len());
     while length - orderable > 1 {
         let middle = orderable + (length - orderable) / 2;
@@ -125,12 +130,18 @@ fn prefix<'a, M: Model>(problem: &Problem<'a, M>, steps_max: u64) -> Option<Stuc
     let ended: Vec<usize> = ends.iter().take(length).map(|(_, place)| *place).collect();
     let droppable = ended.iter().rev().take(WEAKENED_MAX).copied().collect();
     let problem = Problem { places, ..*problem };
-    (!ended.is_empty()).then_some(Stuck { problem, ended, droppable, open, left: STEPS_MAX })
+    (!ended.is_empty()).then_some(UnorderablePrefix {
+        problem,
+        ended,
+        droppable,
+        open,
+        left: STEPS_MAX,
+    })
 }
 
-impl<M: Model> Stuck<'_, M> {
-    /// Tells whether there is an order if only `kept` of the droppable operations count, and `free`
-    /// may have taken effect at any moment.
+impl<M: Model> UnorderablePrefix<'_, M> {
+    /// Searches for an order in which only the `kept` ones of the droppable operations count, and
+    /// `free` may have taken effect at any moment.
     fn search(&mut self, kept: &BTreeSet<usize>, free: Option<usize>) -> Found {
         let strength = |place: usize| {
             if self.open.contains(&place) {
@@ -150,9 +161,9 @@ impl<M: Model> Stuck<'_, M> {
         found
     }
 
-    /// Finds few operations without an order, and tells whether each of them is needed.
+    /// Finds a small set of operations without an order, and whether each of them is needed.
     fn shrink(&mut self) -> (BTreeSet<usize>, bool) {
-        // What contradicts the last operation is most often near to it.
+        // The operations that contradict the last one are usually near to it.
         let (mut kept, mut nearest) = (self.droppable.clone(), 1);
         while nearest < self.droppable.len() {
             let near = self.ended.iter().rev().take(nearest).copied().collect();
@@ -162,8 +173,8 @@ impl<M: Model> Stuck<'_, M> {
             }
             nearest *= 2;
         }
-        // Weakening more keeps an order that there is, so what was needed once stays needed, and
-        // one look at each operation is enough in the end.
+        // Weakening more operations never removes an order. So an operation that was needed once
+        // stays needed, and one test for each operation is enough at the end.
         let mut size = kept.len().div_ceil(2);
         loop {
             let mut minimal = true;
@@ -186,8 +197,8 @@ impl<M: Model> Stuck<'_, M> {
         }
     }
 
-    /// Finds the operations whose times matter: if one of them might have taken effect at any other
-    /// moment, the window would have an order.
+    /// Finds the operations whose times matter: the window would have an order if one of them might
+    /// have taken effect at any other moment.
     fn context(&mut self, kept: &BTreeSet<usize>) -> BTreeSet<usize> {
         self.left = CONTEXT_STEPS_MAX;
         let mut others: Vec<usize> = self.droppable.difference(kept).copied().collect();
@@ -196,7 +207,7 @@ impl<M: Model> Stuck<'_, M> {
             let operation = self.problem.history.get(*place);
             operation.is_some_and(|operation| !self.problem.model.is_read(&operation.call))
         });
-        // What explains a result alone comes first; then, what is nearest.
+        // Operations that explain a result alone come first, then the latest ones.
         others.sort_by_cached_key(|place| {
             let invoked = self.problem.history.get(*place).map(|operation| operation.invoked);
             (!self.explains(*place, kept), Reverse(invoked))

@@ -1,4 +1,4 @@
-//! What callers ask for.
+//! The operations that callers send.
 
 use std::{fmt, marker::PhantomData};
 
@@ -39,42 +39,43 @@ pub enum Operation<C, Q> {
     Query(Q),
 }
 
-/// What callers ask a state machine for.
+/// The operations that callers send to a state machine.
 pub trait Workload<S: StateMachine> {
-    /// Makes up an operation.
+    /// Draws a random operation.
     ///
     /// # Errors
-    /// A text for people, where none can be made up.
+    /// A text for people, if no operation can be made.
     fn ask(&self, random: &mut Random) -> Result<Operation<S::Command, S::Query>, String>;
 
-    /// Returns the former release of the program, with which nodes begin in some runs; none by
+    /// Returns the earlier release of the program, with which nodes begin in some runs; none by
     /// default.
     fn former(&self) -> Option<Program> {
         None
     }
 
-    /// Looks whether what must always be true of a state is so; called after each command.
+    /// Checks what must always be true of a state. Called after each command.
     ///
     /// # Errors
-    /// What is not, in words.
+    /// A description of what is not true.
     fn check(&self, state: &S) -> Result<(), String> {
         let _ = state;
         Ok(())
     }
 
-    /// Tells what an operation is, for people.
+    /// Describes an operation, for people.
     fn describe(&self, body: &Body) -> String {
         format!("{} bytes", body.bytes().len())
     }
 
-    /// Tells what came of it, for people.
+    /// Describes a reply, for people.
     fn describe_reply(&self, body: &Body, reply: &Bytes) -> String {
         let _ = body;
         format!("{} bytes", reply.len())
     }
 }
 
-/// Makes up and encodes `count` operations, queries with the level that they are declared with.
+/// Draws and encodes `count` operations. Each query comes with the read level that is declared for
+/// it.
 pub(super) fn bodies<S: StateMachine>(
     workload: &dyn Workload<S>,
     random: &mut Random,
@@ -97,13 +98,13 @@ pub(super) fn bodies<S: StateMachine>(
         .collect()
 }
 
-/// Makes up a command of a name that is `wanted` and a query, as far as the workload has any.
+/// Draws a command whose name is `wanted`, and a query, if the workload has any.
 pub(super) fn probes<S: StateMachine>(
     workload: &dyn Workload<S>,
     seed: u64,
     wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<Body>, String> {
-    // Whoever asks for one kind once in a hundred times, or never, has none to speak of.
+    // A kind of operation that is not among a hundred draws counts as absent.
     const TRIES: usize = 100;
     let bodies = bodies(workload, &mut Random::new(seed, PROBES), TRIES)?;
     let bodies = bodies.into_iter().map(|(body, _)| body);
@@ -119,8 +120,8 @@ fn encoded(value: &impl Serialize) -> Result<Bytes, rmp_serde::encode::Error> {
     rmp_serde::to_vec_named(value).map(Bytes::from)
 }
 
-/// A workload of two functions, one that makes up commands and one that makes up queries, of which
-/// `queries` in a hundred operations are.
+/// A workload made of two functions, one for commands and one for queries. Of a hundred operations,
+/// `queries` are queries.
 pub struct Made<S, C, Q> {
     command: C,
     query: Q,

@@ -1,30 +1,29 @@
-//! A cluster under virtual time: what happens next, and who is told.
+//! A simulated group that replicates a log: its nodes, its callers, and what each event does.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 
 use super::{
     Adversary, Failure, Flaw,
-    event::{Due, Event, Said},
-    fault::{Counts, Fault},
-    host::{Host, Place},
+    engine::{Engine, Transit},
+    event::{Event, PeerReport},
+    fault::Fault,
+    group::Group,
+    host::{Host, HostSettings},
     incident::Incident,
-    membership::Asked,
-    network::Network,
-    operations::Operations,
+    machine::Machine,
+    membership::RequestedChange,
     plan::Plan,
-    protocol::{Broken, Judge, Simulated},
+    protocol::Judge,
     rollout::Edition,
     script::Script,
     served::Reads,
-    trace::{Trace, What, nanoseconds},
+    trace::{What, nanoseconds},
 };
 use crate::{
     codec::Encode,
+    log_protocol::LogProtocol,
     members::{Members, NodeId},
     membership::Membership,
     process::GroupId,
@@ -33,78 +32,68 @@ use crate::{
     time::Time,
 };
 
-/// What was decided at an index, and what it answered on the replica that applied it first.
+/// The command at an index of the log, and its reply on the replica that applied it first.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) command: Option<Bytes>,
     pub(super) reply: Option<Reply>,
 }
 
-/// A cluster, its surroundings and its callers.
-pub(super) struct World<'a, P: Simulated, S: StateMachine> {
+/// A group that replicates a log, its environment and its callers.
+pub(super) struct World<'a, P: LogProtocol, S: StateMachine> {
     pub(super) plan: &'a Plan,
     pub(super) script: Script,
     pub(super) group: GroupId,
     /// The first membership of the group.
     pub(super) membership: Membership,
-    /// The changes of it that operators asked for, until they are over.
-    pub(super) asked: Vec<Asked>,
+    /// The changes of membership that operators have requested and that have not ended.
+    pub(super) requested_changes: Vec<RequestedChange>,
     pub(super) hosts: BTreeMap<NodeId, Host<P, S>>,
-    pub(super) network: Network,
+    pub(super) engine: Engine<Event>,
     pub(super) judge: P::Judge,
-    pub(super) operations: Operations,
     pub(super) decided: Vec<Entry>,
-    pub(super) trace: Trace,
-    pub(super) counts: Counts,
     pub(super) reads: Reads,
-    pub(super) terms: BTreeSet<u64>,
-    /// The links that faults have cut and not mended yet.
-    pub(super) cuts: BTreeMap<usize, Vec<(NodeId, NodeId)>>,
-    /// The links that were cut when a leader changed who takes part, the oldest first.
+    /// The links that were cut when a leader changed the membership, the oldest first.
     pub(super) splits: Vec<Vec<(NodeId, NodeId)>>,
-    pub(super) mended: bool,
-    /// The versions that the group goes by.
+    /// The versions that the group uses.
     pub(super) versions: Versions,
-    /// The longest log when everything was mended.
+    /// The length of the longest log when all faults were repaired.
     pub(super) backlog: u64,
     /// When an entry was applied last.
-    pub(super) progressed: Time,
-    pub(super) describe: &'a dyn super::workload::Workload<S>,
-    pub(super) now: Time,
-    queue: BinaryHeap<Due>,
-    order: u64,
-    messages: u64,
+    pub(super) last_progress: Time,
+    pub(super) workload: &'a dyn super::workload::Workload<S>,
 }
 
-/// After everything was mended, each node must serve within this time, and twenty election
-/// timeouts, and what the callers' operations take one after the other, and twice what a log takes
-/// to be sent: first to those that decide, and then to members that come.
+/// How long a node may take to serve after all faults are repaired. Added to this are twenty
+/// election timeouts, the time that all operations take one after the other, and twice the time
+/// that it takes to send a whole log: first to the voters, then to new members.
 const SERVICE_WITHIN: Duration = Duration::from_secs(10);
 const OPERATION_TAKES: Duration = Duration::from_millis(5);
 const LOGS_SENT: u32 = 2;
 
-/// When a run must have come to its end, and by how many events.
-struct Patience {
-    /// From when on each node must serve.
+/// The deadlines of a run, and its limit of events.
+struct Deadlines {
+    /// The time from which each node must serve.
     serving: Time,
-    /// From when on all replicas must be alike, or become so.
+    /// The time from which all replicas must have the same state, or still make progress.
     settled: Time,
     events_max: u64,
 }
 
-/// How many copies wait for one node.
-const STRAGGLERS_MAX: usize = 32;
+/// How many copies of messages are kept for one node.
+const LATE_COPIES_MAX: usize = 32;
 
-/// More events than any run has that gets anywhere: in a second of virtual time, for an operation,
-/// and at all. Where each message is answered by another and some arrive twice, they grow for ever.
+/// The most events of a run: for each second of virtual time, for each operation, and in addition.
+/// No run that makes progress has more. If a protocol answers each message with another, and some
+/// are duplicated, events grow without limit.
 const EVENTS_MAX: (u64, u64, u64) = (10_000, 500, 100_000);
 
-impl<'a, P: Simulated, S: StateMachine> World<'a, P, S> {
-    /// Starts the nodes, their disks empty.
+impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
+    /// Starts the nodes with empty disks.
     pub(super) fn new(
         plan: &'a Plan,
         script: Script,
-        describe: &'a dyn super::workload::Workload<S>,
+        workload: &'a dyn super::workload::Workload<S>,
         mut adversaries: BTreeMap<NodeId, Box<dyn Adversary<P>>>,
     ) -> Result<Self, Failure> {
         let nodes: Vec<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
@@ -117,34 +106,25 @@ impl<'a, P: Simulated, S: StateMachine> World<'a, P, S> {
             plan,
             group: GroupId::named("simulated"),
             membership,
-            asked: Vec::new(),
+            requested_changes: Vec::new(),
             hosts: BTreeMap::new(),
-            network: Network::new(plan.seed(), &nodes),
+            engine: Engine::new(plan),
             judge: P::Judge::default(),
-            operations: Operations::default(),
             decided: Vec::new(),
-            trace: Trace::new(plan.is_recording()),
-            counts: Counts::default(),
             reads: Reads::default(),
-            terms: BTreeSet::new(),
-            cuts: BTreeMap::new(),
             splits: Vec::new(),
-            mended: false,
             versions: script.versions,
             backlog: 0,
-            progressed: Time::ZERO,
-            describe,
-            now: Time::ZERO,
-            queue: BinaryHeap::new(),
-            order: 0,
-            messages: 0,
+            last_progress: Time::ZERO,
+            workload,
             script,
         };
+        world.engine.begin_group(plan.seed(), &nodes);
         for _ in world.script.environment.drift.iter().filter(|drift| **drift != 0) {
-            world.counts.count(Fault::Drift);
+            world.engine.counts.count(Fault::Drift);
         }
         if world.script.rollout.is_some_and(|rollout| rollout.has_first()) {
-            world.counts.count_incident(Incident::FirstRelease);
+            world.engine.counts.count_incident(Incident::FirstRelease);
         }
         for node in nodes {
             world.add_host(node, adversaries.remove(&node));
@@ -152,23 +132,23 @@ impl<'a, P: Simulated, S: StateMachine> World<'a, P, S> {
         }
         for call in 0..world.script.calls.len() {
             let at = world.script.calls.get(call).map(|planned| planned.at);
-            world.schedule(at.unwrap_or_default(), Event::Call(call));
+            world.engine.schedule(at.unwrap_or_default(), Event::Call(call));
         }
         for fault_event in 0..world.script.fault_events.len() {
             let at = world.script.fault_events.get(fault_event).map(|fault_event| fault_event.at);
-            world.schedule(at.unwrap_or_default(), Event::Strike(fault_event));
+            world.engine.schedule(at.unwrap_or_default(), Event::FaultBegins(fault_event));
         }
-        for number in 0..world.script.occurrences.len() {
-            let at = world.script.occurrences.get(number).map(|occurrence| occurrence.at);
-            world.schedule(at.unwrap_or_default(), Event::Occur(number));
+        for number in 0..world.script.planned_incidents.len() {
+            let at = world.script.planned_incidents.get(number).map(|planned| planned.at);
+            world.engine.schedule(at.unwrap_or_default(), Event::Incident(number));
         }
-        world.schedule(Time::ZERO + plan.duration(), Event::Mend);
+        world.engine.schedule(Time::ZERO + plan.duration(), Event::Mend);
         Ok(world)
     }
 
     /// Adds a node that was never started.
     pub(super) fn add_host(&mut self, node: NodeId, adversary: Option<Box<dyn Adversary<P>>>) {
-        let place = Place {
+        let settings = HostSettings {
             group: self.group,
             node,
             seed: self.plan.seed(),
@@ -177,264 +157,244 @@ impl<'a, P: Simulated, S: StateMachine> World<'a, P, S> {
             #[cfg(feature = "mutants")]
             bug: self.plan.bug(),
         };
-        self.hosts.insert(node, Host::new(place, &self.script.environment, adversary));
+        self.hosts.insert(node, Host::new(settings, &self.script.environment, adversary));
         if self.script.has(Incident::ClockAhead) {
-            self.host(node).mind_clocks();
+            self.host(node).track_peer_clocks();
         }
         if self.script.has(Incident::OldDisk) {
-            self.host(node).disks = Some(Box::default());
+            self.host(node).peer_disks = Some(Box::default());
         }
-        let newcomer = self.edition_of_newcomer(node);
-        self.run_release(node, newcomer);
+        let newcomer = self.initial_edition(node);
+        self.set_release(node, newcomer);
     }
 
     pub(super) fn host(&mut self, node: NodeId) -> &mut Host<P, S> {
-        self.hosts.get_mut(&node).expect("every node that is spoken of has a host")
+        self.hosts.get_mut(&node).expect("every node of the group has a host")
     }
 
-    pub(super) fn schedule(&mut self, at: Time, event: Event) {
-        self.order += 1;
-        self.queue.push(Due { at: at.max(self.now), order: self.order, event });
-    }
-
-    pub(super) fn schedule_in(&mut self, pause: Duration, event: Event) {
-        self.schedule(self.now + pause, event);
-    }
-
-    pub(super) fn note(
-        &mut self,
-        node: Option<NodeId>,
-        numbers: [u64; 3],
-        what: impl FnOnce() -> What,
-    ) {
-        self.trace.note(self.now, node, numbers, what);
-    }
-
-    pub(super) fn broken(&self, flaw: Flaw, what: impl Into<String>) -> Failure {
-        Failure { flaw, what: what.into(), evidence: Vec::new(), at: self.now }
-    }
-
-    pub(super) fn judged(&self, verdict: Result<(), Broken>) -> Result<(), Failure> {
-        if !self.plan.checks_invariants() {
-            return Ok(());
-        }
-        verdict.map_err(|broken| {
-            let mut failure = self.broken(Flaw::Invariant, broken.what);
-            failure.evidence = broken.evidence;
-            failure.evidence.extend(self.standings());
-            failure
-        })
-    }
-
-    /// Tells how each node stands.
-    pub(super) fn standings(&self) -> Vec<String> {
-        self.hosts.iter().map(|(node, host)| format!("{node} {}", host.standing())).collect()
-    }
-
-    /// Runs until all is settled after the end of the faults.
+    /// Runs until the faults are over, and all nodes have served and have the same state.
     pub(super) fn run(&mut self) -> Result<(), Failure> {
-        let stalls = self.script.environment.election_timeout * 20;
-        let mut patience = self.patience();
+        let stall_max = self.script.environment.election_timeout * 20;
+        let mut deadlines = self.deadlines();
         let mut events = 0_u64;
-        while let Some(Due { at, event, .. }) = self.queue.pop() {
-            self.now = at;
-            let was_mended = self.mended;
-            self.dispatch(event)?;
-            if self.mended && !was_mended {
-                patience = self.patience();
+        loop {
+            let was_mended = self.engine.mended;
+            if !self.advance()? {
+                let what = "no event is left, and the run has not ended";
+                return Err(self.engine.failure(Flaw::Liveness, what));
+            }
+            if self.engine.mended && !was_mended {
+                deadlines = self.deadlines();
             }
             events += 1;
-            if events > patience.events_max {
-                return Err(self.broken(Flaw::Liveness, "the cluster is busy and gets nowhere"));
+            if events > deadlines.events_max {
+                return Err(self.engine.failure(Flaw::Liveness, "the cluster makes no progress"));
             }
-            if !self.mended {
+            if !self.engine.mended {
                 continue;
             }
-            if self.is_settled() {
+            if self.is_complete() {
                 return Ok(());
             }
-            if self.now > patience.serving && !self.serves_everywhere() {
+            if self.engine.now > deadlines.serving && !self.serves_everywhere() {
                 let what = format!(
-                    "{:?} after everything was mended a node does not serve",
+                    "a node does not serve {:?} after all faults were repaired",
                     self.service_within()
                 );
-                return Err(self.unsettled(what));
+                return Err(self.liveness_failure(&what));
             }
-            if self.now > patience.settled && self.now.since(self.progressed) > stalls {
-                return Err(self.unsettled("the replicas do not come to the same".to_owned()));
+            let stalled = self.engine.now.since(self.last_progress);
+            if self.engine.now > deadlines.settled && stalled > stall_max {
+                return Err(self.liveness_failure("the replicas do not converge"));
             }
         }
-        Err(self.broken(Flaw::Liveness, "nothing is left to happen"))
     }
 
-    /// Returns until when the run must have come to its end, as far as is known.
-    fn patience(&self) -> Patience {
+    /// Returns the deadlines of the run, as far as they are known.
+    fn deadlines(&self) -> Deadlines {
         let environment = &self.script.environment;
-        let serving = self.plan.duration() + environment.by_the_slowest(self.service_within());
-        let settled = serving + environment.by_the_slowest(environment.election_timeout * 40);
+        let serving = self.plan.duration() + environment.by_slowest_clock(self.service_within());
+        let settled = serving + environment.by_slowest_clock(environment.election_timeout * 40);
         let (a_second, an_operation, at_all) = EVENTS_MAX;
         let events = a_second * settled.as_secs() + an_operation * self.plan.operations() as u64;
-        Patience {
+        Deadlines {
             serving: Time::ZERO + serving,
             settled: Time::ZERO + settled,
             events_max: events + at_all,
         }
     }
 
-    fn dispatch(&mut self, event: Event) -> Result<(), Failure> {
-        if let Some(node) = event.concerns()
-            && let Some(parked) = &mut self.host(node).parked
-        {
-            parked.push(event);
-            return Ok(());
-        }
-        match event {
-            Event::Tick(node, life) => self.on_tick(node, life),
-            Event::Message { from, to, number, said, bytes } => {
-                self.on_message(from, to, (number, said), bytes)
-            }
-            Event::Request { from, to, attempt, bytes } => {
-                self.on_request(from, to, attempt, bytes)
-            }
-            Event::Response { to, bytes, seen, .. } => self.on_response(to, bytes, seen),
-            Event::Commit(node, life) => self.on_commit(node, life),
-            Event::Persisted(node, life, upto) => self.on_persisted(node, life, upto),
-            Event::Apply(node, life) => self.on_apply(node, life),
-            Event::Errand(node, life) => self.on_errand(node, life),
-            Event::Call(call) => self.on_call(call),
-            Event::Strike(fault_event) => self.on_strike(fault_event),
-            Event::Over(fault_event) => self.on_over(fault_event),
-            Event::Restart(node, life) => self.on_restart(node, life),
-            Event::Resume(node, life) => {
-                self.on_resume(node, life);
-                Ok(())
-            }
-            Event::Try(node, body, deadline) => {
-                self.on_try(node, body, deadline);
-                Ok(())
-            }
-            Event::CutOff(fault_event, node) => {
-                self.on_cut_off(fault_event, node);
-                Ok(())
-            }
-            Event::Gather(node, life) => self.on_gather(node, life),
-            Event::Sign { from, to, life } => self.hear(to, from, Some(life)),
-            Event::Startle(node, until) => self.on_startle(node, until),
-            Event::Severed { node, peer } => self.on_severed(node, peer),
-            Event::Reconciled => {
-                self.on_reconciled();
-                Ok(())
-            }
-            Event::Release { from, to, said, bytes } => self.on_release(from, to, said, bytes),
-            Event::Announce { node, to, life } => {
-                self.on_announce(node, to, life);
-                Ok(())
-            }
-            Event::Occur(number) => self.on_occurrence(number),
-            Event::Mend => self.on_mend(),
-        }
-    }
-
     /// Sends a message of the protocol.
-    pub(super) fn put(
+    pub(super) fn send_message(
         &mut self,
         from: NodeId,
         to: NodeId,
         message: &P::Message,
     ) -> Result<(), Failure> {
-        if self.host(from).is_judged() {
+        if self.host(from).is_checked() {
             let verdict = self.judge.sent(from, to, message);
-            self.judged(verdict)?;
+            self.check_verdict(verdict)?;
         }
         let bytes = Bytes::from(message.encoded());
-        let said = self.said(from);
-        self.messages += 1;
-        let number = self.messages;
-        let arrival = self.send(from, to);
-        let (environment, counts) = (&self.script.environment, &mut self.counts);
-        let copy =
-            arrival.and_then(|at| self.network.send_again(from, to, at, environment, counts));
+        let report = self.peer_report(from);
+        let Transit { number, arrival, copy } = match self.is_refused(from, to) {
+            true => self.engine.refuse(),
+            false => self.engine.send(from, to, &self.script.environment),
+        };
         let digest = twox_hash::XxHash3_64::oneshot(&bytes);
         let arrives = arrival.map(nanoseconds);
-        self.note(Some(from), [1, to.number(), digest], || What::Send {
+        self.engine.note(Some(from), [1, to.number(), digest], || What::Send {
             to: to.number(),
             message: number,
             text: P::describe_message(message),
             arrives,
         });
         if arrival.is_some() {
-            self.keep_straggler(from, to, number, &bytes);
+            self.keep_late_copy(from, to, number, &bytes);
         }
         for at in arrival.into_iter().chain(copy) {
-            self.schedule(at, Event::Message { from, to, number, said, bytes: bytes.clone() });
+            self.engine
+                .schedule(at, Event::Message { from, to, number, report, bytes: bytes.clone() });
         }
         Ok(())
     }
 
-    /// Returns what a node says of itself with whatever it sends.
-    fn said(&mut self, node: NodeId) -> Said {
-        let now = self.now;
+    /// Returns what a node reports of its clocks and its journal with each message.
+    fn peer_report(&mut self, node: NodeId) -> PeerReport {
+        let now = self.engine.now;
         let host = self.host(node);
         if host.edition == Edition::First {
-            return Said::default();
+            return PeerReport::default();
         }
-        let clocks = host.clocks.is_some().then(|| host.clock.reading(now));
-        Said { clocks, journal: host.disks.is_some().then(|| host.journal_disk.batches()) }
+        let clocks = host.peer_clocks.is_some().then(|| host.machine.clock.reading(now));
+        PeerReport {
+            clocks,
+            journal: host.peer_disks.is_some().then(|| host.journal_disk.batches()),
+        }
     }
 
-    /// Keeps a copy of a message now and then, for when its receiver leads.
-    fn keep_straggler(&mut self, from: NodeId, to: NodeId, number: u64, bytes: &Bytes) {
+    /// Keeps copies of some messages. They are delivered when the receiver becomes the leader.
+    fn keep_late_copy(&mut self, from: NodeId, to: NodeId, number: u64, bytes: &Bytes) {
         let odds = self.script.environment.duplication;
-        if odds == 0 || self.mended {
+        if odds == 0 || self.engine.mended {
             return;
         }
         let host = self.host(to);
-        if host.random.happens(odds * 2) {
-            host.stragglers.push_back((from, number, bytes.clone()));
-            if host.stragglers.len() > STRAGGLERS_MAX {
-                host.stragglers.pop_front();
+        if host.machine.random.happens(odds * 2) {
+            host.late_copies.push_back((from, number, bytes.clone()));
+            if host.late_copies.len() > LATE_COPIES_MAX {
+                host.late_copies.pop_front();
             }
         }
     }
 
-    /// Delivers the copies that were kept for a node, which leads from now on.
-    pub(super) fn release_stragglers(&mut self, node: NodeId) {
-        // Some at once, before the new leader has said a word, and some later.
+    /// Delivers the copies that were kept for a node, which has just become the leader.
+    pub(super) fn deliver_late_copies(&mut self, node: NodeId) {
+        // Some arrive at once, before the new leader has sent a message, and some later.
         let latest =
             [self.script.environment.transit.1, self.script.environment.election_timeout * 2];
-        let (mended, is_barred) = (self.mended, self.host(node).is_barred);
-        for (from, number, bytes) in std::mem::take(&mut self.host(node).stragglers) {
-            if mended || is_barred || self.host(from).is_barred {
+        let (mended, is_excluded) = (self.engine.mended, self.host(node).machine.is_excluded);
+        for (from, number, bytes) in std::mem::take(&mut self.host(node).late_copies) {
+            if mended || is_excluded || self.host(from).machine.is_excluded {
                 continue;
             }
-            self.counts.count(Fault::Duplication);
-            let random = &mut self.host(node).random;
+            self.engine.counts.count(Fault::Duplication);
+            let random = &mut self.host(node).machine.random;
             let latest = random.pick(&latest).copied().unwrap_or_default();
             let pause = random.between(Duration::ZERO, latest);
-            let said = Said::default();
-            self.schedule_in(pause, Event::Message { from, to: node, number, said, bytes });
+            let report = PeerReport::default();
+            self.engine
+                .schedule_in(pause, Event::Message { from, to: node, number, report, bytes });
         }
     }
 
-    /// Decides when what leaves now arrives. Peers refuse who is not who they know.
-    pub(super) fn send(&mut self, from: NodeId, to: NodeId) -> Option<Time> {
-        if from != to && (self.host(from).is_barred || self.host(to).is_barred) {
+    /// Tells whether two nodes refuse each other's messages, because one of them has lost its disk.
+    fn is_refused(&self, from: NodeId, to: NodeId) -> bool {
+        let is_excluded = |node| self.hosts.get(&node).is_some_and(|host| host.machine.is_excluded);
+        from != to && (is_excluded(from) || is_excluded(to))
+    }
+
+    /// Returns when a message that is sent now arrives; `None` if it is lost or refused.
+    pub(super) fn arrival(&mut self, from: NodeId, to: NodeId) -> Option<Time> {
+        if self.is_refused(from, to) {
             return None;
         }
-        self.network.send(from, to, self.now, &self.script.environment, &mut self.counts)
+        self.engine.arrival(from, to, &self.script.environment)
     }
 
-    /// Returns how soon every node must serve, once everything is mended.
+    /// Returns how long a node may take to serve after all faults are repaired.
     pub(super) fn service_within(&self) -> Duration {
         let environment = &self.script.environment;
         let load = OPERATION_TAKES * self.plan.operations() as u32;
-        let sending = environment.entry_takes() * self.backlog as u32 * LOGS_SENT;
+        let sending = environment.time_per_entry() * self.backlog as u32 * LOGS_SENT;
         SERVICE_WITHIN + environment.election_timeout * 20 + load + sending
     }
+}
 
-    fn unsettled(&self, what: String) -> Failure {
-        let mut failure = self.broken(Flaw::Liveness, what);
-        failure.evidence = self.standings();
-        failure
+impl<P: LogProtocol, S: StateMachine> Group for World<'_, P, S> {
+    type Event = Event;
+
+    fn engine(&mut self) -> &mut Engine<Event> {
+        &mut self.engine
+    }
+
+    fn machine(&mut self, node: NodeId) -> &mut Machine<Event> {
+        &mut self.host(node).machine
+    }
+
+    fn node_states(&self) -> Vec<String> {
+        self.hosts.iter().map(|(node, host)| format!("{node} {}", host.describe_state())).collect()
+    }
+
+    fn handle(&mut self, event: Event) -> Result<(), Failure> {
+        match event {
+            Event::Tick(node, generation) => self.on_tick(node, generation),
+            Event::Message { from, to, number, report, bytes } => {
+                self.on_message(from, to, (number, report), bytes)
+            }
+            Event::Request { from, to, attempt, bytes } => {
+                self.on_request(from, to, attempt, bytes)
+            }
+            Event::Response { to, bytes, seen, .. } => self.on_response(to, bytes, seen),
+            Event::Commit(node, generation) => self.on_commit(node, generation),
+            Event::Persisted(node, generation, upto) => self.on_persisted(node, generation, upto),
+            Event::Apply(node, generation) => self.on_apply(node, generation),
+            Event::SnapshotJob(node, generation) => self.on_snapshot_job(node, generation),
+            Event::Call(call) => self.on_call(call),
+            Event::FaultBegins(fault_event) => self.on_fault_begins(fault_event),
+            Event::FaultEnds(fault_event) => self.on_fault_ends(fault_event),
+            Event::Restart(node, generation) => self.on_restart(node, generation),
+            Event::Resume(node, generation) => {
+                self.on_resume(node, generation);
+                Ok(())
+            }
+            Event::Probe(node, body, deadline) => {
+                self.on_probe(node, body, deadline);
+                Ok(())
+            }
+            Event::CutOff(fault_event, node) => {
+                self.on_cut_off(fault_event, node);
+                Ok(())
+            }
+            Event::FlushCalls(node, generation) => self.on_flush_calls(node, generation),
+            Event::Heartbeat { from, to, generation } => {
+                self.note_contact(to, from, Some(generation))
+            }
+            Event::RestartAgain(node, until) => self.on_restart_again(node, until),
+            Event::ConnectionLost { node, peer } => self.on_connection_lost(node, peer),
+            Event::SplitsMended => {
+                self.on_splits_mended();
+                Ok(())
+            }
+            Event::Release { from, to, report_id, bytes } => {
+                self.on_release(from, to, report_id, bytes)
+            }
+            Event::Announce { node, to, generation } => {
+                self.on_announce(node, to, generation);
+                Ok(())
+            }
+            Event::Incident(number) => self.on_incident(number),
+            Event::Mend => self.on_mend(),
+        }
     }
 }

@@ -15,19 +15,20 @@ use crate::{
     codec::Encode,
     encoding::{EncodeError, Nils},
     journal::{Disk, DiskError},
-    mutants::Bugs,
+    mutation::Bugs,
     process::GroupId,
     replica::{Program, Replica, RestoreError},
     state_machine::StateMachine,
     time::WallTime,
 };
 
-/// A sync after so many chunks: all at once would hold up the journal on the same disk for long.
+/// The number of chunks after which the file is synced. A single sync of the whole file would block
+/// the journal on the same disk for a long time.
 const SYNC_CHUNKS: usize = 16;
 
-/// A snapshot that is being written; its body is what is written to it.
+/// A snapshot that is being written. Its body is written through [`io::Write`].
 ///
-/// It has a name that stands for something unfinished until it is [finished](Self::finish).
+/// Its file has a temporary name until it is [finished](Self::finish).
 #[derive(Debug)]
 pub struct Draft<D: Disk> {
     disk: D,
@@ -67,7 +68,7 @@ impl<D: Disk> Draft<D> {
         })
     }
 
-    /// Puts a known bug back, for tests that must find it.
+    /// Enables a known bug, for tests that must detect it.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn with_mutant(mut self, mutant: Mutant) -> Self {
@@ -77,11 +78,11 @@ impl<D: Disk> Draft<D> {
 
     /// Writes `replica`, reads it back, and makes the snapshot durable.
     ///
-    /// The thread needs [`STATE_STACK_BYTES`](crate::encoding::STATE_STACK_BYTES).
+    /// The thread needs a stack of [`STATE_STACK_BYTES`](crate::encoding::STATE_STACK_BYTES).
     ///
     /// # Errors
-    /// [`SnapshotError`], also when another state is read back than was written; what was written
-    /// of it is removed then, as far as the disk lets it be.
+    /// [`SnapshotError`], also when the state that is read back differs from the written one. The
+    /// file is then removed, if the disk allows it.
     pub fn save<S: StateMachine>(
         mut self,
         replica: &Replica<S>,
@@ -90,8 +91,8 @@ impl<D: Disk> Draft<D> {
         self.finish_if_read_back::<S>(written, (replica.program(), replica.now()))
     }
 
-    /// Writes `replica` as [`save`](Self::save) does, and lets go of it before it is read back: no
-    /// more memory is taken than for one copy of the state.
+    /// Writes `replica` as [`save`](Self::save) does, and frees it before the snapshot is read
+    /// back. So no more than one copy of the state is in memory.
     ///
     /// # Errors
     /// As [`save`](Self::save).
@@ -105,7 +106,7 @@ impl<D: Disk> Draft<D> {
         self.finish_if_read_back::<S>(written, of)
     }
 
-    /// Writes a replica; returns what reading it back needs.
+    /// Writes a replica; returns the data that is needed to compare it later.
     fn write_replica<S: StateMachine>(
         &mut self,
         replica: &Replica<S>,
@@ -117,8 +118,9 @@ impl<D: Disk> Draft<D> {
         })
     }
 
-    /// Makes the snapshot durable if what was written is what is read back. The log may rest on it
-    /// as soon as it has its name, after a crash too, so that is looked at before.
+    /// Makes the snapshot durable if the state that is read back equals the written one. This is
+    /// checked first, because the log may start at the snapshot as soon as it has its final name,
+    /// also after a crash.
     fn finish_if_read_back<S: StateMachine>(
         mut self,
         written: Result<Nils, SnapshotError>,
@@ -137,7 +139,7 @@ impl<D: Disk> Draft<D> {
         self.clean_up(saved)
     }
 
-    /// Reads the state back, and looks whether it is what was written.
+    /// Reads the state back, and checks that it equals the written one.
     fn read_back<S: StateMachine>(
         &mut self,
         program: Program,
@@ -151,24 +153,26 @@ impl<D: Disk> Draft<D> {
                 Ok(failure) => failure,
                 Err(error) => unreadable(error),
             },
-            // The type has not changed in between.
+            // The type of the state cannot have changed since it was written, so the encoding is at
+            // fault.
             RestoreError::OtherState(error) => unreadable(EncodeError::unreadable(&error)),
             other => unreadable(other),
         })?;
         reader.compare(&replica, nils).map_err(unreadable)
     }
 
-    /// Makes the snapshot durable, its log time being `at`, and returns its manifest.
+    /// Makes the snapshot durable and returns its manifest. `at` is the time in the log at that
+    /// point.
     ///
     /// # Errors
-    /// [`SnapshotError::Disk`] and [`SnapshotError::TooLong`]; what was written of it is removed
-    /// then, as far as the disk lets it be.
+    /// [`SnapshotError::Disk`] and [`SnapshotError::TooLong`]. The file is then removed, if the
+    /// disk allows it.
     pub fn finish(mut self, at: WallTime) -> Result<Manifest, SnapshotError> {
         let finished = self.complete(at).and_then(|manifest| self.publish(manifest));
         self.clean_up(finished)
     }
 
-    /// Removes what was written if it is no snapshot.
+    /// Removes the file if the snapshot could not be finished.
     fn clean_up(
         mut self,
         finished: Result<Manifest, SnapshotError>,
@@ -244,8 +248,8 @@ fn unreadable(reason: impl Display) -> SnapshotError {
     SnapshotError::Unreadable { reason: reason.to_string() }
 }
 
-/// Makes the body in `draft` durable under its own name, and then the manifest, which makes it a
-/// snapshot.
+/// Makes the body in `draft` durable under its final name, and then the manifest, which completes
+/// the snapshot.
 pub(super) fn publish<D: Disk>(
     disk: &mut D,
     draft: &str,

@@ -1,4 +1,4 @@
-//! What a snapshot says of itself, and how it is verified.
+//! The manifest of a snapshot, and the verification of its chunks.
 
 use bytes::Bytes;
 use twox_hash::XxHash3_64;
@@ -11,51 +11,54 @@ use crate::{
     time::WallTime,
 };
 
-/// What a manifest starts with.
+/// The first bytes of a manifest.
 const MAGIC: u64 = u64::from_le_bytes(*b"rsnapsht");
-/// The version of the format. Magic and version keep their places in every version.
+/// The version of the format. Magic and version have the same offsets in every version.
 const VERSION: u32 = 1;
 
-/// The longest chunk: with its headers it stays far below a frame of the transport.
+/// The maximum length of a chunk. With its headers it is much smaller than a frame of the
+/// transport.
 pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// The most chunks of a snapshot: 256 GiB, and a manifest that still fits into a frame.
+/// The maximum number of chunks in a snapshot. This allows 256 GiB, with a manifest that still fits
+/// into a frame.
 const CHUNKS_MAX: usize = 1 << 18;
 
-/// What a snapshot says of itself: what it is of, and a sum of each chunk of its body.
+/// The manifest of a snapshot: its group, its point of the log, and a checksum of each chunk of its
+/// body.
 ///
-/// It is the root that everything else is verified against; the sum that it ends with is the
-/// snapshot's digest.
+/// All chunks are verified against the manifest. The checksum at its end is the digest of the
+/// snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
     /// The group.
     pub group: GroupId,
-    /// The point of the log.
+    /// The point of the log up to which the snapshot contains the state.
     pub cut: Cut,
-    /// The time in the log there.
+    /// The time in the log at that point.
     pub at: WallTime,
-    /// How many bytes the body has.
+    /// The length of the body in bytes.
     pub length: u64,
-    /// How many bytes each chunk has, but for the last one.
+    /// The length of each chunk except the last one, in bytes.
     pub chunk_bytes: usize,
     /// The sum of each chunk.
     pub(super) sums: Vec<u64>,
 }
 
 impl Manifest {
-    /// Makes the manifest of a snapshot without a body: what a replica needs of one that stores no
-    /// commands.
+    /// Creates the manifest of a snapshot without a body, for a replica that stores no commands.
     pub(crate) fn without_body(group: GroupId, cut: Cut) -> Self {
         let (at, chunk_bytes) = (WallTime::default(), CHUNK_BYTES_MAX);
         Self { group, cut, at, length: 0, chunk_bytes, sums: Vec::new() }
     }
 
-    /// Tells whether there is a body: that of a state has at least its point of the log.
+    /// Returns whether there is a body. The body of a state is never empty.
     pub fn has_body(&self) -> bool {
         self.length > 0
     }
 
-    /// Returns what names the snapshot: two with one name are the same to the last byte.
+    /// Returns the identity of the snapshot. Two snapshots with the same identity have the same
+    /// content.
     pub fn id(&self) -> SnapshotId {
         let mut bytes = Vec::new();
         self.put(&mut bytes);
@@ -63,13 +66,13 @@ impl Manifest {
         SnapshotId { index, term, digest: XxHash3_64::oneshot(&bytes) }
     }
 
-    /// Returns how many parts are sent of it: this manifest, then each chunk.
+    /// Returns the number of parts in which the snapshot is sent: the manifest, then each chunk.
     pub fn parts(&self) -> u32 {
         self.sums.len() as u32 + 1
     }
 
-    /// Returns where the chunk of this number, from 0, starts and how long it is; `None` beyond the
-    /// last.
+    /// Returns the offset and the length of a chunk; `None` after the last one. `chunk` counts from
+    /// 0.
     pub(super) fn extent(&self, chunk: usize) -> Option<(u64, usize)> {
         self.sums.get(chunk)?;
         let start = chunk as u64 * self.chunk_bytes as u64;
@@ -77,7 +80,7 @@ impl Manifest {
         Some((start, rest.min(self.chunk_bytes)))
     }
 
-    /// Tells whether `bytes` are the chunk of this number.
+    /// Returns whether `bytes` are the content of this chunk.
     pub(super) fn verifies(&self, chunk: usize, bytes: &[u8]) -> bool {
         let length = self.extent(chunk).map(|(_, length)| length);
         let sum = sum(self.group, &self.cut, chunk, bytes);
@@ -97,8 +100,7 @@ impl Manifest {
     }
 }
 
-/// Returns the sum of a chunk: it holds in its group, at its point of the log and at its place
-/// only.
+/// Returns the checksum of a chunk. It is valid only for this group, point of the log and position.
 pub(super) fn sum(group: GroupId, cut: &Cut, chunk: usize, bytes: &[u8]) -> u64 {
     let mut place = Vec::with_capacity(32);
     [group.0, cut.index.0, cut.term, chunk as u64].iter().for_each(|n| put_u64(&mut place, *n));
@@ -144,7 +146,7 @@ impl Decode for Manifest {
     }
 }
 
-/// Tells whether a body of `length` bytes would have too many chunks.
+/// Returns whether a body of `length` bytes would have too many chunks.
 pub(super) fn is_too_long(length: u64, chunk_bytes: usize) -> bool {
     length.div_ceil(chunk_bytes.max(1) as u64) > CHUNKS_MAX as u64
 }

@@ -1,13 +1,15 @@
-//! Snapshots: the state of a replica at a point of its log, which the log before it is let go for.
+//! Snapshots: the state of a replica at a point of its log, which replaces the log up to that
+//! point.
 //!
-//! A protocol says when one is [taken](Order::Take), sent and installed; what is in one is the
-//! replica's ([`Replica::save`](crate::replica::Replica::save)); how it lies on a disk, is cut into
-//! parts and verified is here, over the journal's [`Disk`](crate::journal::Disk), so that the
-//! simulator and the actors run the same.
+//! The consensus protocol decides when a snapshot is [taken](Order::Take), sent and installed. The
+//! replica determines its content ([`Replica::save`](crate::replica::Replica::save)). This module
+//! stores snapshots, splits them into parts and verifies them. It uses the journal's
+//! [`Disk`](crate::journal::Disk), so that the simulator and the actors run the same code.
 //!
 //! # Layout
 //!
-//! A directory for each group. A snapshot is two files named after its index, term and digest:
+//! Each group has its own directory. A snapshot consists of two files, named after its index, term
+//! and digest:
 //!
 //! ```text
 //! ....snapshot    the body, as the replica wrote it
@@ -15,45 +17,53 @@
 //!                 the body, and a sum of all that: the digest
 //! ```
 //!
-//! The manifest gets its name last, when the body is durable: what has none was never finished and
-//! is removed when the [`Store`] is opened. The sums hold at one place of one snapshot only.
+//! The manifest gets its name last, when the body is durable. A body without a manifest was never
+//! finished, and is removed when the [`Store`] is opened. Each checksum ("sum") is valid only at
+//! one place of one snapshot.
 //!
-//! Bodies are deterministic, as states are: two replicas that take a snapshot of one index get the
-//! same digest, and whoever receives one may go on with another sender where it stopped.
+//! The same state always has the same body. So two replicas that take a snapshot at the same index
+//! get the same digest, and a node that receives a snapshot can continue with another sender where
+//! the first one stopped.
 //!
-//! # From the first entry to the restart
+//! # How a snapshot is used
 //!
-//! A replica that has committed enough since the last one is told to take a snapshot, in order with
-//! what it applies: it copies itself, and a worker encodes the copy (state, sessions, keys, time)
-//! and writes it while commands go on. It lets go of the copy, reads back what it wrote, and
-//! compares; what reads back as something else is no snapshot, and the log stays. When body and
-//! manifest are durable, a record says that the log rests on it; when that is durable, older
-//! records and older snapshots go, and in memory all but a tail for followers that are a little
-//! behind. A crash between any two finds the snapshot at the start, and the rest is done then. So
-//! memory and disk are bounded by the state, `snapshot.every` and `snapshot.bytes`.
+//! When a replica has committed enough entries since the last snapshot, it takes the next one, in
+//! order with the entries that it applies. It copies its state, and a worker thread encodes the
+//! copy (state, sessions, keys, time) and writes it while the replica applies further commands. The
+//! worker then frees the copy, reads the snapshot back, and compares. If it reads back another
+//! state, the snapshot is discarded and the log is kept.
 //!
-//! A follower whose next entry is gone is sent the snapshot in parts of up to 1 MiB, four at a
-//! time, each verified against the manifest before it is written; whoever goes on with the same
-//! snapshot, another leader too, goes on where it stopped. The log that it needs next is kept for
-//! it meanwhile, within a bound. What is whole takes the place of its log, unless the log holds the
-//! snapshot's last entry: then what follows stays.
+//! When body and manifest are durable, a record in the journal says that the log starts at this
+//! snapshot. When that record is durable, older records and snapshots are removed. In memory, some
+//! older entries are kept for followers that are slightly behind. After a crash between any two of
+//! these steps, the restarted node finds the snapshot and does the remaining steps. So memory and
+//! disk are limited by the size of the state, `snapshot.every` and `snapshot.bytes`.
 //!
-//! A witness has no state to save. It lets its log go by the record alone, by the same thresholds,
-//! and a witness that lacks entries which are gone is sent a manifest without a body: index, term
-//! and membership of what is committed (`raft/witness_snapshot.rs`). That there is no state behind
-//! such a point is told by the membership there, so neither happens before it is decided that the
-//! replica is a witness. Its node sends queries to the leader, whatever their level.
+//! A follower whose next entry was removed from the leader's log receives the snapshot, in parts of
+//! up to 1 MiB, four at a time. Each part is verified against the manifest before it is written. If
+//! another leader sends the same snapshot, the transfer continues where it stopped. Meanwhile the
+//! sender keeps the entries that the follower needs next, up to a limit. The complete snapshot
+//! replaces the follower's log. If the log contains the snapshot's last entry, the entries after it
+//! are kept.
 //!
-//! A snapshot that does not verify is never used. If the log rests on it, the replica keeps its log
-//! and its vote, campaigns for nothing, serves nothing, and asks the leader for its snapshot. If
-//! that was the only one (a single node, or all of them are damaged), the group has no leader, each
-//! node's log says so, and a backup of a data directory has to be put back.
+//! A witness has no state to save. It removes old entries at the same thresholds, with only the
+//! record in the journal. A witness that lacks removed entries receives a manifest without a body:
+//! index, term and membership of a committed entry (`raft/witness_snapshot.rs`). Only the
+//! membership at that point shows that there is no state for it. So both happen only after the
+//! membership that makes the replica a witness is committed. The node of a witness sends all
+//! queries to the leader, whatever their consistency level.
+//!
+//! A snapshot that does not match its checksums is never used. If the log starts at a damaged
+//! snapshot, the replica keeps its log and its vote, but starts no election and serves no requests,
+//! and it requests the leader's snapshot. If there is no intact copy (in a group of one node, or if
+//! all copies are damaged), the group has no leader. Each node then logs this, and an operator must
+//! restore a backup of a data directory.
 
 mod draft;
 mod manifest;
 mod mutant;
-mod pace;
 mod reader;
+mod schedule;
 mod store;
 
 use std::fmt;
@@ -66,8 +76,8 @@ pub use manifest::{CHUNK_BYTES_MAX, Manifest};
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 use mutant::Mutant;
-pub(crate) use pace::{Due, Pace};
 pub use reader::Reader;
+pub(crate) use schedule::{SnapshotSchedule, SnapshotThresholds};
 pub use store::{Opened, Received, Store};
 
 use crate::{
@@ -78,23 +88,23 @@ use crate::{
     membership::Membership,
 };
 
-/// A point of a log: what a snapshot there covers.
+/// The point of a log up to which a snapshot contains the state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Cut {
-    /// The last index that it covers.
+    /// The last index that is included.
     pub index: Index,
-    /// The leadership clock of the entry there: Raft's term.
+    /// The term of the entry at that index.
     pub term: u64,
-    /// Who takes part there.
+    /// The membership at that index.
     pub membership: Membership,
 }
 
-/// What names a snapshot.
+/// The identity of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotId {
-    /// The last index that it covers.
+    /// The last index that is included.
     pub index: Index,
-    /// The leadership clock of the entry there.
+    /// The term of the entry at that index.
     pub term: u64,
     /// The digest of its manifest.
     pub digest: u64,
@@ -106,27 +116,27 @@ impl fmt::Display for SnapshotId {
     }
 }
 
-/// What a protocol asks its host to do with snapshots.
+/// An instruction about snapshots from a protocol to its host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// Takes one of the state at `cut`, in order with what is applied; answered by
-    /// [`Report::Saved`] or [`Report::Failed`].
+    /// Take a snapshot of the state at this point, in order with the entries that are applied. The
+    /// answer is [`Report::Saved`] or [`Report::Failed`].
     Take(Cut),
-    /// Takes none, though one was asked for: the replica has no state, or not yet.
+    /// Take no snapshot although a caller requested one: the replica has no state, or none yet.
     Decline,
-    /// Puts this one, which is durable, in the place of the replica's state, in order with what is
+    /// Replace the replica's state with this durable snapshot, in order with the entries that are
     /// applied.
     Restore(SnapshotId),
-    /// Reads a part for a peer; answered by [`Report::Fetched`].
+    /// Read a part for a peer. The answer is [`Report::Fetched`].
     Fetch {
         /// The peer.
         to: NodeId,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// The part: 0 is the manifest, and the chunks follow.
+        /// The number of the part: 0 is the manifest, and the chunks follow.
         part: u32,
     },
-    /// Keeps a part that a peer sent; answered by [`Report::Stored`].
+    /// Store a part that a peer sent. The answer is [`Report::Stored`].
     Store {
         /// The peer.
         from: NodeId,
@@ -134,24 +144,24 @@ pub enum Order {
         snapshot: SnapshotId,
         /// The part.
         part: u32,
-        /// The part's bytes, not verified yet.
+        /// The part's bytes, which are not verified yet.
         bytes: Bytes,
     },
-    /// Removes all but the newest ones and these, which are being sent.
+    /// Remove old snapshots, except for the newest ones and those in `used`.
     Prune {
-        /// What must stay.
+        /// The snapshots that are being sent.
         used: Vec<SnapshotId>,
     },
 }
 
-/// What a host tells a protocol of snapshots.
+/// A report about snapshots from a host to its protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// One is durable: taken here, or found on the disk at the start.
+    /// A snapshot is durable: it was just taken, or found on the disk at the start.
     Saved(Saved),
-    /// The one that was to be taken could not be.
+    /// The requested snapshot could not be taken.
     Failed,
-    /// The one that the log rests on is damaged or gone: the replica has no state.
+    /// The snapshot at which the log starts is damaged or missing, so the replica has no state.
     Lost,
     /// A part for a peer.
     Fetched {
@@ -161,18 +171,18 @@ pub enum Report {
         snapshot: SnapshotId,
         /// The part.
         part: u32,
-        /// Its bytes; `None` where it is damaged or gone.
+        /// Its bytes; `None` if it is damaged or missing.
         bytes: Option<Bytes>,
     },
-    /// What has come of a snapshot that a peer sends.
+    /// The progress of a snapshot that a peer is sending.
     Stored {
         /// The peer.
         from: NodeId,
         /// The snapshot.
         snapshot: SnapshotId,
-        /// The first part that is not there yet.
+        /// The first part that is still missing.
         next: u32,
-        /// The whole snapshot, once it is durable.
+        /// The complete snapshot, once it is durable.
         whole: Option<Saved>,
     },
 }
@@ -180,13 +190,13 @@ pub enum Report {
 /// A durable snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Saved {
-    /// What names it.
+    /// The identity of the snapshot.
     pub id: SnapshotId,
-    /// What it covers.
+    /// The point of the log up to which it contains the state.
     pub cut: Cut,
-    /// How many parts are sent of it.
+    /// The number of parts in which it is sent.
     pub parts: u32,
-    /// How many bytes its body has.
+    /// The length of its body in bytes.
     pub length: u64,
 }
 
@@ -197,40 +207,40 @@ impl From<&Manifest> for Saved {
     }
 }
 
-/// Why a snapshot cannot be written, read or taken from a peer.
+/// The reason why a snapshot cannot be written, read or received.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// What is there is not what was written.
+    /// The content of the snapshot is not what was written.
     #[error("snapshot {id} is damaged: {reason}")]
     Damaged {
         /// The snapshot.
         id: SnapshotId,
-        /// What does not fit.
+        /// The check that failed.
         reason: &'static str,
     },
     /// There is no such snapshot.
-    #[error("snapshot {id} is not here")]
+    #[error("snapshot {id} does not exist on this node")]
     Unknown {
         /// The snapshot.
         id: SnapshotId,
     },
-    /// It would have more chunks than a manifest may name.
+    /// The snapshot would have more chunks than a manifest can list.
     #[error("a snapshot of {bytes} bytes is too long")]
     TooLong {
-        /// How long it has become.
+        /// The length that it had reached.
         bytes: u64,
     },
-    /// The state refuses to be encoded.
+    /// The state cannot be encoded.
     #[error("the state cannot be saved: {reason}")]
     Unencodable {
-        /// Why.
+        /// The reason.
         reason: String,
     },
-    /// The state is written, and reads back as another or not at all.
+    /// The written state cannot be read back, or differs from the original.
     #[error("the state cannot be read back from a snapshot: {reason}")]
     Unreadable {
-        /// Which field, why, and what to do.
+        /// The field that differs, the reason, and what to do.
         reason: String,
     },
     /// The disk failed, or is full.

@@ -12,10 +12,11 @@ use crate::{
     state_machine::StateMachine,
 };
 
-/// How much is handed on at a time: a state is read in pieces of a few bytes.
+/// The size of the read buffer. It is needed because a state is decoded in pieces of a few bytes.
 const BUFFER_BYTES: usize = 1 << 16;
 
-/// The body of a snapshot, chunk by chunk, each verified before any of it is handed out.
+/// The body of a snapshot, read chunk by chunk. Each chunk is verified before any of its bytes are
+/// returned.
 #[derive(Debug)]
 pub struct Reader<D> {
     disk: D,
@@ -26,20 +27,22 @@ pub struct Reader<D> {
 }
 
 impl<D: Disk> Reader<D> {
-    /// Reads the snapshot of `manifest` from `disk`, another view of whose files its store has.
+    /// Reads the snapshot of `manifest` from `disk`, which must give access to the files of the
+    /// snapshot's store.
     pub fn new(disk: D, manifest: Manifest) -> Self {
         let file = super::store::body_name(manifest.id());
         Self::of_file(disk, manifest, file)
     }
 
-    /// Reads it from `file`, where it is before it has its own name.
+    /// Reads the snapshot from `file`, before it has its final name.
     pub(super) fn of_file(disk: D, manifest: Manifest, file: String) -> Self {
         Self { disk, manifest, file, next: 0, chunk: Bytes::new() }
     }
 
-    /// Rebuilds the replica that was saved. What its state does not fit is told with its field.
+    /// Restores the replica from the snapshot. If a field of its state does not match, the error
+    /// names the field.
     ///
-    /// The thread needs [`STATE_STACK_BYTES`](crate::encoding::STATE_STACK_BYTES).
+    /// The thread needs a stack of [`STATE_STACK_BYTES`](crate::encoding::STATE_STACK_BYTES).
     ///
     /// # Errors
     /// [`RestoreError`].
@@ -47,7 +50,7 @@ impl<D: Disk> Reader<D> {
         self.restore_with(Program::of::<S>())
     }
 
-    /// Rebuilds the replica that was saved, as another release of the program does.
+    /// Restores the replica from the snapshot, as another release of the program does.
     pub(crate) fn restore_with<S: StateMachine>(
         &mut self,
         program: Program,
@@ -55,14 +58,14 @@ impl<D: Disk> Reader<D> {
         let group = self.manifest.group;
         match Replica::restore_with(program, group, &mut self.rewind()) {
             Err(RestoreError::OtherState(error)) => {
-                Err(Replica::<S>::explain(group, &mut self.rewind(), error))
+                Err(Replica::<S>::locate_error(group, &mut self.rewind(), error))
             }
             restored => restored,
         }
     }
 
-    /// Looks whether the snapshot is `replica`, which was read from it; its `nils` were noted when
-    /// it was written.
+    /// Checks that the snapshot equals `replica`, which was restored from it. `nils` were noted
+    /// when it was written.
     pub(super) fn compare<S: StateMachine>(
         &mut self,
         replica: &Replica<S>,

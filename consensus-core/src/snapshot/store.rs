@@ -1,4 +1,5 @@
-//! The snapshots of a group on a disk: those that are whole, and the one that a peer sends.
+//! The snapshots of a group on a disk: the complete ones, and the one that is being received from a
+//! peer.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use crate::{
     codec::{Decode, Encode},
     journal::{Disk, DiskError},
     log::Index,
-    mutants::Bugs,
+    mutation::Bugs,
     process::GroupId,
 };
 
@@ -34,7 +35,8 @@ pub(super) fn unfinished_manifest_name(id: SnapshotId) -> String {
     manifest_name(id) + UNFINISHED
 }
 
-/// Returns the name of a body that is being written here, its digest not known yet.
+/// Returns the temporary name of a body that is being written on this node. Its digest is not known
+/// yet.
 pub(super) fn draft_name(cut: &Cut) -> String {
     format!("{:016x}-{:016x}{BODY}{UNFINISHED}", cut.index.0, cut.term)
 }
@@ -43,7 +45,8 @@ fn receiving_name(id: SnapshotId) -> String {
     body_name(id) + RECEIVING
 }
 
-/// Returns the snapshot whose manifest is called `file`; `None` if none is called that.
+/// Returns the snapshot whose manifest has the name `file`; `None` if that is not the name of a
+/// manifest.
 fn named(file: &str) -> Option<SnapshotId> {
     let mut numbers = file.strip_suffix(MANIFEST)?.split('-');
     let mut next = || u64::from_str_radix(numbers.next()?, 16).ok();
@@ -61,37 +64,38 @@ pub struct Store<D> {
     bugs: Bugs<Mutant>,
 }
 
-/// A snapshot that a peer sends.
+/// A snapshot that is being received from a peer.
 #[derive(Debug)]
 struct Receiving {
     id: SnapshotId,
     manifest: Manifest,
-    /// The chunk that comes next.
+    /// The next expected chunk.
     next: usize,
 }
 
-/// What was found when a store was opened.
+/// The findings when a store was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Opened {
-    /// Manifests that are not what was written: their snapshots are not used, and left as they are.
+    /// The names of damaged manifests. Their snapshots are not used, and their files are left
+    /// unchanged.
     pub damaged: Vec<String>,
-    /// How many files were removed because they were never finished.
+    /// The number of unfinished files that were removed.
     pub unfinished: usize,
 }
 
-/// What has come of a snapshot that a peer sends.
+/// The progress of a snapshot that is being received from a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Received {
-    /// The first part that is not there yet.
+    /// The first part that is still missing.
     pub next: u32,
-    /// The whole snapshot, once it is durable.
+    /// The complete snapshot, once it is durable.
     pub whole: Option<Saved>,
 }
 
 impl<D: Disk> Store<D> {
-    /// Opens the snapshots of `group` on `disk`, and removes what was never finished.
+    /// Opens the snapshots of `group` on `disk`, and removes unfinished ones.
     ///
-    /// Manifests are verified here, bodies when they are read.
+    /// Manifests are verified here, bodies only when they are read.
     ///
     /// # Errors
     /// [`DiskError`].
@@ -129,7 +133,7 @@ impl<D: Disk> Store<D> {
         Ok((store, opened))
     }
 
-    /// Puts a known bug back, for tests that must find it.
+    /// Enables a known bug, for tests that must detect it.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn with_mutant(mut self, mutant: Mutant) -> Self {
@@ -137,22 +141,22 @@ impl<D: Disk> Store<D> {
         self
     }
 
-    /// Returns the whole snapshots, oldest first.
+    /// Returns the manifests of all complete snapshots, oldest first.
     pub fn manifests(&self) -> impl DoubleEndedIterator<Item = &Manifest> {
         self.whole.values()
     }
 
-    /// Takes note of a snapshot that was written to the same disk.
+    /// Adds a snapshot that was written to the same disk.
     pub fn add(&mut self, manifest: Manifest) {
         self.whole.insert(manifest.id(), manifest);
     }
 
-    /// Forgets a snapshot that turned out to be damaged; its files stay as they are.
+    /// Removes a damaged snapshot from the list; its files are left unchanged.
     pub fn forget(&mut self, id: SnapshotId) {
         self.whole.remove(&id);
     }
 
-    /// Returns the disk, to write a snapshot on, or to read one.
+    /// Returns the disk, to write or read a snapshot.
     pub fn disk_mut(&mut self) -> &mut D {
         &mut self.disk
     }
@@ -162,16 +166,16 @@ impl<D: Disk> Store<D> {
         self.disk
     }
 
-    /// Returns the body of a snapshot.
+    /// Returns a reader for the body of a snapshot.
     ///
     /// # Errors
-    /// [`SnapshotError::Unknown`]. What is damaged shows while it is read.
+    /// [`SnapshotError::Unknown`]. Damage is detected only while the body is read.
     pub fn read(&mut self, id: SnapshotId) -> Result<Reader<&mut D>, SnapshotError> {
         let manifest = self.whole.get(&id).ok_or(SnapshotError::Unknown { id })?;
         Ok(Reader::new(&mut self.disk, manifest.clone()))
     }
 
-    /// Returns a part of a snapshot, verified.
+    /// Returns a verified part of a snapshot.
     ///
     /// # Errors
     /// [`SnapshotError`].
@@ -190,8 +194,8 @@ impl<D: Disk> Store<D> {
         Err(SnapshotError::Damaged { id, reason: "a chunk does not match its sum" })
     }
 
-    /// Takes a part that a peer sent, if it is the one that comes next; what does not verify is
-    /// left out.
+    /// Stores a part that a peer sent, if it is the next one. A part that does not match its
+    /// checksum is ignored.
     ///
     /// # Errors
     /// [`SnapshotError::Disk`].
@@ -233,7 +237,7 @@ impl<D: Disk> Store<D> {
         Ok(())
     }
 
-    /// Makes what is received a snapshot once nothing is missing.
+    /// Completes the received snapshot if no part is missing.
     fn finish(&mut self) -> Result<Received, SnapshotError> {
         let Some(receiving) = &self.receiving else { return Ok(Received { next: 0, whole: None }) };
         let (next, parts) = (receiving.next as u32 + 1, receiving.manifest.parts());
@@ -249,7 +253,7 @@ impl<D: Disk> Store<D> {
         Ok(Received { next, whole: Some(saved) })
     }
 
-    /// Gives up what a peer was sending: the disk is full, or the peer is another one.
+    /// Stops receiving the current snapshot, because the disk is full or another peer sends one.
     ///
     /// # Errors
     /// [`DiskError`].
@@ -260,7 +264,7 @@ impl<D: Disk> Store<D> {
         }
     }
 
-    /// Removes all but the newest `keep` and those that are `used`.
+    /// Removes all snapshots except the newest `keep` and those in `used`.
     ///
     /// # Errors
     /// [`DiskError`].
@@ -268,7 +272,7 @@ impl<D: Disk> Store<D> {
         let old = self.whole.len().saturating_sub(keep);
         let old: Vec<_> = self.whole.keys().take(old).copied().collect();
         for id in old.into_iter().filter(|id| !used.contains(id)) {
-            // The manifest goes first: what has none is no snapshot.
+            // The manifest is removed first: without it, the rest is not a snapshot.
             self.whole.remove(&id);
             self.disk.remove(&manifest_name(id))?;
             self.disk.remove(&body_name(id))?;

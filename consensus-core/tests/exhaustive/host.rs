@@ -1,4 +1,4 @@
-//! A node as a host runs it: the real replica, its disk, and what waits for the disk.
+//! A node as a host runs it: the real replica, its disk, and everything that waits for the disk.
 
 use std::{
     collections::VecDeque,
@@ -15,22 +15,22 @@ use consensus_core::{
 
 use crate::{NODES, TERMS_MAX};
 
-/// What happens on one node.
+/// An event on one node.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// So much time passes that every timer fires.
+    /// Time advances so far that every timer fires.
     Tick,
     /// A message arrives.
     Receive { from: usize, message: Message },
-    /// A client submits the command of this number.
+    /// A client submits the command with this number.
     Submit(u8),
-    /// The oldest record that waits becomes durable, and the replica is told.
+    /// The oldest waiting record becomes durable, and the replica is informed.
     Persist,
-    /// The node crashes, and starts again from what is durable.
+    /// The node crashes, and restarts from its durable records.
     Crash,
 }
 
-/// What only a step can do wrong, and no state shows.
+/// A violation that only a step can show, because the resulting state does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Panicked,
@@ -41,7 +41,7 @@ pub(crate) enum Fault {
     AcknowledgedTwice,
 }
 
-/// What a step does besides changing its node.
+/// The results of a step, besides the changed node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Told {
     pub(crate) sent: Vec<(usize, Message)>,
@@ -57,13 +57,13 @@ pub(crate) struct Host {
     clock: Duration,
     pub(crate) durable: Vec<(Token, Record)>,
     pub(crate) waiting: VecDeque<(Token, Record)>,
-    /// Messages that wait for a record to be durable.
+    /// Messages that are sent when a record becomes durable.
     pub(crate) held: Vec<(Token, usize, Message)>,
     /// The durable votes, by term.
     pub(crate) votes: [Option<NodeId>; TERMS_MAX],
 }
 
-/// Longer than any timer, so that one tick fires it.
+/// A time longer than any timer, so that one tick fires all of them.
 const FOREVER: Duration = Duration::from_secs(10);
 
 impl Host {
@@ -89,7 +89,7 @@ impl Host {
         }
     }
 
-    /// Lets an event happen.
+    /// Handles an event.
     pub(crate) fn act(&mut self, event: Event) -> Told {
         let mut told = Told::default();
         match event {
@@ -115,7 +115,7 @@ impl Host {
         told
     }
 
-    /// Rebuilds the replica from its disk, as a restart does.
+    /// Restores the replica from its disk, as a restart does.
     pub(crate) fn recovered(&self) -> Raft {
         Raft::recover(self.config.clone(), self.now(), self.durable.iter().cloned())
             .expect("a disk that lost nothing durable recovers")
@@ -143,7 +143,7 @@ impl Host {
         let before = self.raft.clone();
         let now = self.now();
         let mut out = Effects::default();
-        // A broken assertion shall be found like any other violation: with the way to it.
+        // A failed assertion is reported like any other violation, with the steps that lead to it.
         let stepped = catch_unwind(AssertUnwindSafe(|| self.raft.step(now, input, &mut out)));
         if stepped.is_err() {
             told.fault = Some(Fault::Panicked);
@@ -167,7 +167,8 @@ impl Host {
                 }
             }
             Effect::Apply(decided) => {
-                // A client is told as soon as its command is decided where it was submitted.
+                // A command is acknowledged as soon as it is committed on the node where it was
+                // submitted.
                 let own = decided.iter().filter(|entry| entry.ticket.is_some());
                 let commands = own.filter_map(|entry| entry.command.as_ref());
                 told.acknowledged.extend(commands.filter_map(|command| command.first()));
@@ -182,8 +183,8 @@ impl Host {
                     told.fault = Some(Fault::CompactedTooMuch);
                 }
             }
-            // No client waits here for what was refused, nobody reads, and no log becomes so long
-            // that a snapshot is taken.
+            // These have no effect here: no client waits for a refused command, there are no reads,
+            // and no log becomes long enough for a snapshot.
             Effect::Snapshot(_)
             | Effect::Answer { .. }
             | Effect::Done { .. }

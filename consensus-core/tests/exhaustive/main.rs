@@ -1,33 +1,35 @@
-//! Every state that a small cluster of real replicas can reach, and what must hold in each.
+//! Explores every state that a small cluster of real replicas can reach, and checks each of them.
 //!
-//! Three replicas are stepped through [`Process::step`] and [`Process::recover`], as a host steps
-//! them; stateright enumerates what may happen next, and remembers where it has been by a hash of
-//! 64 bits.
+//! Three replicas are run through [`Process::step`] and [`Process::recover`], as a host does. The
+//! model checker `stateright` enumerates the possible next events, and remembers visited states by
+//! a hash of 64 bits.
 //!
-//! What may happen, in any order: a timer fires, a message arrives, a client submits a command to a
-//! leader, a disk makes its oldest record durable, a node crashes and restarts. The network keeps
-//! no order, and a message that never arrives is a lost one; it duplicates nothing.
+//! These events can happen in any order: a timer fires, a message arrives, a client submits a
+//! command to a leader, a disk makes its oldest record durable, a node crashes and restarts. The
+//! network reorders and loses messages, but does not duplicate them. A lost message is one that
+//! never arrives.
 //!
-//! What is bounded is in [`Bounds`]. Besides:
-//! * A disk that has written a record tells the replica at once. A crash between the two is a crash
-//!   after both, but that less was promised.
-//! * A crash and its restart are one: what reaches a node while it is down is lost.
-//! * One Append is in flight to a follower, and nobody reads.
+//! The limits are in [`Bounds`]. Besides:
+//! * When a disk has written a record, the replica is informed at once. A crash between the two is
+//!   the same as a crash after both, except that the replica has sent fewer messages.
+//! * A crash and its restart are one event: messages that arrive while a node is down count as
+//!   lost.
+//! * At most one Append is in flight to each follower, and there are no reads.
 //!
-//! What is not told apart, since it makes no difference:
-//! * When something happens. Timers decide only that they may fire, so time and their generator are
-//!   no part of a state.
-//! * What nodes are called (`symmetry.rs`).
-//! * The order in which disks write that no crash will interrupt. The one node that may crash is
-//!   chosen at the start. Its disk takes its time, and so does a leader's, which counts for what is
-//!   committed. Any other disk writes at once: what it would hold back, the network may delay as
-//!   well.
-//! * When a question arrives that finds its answer settled: it changes nothing there, and the
-//!   network may delay the answer as well.
-//! * Messages of which nothing can come any more.
+//! These differences are ignored, because they do not matter:
+//! * The time of an event. Timers only determine that they may fire, so the time and the random
+//!   generator of timers are not part of a state.
+//! * The ids of the nodes (`symmetry.rs`).
+//! * The order in which disks write, unless a crash may interrupt it. The one node that may crash
+//!   is chosen at the start. Its disk may write late, and so may the disk of a leader, because a
+//!   leader's durable entries count for commitment. All other disks write at once: a late write has
+//!   the same effect as a late message.
+//! * The time at which a request arrives whose answer can no longer change. It changes nothing at
+//!   the receiver, and a late request has the same effect as a late answer.
+//! * Messages that can no longer have any effect.
 //!
-//! Two terms are too few for figure 8: that entries of earlier terms are not committed by counting
-//! (5.4.2) is shown by a golden script.
+//! Two terms are not enough for figure 8. A golden script tests that entries of earlier terms are
+//! not committed by counting replicas (5.4.2).
 //!
 //! [`Process::step`]: consensus_core::Process::step
 //! [`Process::recover`]: consensus_core::Process::recover
@@ -42,36 +44,38 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use model::Cluster;
 
-/// How many nodes there are.
+/// The number of nodes.
 const NODES: usize = 3;
-/// How many terms any bounds may ask for.
+/// The maximum of [`Bounds::terms`].
 const TERMS_MAX: usize = 2;
 
-/// How much may happen.
+/// The limits of the exploration.
 #[derive(Clone, Debug)]
 struct Bounds {
-    /// Beyond it nobody campaigns.
+    /// The last term in which a node may start an election.
     terms: u8,
-    /// Besides the no-op that each leader appends.
+    /// The number of commands, besides the no-op that each leader appends.
     commands: u8,
     heartbeats: u8,
     crashes: u8,
 }
 
-/// What a release build explores, in minutes.
+/// The limits in release builds, which take minutes.
 const FULL: Bounds = Bounds { terms: 2, commands: 2, heartbeats: 0, crashes: 1 };
-/// What a debug build explores, in seconds: two terms without a crash, and a crash in one term.
+/// The limits in debug builds, which take seconds: two terms without a crash, and one term with a
+/// crash.
 const QUICK: [Bounds; 2] = [
     Bounds { terms: 2, commands: 1, heartbeats: 0, crashes: 0 },
     Bounds { terms: 1, commands: 2, heartbeats: 0, crashes: 1 },
 ];
 
-/// How many threads search.
+/// The number of threads that search.
 const THREADS: usize = 2;
 
-// Goal: within the bounds no order of events breaks a property of figure 3, loses what was
-// acknowledged or fails an assertion; and the bounds let happen what the properties are about.
-// Method: all orders, breadth first, so that what breaks a property is told by few steps.
+// Goal: within the limits, no order of events violates a property of figure 3, loses an
+// acknowledged command or fails an assertion. The limits are wide enough to reach the situations
+// that the properties are about.
+// Method: explore all orders breadth first, so that a violation is reported with few steps.
 #[test]
 fn no_order_of_events_breaks_a_property() {
     if cfg!(debug_assertions) {

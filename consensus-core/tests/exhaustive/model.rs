@@ -1,4 +1,4 @@
-//! The cluster as a model: its states, and what may happen in each.
+//! The cluster as a model: its states, and the possible events in each.
 
 use std::{
     fmt,
@@ -17,35 +17,35 @@ use crate::{
     world::{Letter, Node, Outcome, Part, Stamp, Step, World},
 };
 
-/// The cluster and what it has done so far, as far as it matters for what must hold.
+/// The state of the cluster, and the part of its history that the properties need.
 #[derive(Clone)]
 pub(crate) struct State {
     pub(crate) nodes: [&'static Node; NODES],
-    /// Messages on their way, in order of their numbers.
+    /// Messages in flight, ordered by their numbers.
     pub(crate) network: Vec<&'static Letter>,
     pub(crate) past: Past,
     key: u64,
 }
 
-/// What has happened so far.
+/// The history that the properties need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Past {
     pub(crate) submitted: u8,
     pub(crate) heartbeats: u8,
-    /// Which node is the one that may crash.
+    /// The node that may crash.
     pub(crate) doomed: Option<u8>,
     /// Whether a crash lost a record.
     pub(crate) lost: bool,
-    /// Who led each term: a bit for each node.
+    /// The leaders of each term, with one bit for each node.
     pub(crate) leaders: [u8; TERMS_MAX],
-    /// All that any replica committed.
+    /// The entries that any replica has committed.
     pub(crate) committed: &'static [Stamp],
-    /// Which commands were acknowledged: a bit for each.
+    /// The acknowledged commands, with one bit for each.
     pub(crate) acknowledged: u8,
     pub(crate) fault: Option<Fault>,
 }
 
-/// What may happen.
+/// A possible event.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Action {
     Tick(usize),
@@ -55,32 +55,33 @@ pub(crate) enum Action {
     Crash(usize),
 }
 
-/// A cluster within bounds.
+/// A cluster with limits.
 pub(crate) struct Cluster {
     bounds: Bounds,
     world: World,
-    /// Which properties were reached: a bit for each.
+    /// The properties that were reached, with one bit for each.
     reached: AtomicU32,
 }
 
 impl Cluster {
-    /// Makes the model of a cluster.
+    /// Creates the model of a cluster.
     pub(crate) fn new(bounds: Bounds) -> Self {
         Self { bounds, world: World::default(), reached: AtomicU32::new(0) }
     }
 
-    /// Tells how many states of nodes and how many messages there were.
+    /// Returns the number of different node states and of different messages.
     pub(crate) fn sizes(&self) -> (usize, usize) {
         self.world.sizes()
     }
 
-    /// Tells whether a property is reached for the first time: later ways to it are not kept.
+    /// Returns whether a property is reached for the first time. Later paths to it are not
+    /// reported.
     pub(crate) fn is_first(&self, bit: u32) -> bool {
         self.reached.load(Ordering::Relaxed) & 1 << bit == 0
             && self.reached.fetch_or(1 << bit, Ordering::Relaxed) & 1 << bit == 0
     }
 
-    /// Changes a state by an action, but not its key.
+    /// Applies an action to a state, but does not update its key.
     fn carry_out(&self, state: &mut State, action: Action) {
         if let Action::Deliver(letter) = action {
             let at = state.network.iter().position(|other| *other == letter);
@@ -96,7 +97,7 @@ impl Cluster {
         state.network.sort_unstable_by_key(|letter| letter.number);
     }
 
-    /// Returns an action that may as well be taken at once, if there is one.
+    /// Returns an action that can be taken at once without missing any behavior, if there is one.
     fn forced(&self, state: &State) -> Option<Action> {
         let is_settled = |letter: &&&Letter| self.is_settled(letter, &state.nodes);
         let settled = || state.network.iter().find(is_settled).copied().map(Action::Deliver);
@@ -123,8 +124,8 @@ impl Cluster {
         }
     }
 
-    /// Tells whether a question is answered the same whenever it arrives, and changes nothing
-    /// where it does.
+    /// Returns whether a request always gets the same answer, whenever it arrives, and does not
+    /// change the receiver.
     fn is_settled(&self, letter: &Letter, nodes: &[&'static Node; NODES]) -> bool {
         let to = nodes[letter.to];
         if to.disk_term < self.bounds.terms || to.waits {
@@ -150,20 +151,20 @@ impl Cluster {
         }
     }
 
-    /// Tells whether nothing can ever come of a message any more.
+    /// Returns whether a message can no longer have any effect.
     ///
-    /// What rests on a durable term holds for good: no crash takes it back, and terms only
+    /// Conclusions from a durable term stay valid, because a crash does not undo it and terms only
     /// increase.
     fn is_dead(&self, letter: &Letter, nodes: &[&'static Node; NODES]) -> bool {
         let (to, from) = (nodes[letter.to], nodes[letter.from]);
         let campaigns = |node: &Node| node.part == Part::Candidate && node.term == letter.term;
         let leads = |node: &Node| node.part == Part::Leader && node.term == letter.term;
-        // Nobody has news for a sender that has reached the last term.
+        // No answer can contain a later term for a sender that has reached the last term.
         let knows_all = from.disk_term >= self.bounds.terms;
         match letter.message {
-            // An answer is for who campaigns or leads in its term, or is news of a later one.
-            // Nobody begins to campaign or lead in a term that it has on its disk already.
-            // Nobody reads, and no log becomes so long that a snapshot is taken.
+            // An answer matters only to a node that is candidate or leader in its term, or that has
+            // an earlier term. A node never becomes candidate or leader in a term that is already
+            // on its disk. There are no reads, and no log becomes long enough for a snapshot.
             Message::ReadIndex { .. }
             | Message::ReadIndexReply { .. }
             | Message::InstallSnapshot { .. }
@@ -176,12 +177,12 @@ impl Cluster {
             Message::VoteReply { .. } => {
                 letter.term < to.disk_term || letter.term == to.disk_term && !campaigns(to)
             }
-            // A candidate may yet read it as a leader.
+            // A candidate may still become the leader that needs this answer.
             Message::AppendReply { .. } | Message::HeartbeatReply { .. } => {
                 letter.term < to.disk_term
                     || letter.term == to.disk_term && !leads(to) && !campaigns(to)
             }
-            // Who has voted in the term, or left it behind, only answers.
+            // A node that has voted in this term, or has a later term, only sends an answer.
             Message::Vote { .. } => {
                 let has_voted = letter.term == to.disk_term && to.disk_vote.is_some();
                 let only_answers = letter.term < to.disk_term || has_voted;
@@ -230,7 +231,7 @@ impl Model for Cluster {
                 actions.push(Action::Crash(position));
             }
         }
-        // Two that are equal are delivered to the same end.
+        // Equal messages lead to the same state, so only one of them is delivered.
         let mut last = None;
         for letter in &state.network {
             if last.replace(letter.number) != Some(letter.number) {
@@ -297,7 +298,7 @@ impl State {
         keys.min().expect("there are ways")
     }
 
-    /// Returns a node whose disk need not be waited for.
+    /// Returns a node whose disk can write at once without missing any behavior.
     fn eager(&self) -> Option<usize> {
         let is_eager = |node: &&&Node| {
             node.waits && node.part != Part::Leader && self.past.doomed != Some(node.position as u8)
@@ -305,7 +306,7 @@ impl State {
         self.nodes.iter().find(is_eager).map(|node| node.position)
     }
 
-    /// Hashes the state with its nodes renamed.
+    /// Returns the hash of the state with its nodes renamed.
     fn renamed_key(&self, way: usize, past: u64) -> u64 {
         let mut nodes = [0; NODES];
         let mut roles = [0; NODES];
@@ -316,7 +317,7 @@ impl State {
             nodes[place] = node.marks[way];
             roles[place] = u64::from(led[0] | led[1] << 1 | u8::from(doomed) << 2);
         }
-        // A sum has no order, as the network has none.
+        // A sum does not depend on the order, just as the network has no order.
         let letters = self.network.iter().map(|letter| letter.marks[way]);
         let network = letters.fold(0, u64::wrapping_add);
         let roles = roles.into_iter().fold(0, |all, one| all << 3 | one);
@@ -325,7 +326,7 @@ impl State {
 }
 
 impl Past {
-    /// Hashes what names no nodes.
+    /// Returns the hash of the parts that contain no node ids.
     fn mark(&self) -> u64 {
         let Self { submitted, heartbeats, doomed: _, lost, leaders: _, .. } = *self;
         let flags = [submitted, heartbeats, u8::from(lost), self.acknowledged];

@@ -1,4 +1,4 @@
-//! What must hold in every state, and what must be reached in some.
+//! The properties that must hold in every state, and those that must be reached in some state.
 
 use stateright::Property;
 
@@ -11,7 +11,7 @@ use crate::{
 
 const MAJORITY: usize = NODES / 2 + 1;
 
-/// Returns the properties; those that must be reached are asked for as the bounds allow.
+/// Returns the properties. Which ones must be reached depends on the limits.
 pub(crate) fn all(bounds: &Bounds) -> Vec<Property<Cluster>> {
     let mut all = vec![
         Property::always("election safety", |_, state| election_safety(state)),
@@ -41,7 +41,7 @@ pub(crate) fn all(bounds: &Bounds) -> Vec<Property<Cluster>> {
             },
         ));
     }
-    // Only a disk that takes its time still holds what the log has replaced.
+    // This needs a disk that writes late, so that it still has an entry that the log has replaced.
     if bounds.terms > 1 && bounds.crashes > 0 {
         all.push(Property::sometimes(
             "an entry of term 1 is overwritten",
@@ -75,12 +75,12 @@ fn is_not(state: &State, fault: Fault) -> bool {
     state.past.fault != Some(fault)
 }
 
-/// At most one leader is elected in a term.
+/// Election safety: each term has at most one leader.
 fn election_safety(state: &State) -> bool {
     state.past.leaders.iter().all(|leaders| leaders.count_ones() <= 1)
 }
 
-/// Logs that agree on the term at an index agree on everything up to it.
+/// Log matching: if two logs have the same term at an index, they are equal up to that index.
 fn log_matching(state: &State) -> bool {
     let agree = |left: &[Stamp], right: &[Stamp]| {
         let last = left.iter().zip(right).rposition(|(left, right)| left.0 == right.0);
@@ -90,24 +90,25 @@ fn log_matching(state: &State) -> bool {
     agree(logs[0], logs[1]) && agree(logs[0], logs[2]) && agree(logs[1], logs[2])
 }
 
-/// Who leads the latest term that has a leader has everything that was committed.
+/// Leader completeness: the leader of the latest term that has one has all committed entries.
 fn leader_completeness(state: &State) -> bool {
     newest_leaders(state).all(|node| node.log.starts_with(state.past.committed))
 }
 
-/// Replicas commit the same, and it never changes.
+/// State machine safety: all replicas commit the same entries, and these never change.
 fn state_machine_safety(state: &State) -> bool {
     let committed = state.nodes.map(|node| &node.log[..node.committed]);
     committed.iter().all(|committed| state.past.committed.starts_with(committed))
 }
 
-/// What is committed is on a majority of the disks.
+/// All committed entries are on a majority of the disks.
 fn committed_on_majority(state: &State) -> bool {
     let holds = |node: &&&Node| node.disk_log.starts_with(state.past.committed);
     state.nodes.iter().filter(holds).count() >= MAJORITY
 }
 
-/// What was acknowledged is committed, on a majority of the disks, and known to the newest leader.
+/// Acknowledged commands are committed, on a majority of the disks, and in the log of the newest
+/// leader.
 fn acknowledged_is_kept(state: &State) -> bool {
     let has = |log: &[Stamp], number| commands(log).any(|(_, other)| other == number);
     (1..=u8::MAX.ilog2() as u8).filter(|number| state.past.acknowledged & 1 << number != 0).all(
@@ -127,7 +128,7 @@ fn newest_leaders(state: &State) -> impl Iterator<Item = &Node> {
     state.nodes.iter().copied().filter(leads)
 }
 
-/// Tells whether a node has replaced an entry of term 1 that its disk still holds.
+/// Returns whether a node has replaced an entry of term 1 that is still on its disk.
 fn overwrites(node: &Node) -> bool {
     node.disk_log.iter().zip(&node.log).any(|(old, new)| old.0 == 1 && new.0 == 2)
 }

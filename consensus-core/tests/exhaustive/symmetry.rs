@@ -1,7 +1,7 @@
-//! The names of nodes mean nothing: states that differ in them only are one.
+//! Symmetry reduction: states that differ only in the ids of their nodes count as one.
 //!
-//! Everything that names nodes is hashed once under each way to rename three nodes, and a state's
-//! key is the least of its six hashes.
+//! There are six ways to rename three nodes. Everything that contains node ids is hashed once for
+//! each of them, and the key of a state is the smallest of its six hashes.
 
 use std::hash::Hasher;
 
@@ -13,27 +13,27 @@ use crate::{
     host::{id, position},
 };
 
-/// How many ways there are to rename the nodes.
+/// The number of ways to rename the nodes.
 pub(crate) const WAYS: usize = 6;
 
-/// Where each way puts each node.
+/// The new position of each node, for each way.
 const PLACES: [[usize; NODES]; WAYS] =
     [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
 /// One hash for each way to rename the nodes.
 pub(crate) type Marks = [u64; WAYS];
 
-/// Where `way` puts the node at `position`.
+/// Returns the new position of the node at `position`.
 pub(crate) fn place(way: usize, position: usize) -> usize {
     PLACES[way][position]
 }
 
-/// What `way` calls a node.
+/// Returns the new id of a node.
 pub(crate) fn name(way: usize, node: NodeId) -> NodeId {
     id(place(way, position(node)))
 }
 
-/// Takes down what is hashed, so that it can be compared exactly.
+/// Records the hashed bytes, so that they can be compared exactly.
 #[derive(Default)]
 pub(crate) struct Writer(pub(crate) Vec<u8>);
 

@@ -1,8 +1,8 @@
-//! All nodes and messages that ever were, each kept once, and each step of a node taken once.
+//! Stores every node state and every message once, and computes each step of a node once.
 //!
-//! A step depends on nothing but the node and the event, so whoever takes it again gets what it
-//! came to the first time. What is kept is kept until the test ends: it is few, and states point
-//! to it.
+//! A step depends only on the node and the event, so its result can be reused. Everything is kept
+//! in memory until the test ends: there are few different values, and states contain references to
+//! them.
 
 use std::{
     collections::BTreeMap,
@@ -26,10 +26,10 @@ use crate::{
     symmetry::{Marks, Writer, name, place},
 };
 
-/// A log entry: the term, and the command's number or zero for a no-op.
+/// A log entry: its term, and the number of its command, or zero for a no-op.
 pub(crate) type Stamp = (u8, u8);
 
-/// A message on its way.
+/// A message in flight.
 pub(crate) struct Letter {
     pub(crate) number: u32,
     pub(crate) from: usize,
@@ -51,7 +51,7 @@ impl fmt::Debug for Letter {
     }
 }
 
-/// The roles, without their data.
+/// The role of a node, without its data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Follower,
@@ -67,7 +67,7 @@ pub(crate) struct Node {
     pub(crate) term: u8,
     pub(crate) log: Vec<Stamp>,
     pub(crate) committed: usize,
-    /// What a crash would leave.
+    /// The state after a crash.
     pub(crate) disk_term: u8,
     pub(crate) disk_vote: Option<usize>,
     pub(crate) disk_log: Vec<Stamp>,
@@ -84,7 +84,7 @@ impl fmt::Debug for Node {
     }
 }
 
-/// An event, as a node's steps are kept by it.
+/// An event, as a key for the results of steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
     Tick,
@@ -94,7 +94,7 @@ pub(crate) enum Step {
     Crash,
 }
 
-/// What a step comes to.
+/// The result of a step.
 #[derive(Debug)]
 pub(crate) struct Outcome {
     pub(crate) node: &'static Node,
@@ -103,7 +103,7 @@ pub(crate) struct Outcome {
     pub(crate) fault: Option<Fault>,
 }
 
-/// All that ever was.
+/// All node states and messages so far.
 #[derive(Default)]
 pub(crate) struct World {
     nodes: RwLock<BTreeMap<Vec<u8>, &'static Node>>,
@@ -117,13 +117,13 @@ impl World {
         self.node(position, Host::new(position))
     }
 
-    /// Tells how many states of nodes and how many messages there were.
+    /// Returns the number of different node states and of different messages.
     pub(crate) fn sizes(&self) -> (usize, usize) {
         let nodes = self.nodes.read().expect("no thread panics").len();
         (nodes, self.letters.read().expect("no thread panics").len())
     }
 
-    /// Takes a step, or looks up what it came to.
+    /// Returns the result of a step, and computes it if it is new.
     pub(crate) fn step(
         &self,
         node: &'static Node,
@@ -206,10 +206,10 @@ impl World {
     }
 }
 
-/// Writes all that decides what a node will do.
+/// Writes everything that determines the future behavior of a node.
 ///
-/// What is durable stands there as the replica that a restart would make of it: records are
-/// replayed one after the other, so nothing else of them can ever matter.
+/// The durable records are represented by the replica that a restart would restore from them.
+/// Nothing else about them matters, because records are replayed one after the other.
 fn fingerprint(host: &Host, disk: &Raft, way: usize, out: &mut Writer) {
     let Host { raft, waiting, held, votes, .. } = host;
     let name = |node: NodeId| name(way, node);
@@ -227,7 +227,7 @@ fn fingerprint(host: &Host, disk: &Raft, way: usize, out: &mut Writer) {
         }
         bytes.hash(out);
     }
-    // What is held for one record is let go together, in no order.
+    // Messages that wait for the same record are sent together, so their order does not matter.
     let durable = host.durable.last().map_or(0, |(token, _)| token.0);
     let held = held.iter().map(|(Token(token), to, message)| {
         let mut bytes = Vec::new();

@@ -1,11 +1,11 @@
-//! Basic Paxos: three acceptors, and two proposers of which the first may give up and begin again,
-//! so that there are three ballots.
+//! Basic Paxos with three acceptors and two proposers. The first proposer may give up and start
+//! again, so there are three ballots.
 
 use std::{collections::BTreeSet, hash::Hasher};
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Members, NodeId, Process, Seat, Time,
+    GroupId, Members, NodeId, Process, RoleId, Time,
     paxos::{ACCEPTOR, Ballot, Config, Message, PROPOSER, Role},
 };
 
@@ -38,8 +38,8 @@ impl Party for Role {
         ACCEPTORS as u32 / 2 + 1
     }
 
-    /// That acceptors have accepted changes nothing of what proposers propose; and whoever is
-    /// refused gives up, which it may do at any time here.
+    /// `Accepted` messages do not influence the proposers. `Nack` messages are not needed, because
+    /// a proposer may give up at any time here.
     fn is_left_out(message: &Message) -> bool {
         matches!(message, Message::Accepted { .. } | Message::Nack { .. })
     }
@@ -56,7 +56,7 @@ fn id(node: u64) -> NodeId {
     NodeId::new(node).expect("it is positive")
 }
 
-fn part(node: u64, seat: Seat, ticks: u32, bug: Bug) -> Part<Role> {
+fn part(node: u64, seat: RoleId, ticks: u32, bug: Bug) -> Part<Role> {
     let acceptors = Members::new((1..=ACCEPTORS).map(id)).expect("there are some");
     let config = bug.put(Config::builder(id(node), GroupId(1), acceptors)).build();
     let config = (config.expect("the values fit"), seat);
@@ -64,7 +64,7 @@ fn part(node: u64, seat: Seat, ticks: u32, bug: Bug) -> Part<Role> {
     Part::new(role, id(node), seat, ticks)
 }
 
-/// The bug that is put back, if there is one.
+/// The known bug that is enabled, if any.
 #[derive(Clone, Copy, Default)]
 struct Bug {
     #[cfg(feature = "mutants")]
@@ -81,7 +81,7 @@ impl Bug {
     }
 }
 
-/// Two proposers want a value each; the first begins again as often as it is said.
+/// Explores two proposers with different values. The first one may start again `again` times.
 fn explore(again: u32, bug: Bug) -> Found {
     let (mut first, mut second) = (part(1, PROPOSER, again, bug), part(2, PROPOSER, 0, bug));
     let mut letters = first.submit(b"x");
@@ -90,8 +90,8 @@ fn explore(again: u32, bug: Bug) -> Found {
     Search::explore(Scene { proposers: vec![first, second], acceptors, letters })
 }
 
-// Goal: whatever the order in which the messages of three ballots arrive, one value is chosen, and
-// either may be.
+// Goal: in whatever order the messages of three ballots arrive, only one value is chosen. Each of
+// the two values is chosen in some order.
 #[test]
 fn no_order_of_paxos_chooses_two_values() {
     let found = explore(1, Bug::default());
@@ -101,8 +101,7 @@ fn no_order_of_paxos_chooses_two_values() {
     assert_eq!(found.outcomes, any.into_iter().chain([BTreeSet::new()]).collect());
 }
 
-// Goal: the orders show bugs by which two values may be chosen, so that the search is strong
-// enough.
+// Goal: the search is strong enough to find known bugs that may cause two values to be chosen.
 #[cfg(feature = "mutants")]
 #[test]
 fn orders_find_paxos_bugs() {

@@ -1,16 +1,17 @@
-//! Fast Paxos: four acceptors, of whom three promise, two vote in a classic round and three in a
-//! fast one, which are the fewest that will do; two values that collide; and two coordinators.
+//! Fast Paxos with four acceptors, two conflicting values and two coordinators. The quorums are the
+//! smallest valid ones: three acceptors for promises, two for votes in a classic round, three for
+//! votes in a fast round.
 //!
-//! The first coordinates the fast round that is open from the start. It notices collisions, goes on
-//! in its classic round, and may give the fast round up, once, when its timer runs out. The second
-//! begins a ballot at any time, as for a read, opens the fast round of that if it finds nothing,
-//! and recovers from a collision there, too.
+//! The first coordinator owns the fast round that is open from the start. It detects collisions,
+//! continues in its classic round, and may give up the fast round once, when its timer fires. The
+//! second coordinator starts a ballot at any time, as for a read. If it finds no value, it opens
+//! the fast round of that ballot, and it recovers from collisions there, too.
 
 use std::{collections::BTreeSet, hash::Hasher};
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Input, Members, NodeId, Process, Seat, Ticket, Time,
+    GroupId, Input, Members, NodeId, Process, RoleId, Ticket, Time,
     fast_paxos::{
         ACCEPTOR, Builder, Config, Control, Kind, Message, PROPOSER, Quorums, Role, Round,
     },
@@ -52,12 +53,12 @@ impl Party for Role {
         }
     }
 
-    /// Who is refused does no more here.
+    /// A refused role does nothing more here.
     fn is_left_out(message: &Message) -> bool {
         matches!(message, Message::Nack { .. })
     }
 
-    /// A fast round that takes too long is given up.
+    /// The coordinator gives up a fast round that takes too long.
     fn gives_up(&self) -> Option<Option<Message>> {
         let is_open = matches!(self, Self::Proposer(proposer) if proposer.phase().0 == "open");
         is_open.then_some(None)
@@ -68,7 +69,7 @@ fn id(node: u64) -> NodeId {
     NodeId::new(node).expect("it is positive")
 }
 
-fn part(node: u64, seat: Seat, ticks: u32, bug: Bug) -> Part<Role> {
+fn part(node: u64, seat: RoleId, ticks: u32, bug: Bug) -> Part<Role> {
     let acceptors = Members::new((1..=ACCEPTORS).map(id)).expect("there are some");
     let classic = paxos::Quorums::new(&acceptors, PREPARE, ACCEPT).expect("they meet");
     let quorums = Quorums::new(&acceptors, classic, FAST).expect("they meet");
@@ -78,7 +79,7 @@ fn part(node: u64, seat: Seat, ticks: u32, bug: Bug) -> Part<Role> {
     Part::new(role, id(node), seat, ticks)
 }
 
-/// The bug that is put back, if there is one.
+/// The known bug that is enabled, if any.
 #[derive(Clone, Copy, Default)]
 struct Bug {
     #[cfg(feature = "mutants")]
@@ -95,8 +96,8 @@ impl Bug {
     }
 }
 
-/// Two proposers want a value each, in the first fast round; `takes_over` says whether the second
-/// coordinator begins a ballot.
+/// Explores two proposers with different values in the first fast round. With `takes_over`, the
+/// second coordinator starts a ballot.
 fn explore(takes_over: bool, bug: Bug) -> Found {
     let (mut first, mut second) = (part(1, PROPOSER, 1, bug), part(2, PROPOSER, 0, bug));
     let acceptors = (1..=ACCEPTORS).map(|node| part(node, ACCEPTOR, 0, bug)).collect();
@@ -108,9 +109,9 @@ fn explore(takes_over: bool, bug: Bug) -> Found {
     Search::explore(Scene { proposers: vec![first, second], acceptors, letters })
 }
 
-// Goal: whatever the order in which the messages of two fast rounds and two classic ones arrive (in
-// debug builds of one each), one value is chosen, and either may be, and nobody says that another
-// is.
+// Goal: in whatever order the messages of two fast and two classic rounds arrive (one of each in
+// debug builds), only one value is chosen, and no message reports another one as chosen. Each of
+// the two values is chosen in some order.
 #[test]
 fn no_order_of_fast_paxos_chooses_two_values() {
     let takes_over = !cfg!(debug_assertions);
@@ -121,9 +122,8 @@ fn no_order_of_fast_paxos_chooses_two_values() {
     assert_eq!(found.outcomes, any.into_iter().chain([BTreeSet::new()]).collect());
 }
 
-// Goal: the orders show bugs by which two values may be chosen, so that the search is strong
-// enough.
-// Method: an assertion of the protocol that fails finds a bug as well.
+// Goal: the search is strong enough to find known bugs that may cause two values to be chosen.
+// Method: a failed assertion of the protocol also counts as found.
 #[cfg(feature = "mutants")]
 #[test]
 fn orders_find_fast_paxos_bugs() {
@@ -144,7 +144,7 @@ fn orders_find_fast_paxos_bugs() {
         Mutant::PromiseIgnored,
         Mutant::RecoveryQuorumOffByOne,
     ];
-    // The others show after a million states and more.
+    // The other bugs are found only after a million states or more.
     let count = if cfg!(debug_assertions) { 2 } else { all.len() };
     for mutant in all.into_iter().take(count) {
         let search = || explore(true, Bug { put_back: Some(mutant) });

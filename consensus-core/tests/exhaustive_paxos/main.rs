@@ -1,19 +1,20 @@
-//! Every order in which the messages of a few ballots can arrive, for Basic Paxos and for Fast
+//! Explores every order in which the messages of a few ballots can arrive, for Basic Paxos and Fast
 //! Paxos.
 //!
-//! Proposers, coordinators and acceptors are stepped as a host steps them, by disks that write at
-//! once. A message that was sent may arrive at any time, again and again, or never, so what is in
-//! the network only grows (`search.rs`). What each protocol is played with is in `basic.rs` and in
-//! `fast.rs`.
+//! Proposers, coordinators and acceptors are run as a host runs them, with disks that write at
+//! once. A message that was sent may arrive at any time, repeatedly, or never. So messages are
+//! never removed from the network (`search.rs`). The participants of each protocol are in
+//! `basic.rs` and `fast.rs`.
 //!
-//! What is bounded: callers ask at the beginning, and each proposer gives up what it does as often
-//! as its scene says. Nodes do not crash: crashes at every barrier are the simulator's part. In
-//! release all of it is searched, in about a minute; in debug builds less, as each test says.
+//! Limits: clients submit their values at the beginning, and the number of times that each proposer
+//! may give up is fixed. Nodes do not crash, because the simulator tests crashes at every sync.
+//! Release builds search everything, in about a minute. Debug builds search less, as each test
+//! says.
 //!
-//! What is left out changes nothing of what acceptors do: learners, since whatever was voted for
-//! stays said, so that what is chosen is read off the messages; refusals, instead of which a
-//! proposer gives up at any time, or hears nothing more; and that messages are sent again, since
-//! each may arrive again anyway. States are remembered by hashes of 64 bits.
+//! Some parts are left out because they do not influence the acceptors. There are no learners:
+//! votes stay in the network, so the chosen value is computed from the messages. There are no
+//! refusals: instead, a proposer may give up at any time, or receive nothing more. Messages are not
+//! sent again, since each may arrive repeatedly anyway. States are remembered by hashes of 64 bits.
 
 mod basic;
 mod fast;

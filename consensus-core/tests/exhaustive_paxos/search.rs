@@ -1,4 +1,4 @@
-//! The search: states, breadth first, told apart by what their parts will do.
+//! A breadth-first search. Two states are equal if all their roles will behave in the same way.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -8,55 +8,56 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Address, Effect, Effects, Index, Input, NodeId, Process, Seat, Submission, Ticket, Time,
+    Address, Effect, Effects, Index, Input, NodeId, Process, RoleId, Submission, Ticket, Time,
     paxos::{ACCEPTOR, LEARNER, PROPOSER},
 };
 
-/// A protocol by which proposers and acceptors choose one value.
+/// A protocol in which proposers and acceptors choose one value.
 pub(crate) trait Party: Process<Message: PartialEq> {
-    /// What votes are counted in.
+    /// The type of the rounds in which votes are counted.
     type Round: Clone + PartialEq;
 
-    /// Feeds all that decides what the role will do.
+    /// Hashes everything that determines the future behavior of the role.
     fn fingerprint(&self, out: &mut impl Hasher);
 
-    /// Returns the round and the value that a message says its sender has voted for.
+    /// If the message reports a vote of its sender, returns the round and the value.
     fn vote(message: &Self::Message) -> Option<(Self::Round, &Bytes)>;
 
-    /// Returns the value that a message says is chosen.
+    /// If the message reports a value as chosen, returns the value.
     fn claim(message: &Self::Message) -> Option<&Bytes>;
 
-    /// Returns how many votes choose a value of a round.
+    /// Returns the number of votes with which a value is chosen in a round.
     fn needed(round: &Self::Round) -> u32;
 
-    /// Tells whether a message is left out: it does not arrive.
+    /// Returns whether a message is never delivered in this search.
     fn is_left_out(message: &Self::Message) -> bool;
 
-    /// Returns what makes the role give up what it does, if it may: that arrives, and then its
-    /// timers run out.
+    /// Returns `Some` if the role may give up its current attempt. It then receives the contained
+    /// message, if any, and its timers fire.
     fn gives_up(&self) -> Option<Option<Self::Message>>;
 }
 
-/// What the search begins with.
+/// The initial state of a search.
 pub(crate) struct Scene<P: Process> {
-    /// In the order of their nodes, from the first: what they were asked is done.
+    /// The proposers, ordered by node, from the first node on. They have already handled their
+    /// clients' requests.
     pub(crate) proposers: Vec<Part<P>>,
     pub(crate) acceptors: Vec<Part<P>>,
-    /// What was sent so far.
+    /// The messages that were sent so far.
     pub(crate) letters: Vec<Letter<P>>,
 }
 
-/// A role, and how often it may look at its clock.
+/// A role, and how often its timers may fire.
 #[derive(Clone, Debug)]
 pub(crate) struct Part<P> {
     pub(crate) role: P,
     pub(crate) node: NodeId,
-    pub(crate) seat: Seat,
+    pub(crate) seat: RoleId,
     pub(crate) ticks: u32,
     ticked: u32,
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Letter<P: Process> {
     from: NodeId,
@@ -71,24 +72,25 @@ impl<P: Party> PartialEq for Letter<P> {
 }
 
 impl<P: Party> Part<P> {
-    pub(crate) fn new(role: P, node: NodeId, seat: Seat, ticks: u32) -> Self {
+    pub(crate) fn new(role: P, node: NodeId, seat: RoleId, ticks: u32) -> Self {
         Self { role, node, seat, ticks, ticked: 0 }
     }
 
-    /// Asks a proposer for a value.
+    /// Submits a value to a proposer.
     pub(crate) fn submit(&mut self, value: &'static [u8]) -> Vec<Letter<P>> {
         let submission = Submission { ticket: Ticket(1), command: Bytes::from_static(value) };
         self.step(Input::Submit(vec![submission]))
     }
 
-    /// Lets so much time pass that every timer runs out.
+    /// Advances the time so far that every timer fires.
     pub(crate) fn tick(&mut self) -> Vec<Letter<P>> {
         self.ticked += 1;
         self.step(Input::Tick)
     }
 
-    /// Steps the role; its disk writes at once. Returns what it sends to others than learners, but
-    /// what it says is chosen.
+    /// Runs one step of the role, with a disk that writes at once. Returns the messages that it
+    /// sends, except for those to learners. Messages that report a chosen value are always
+    /// returned.
     pub(crate) fn step(&mut self, input: Input<P>) -> Vec<Letter<P>> {
         let now = Time::ZERO + Duration::from_secs(1_000) * self.ticked;
         let (mut sent, mut inputs) = (Vec::new(), VecDeque::from([input]));
@@ -126,26 +128,26 @@ impl<P: Party> Part<P> {
 
 const PARTS_MAX: usize = 6;
 
-/// What tells a state from others: its parts, by their numbers, and which letters were sent.
+/// The identity of a state: the numbers of its roles, and the messages that were sent.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct State {
     parts: [u16; PARTS_MAX],
     sent: u128,
 }
 
-/// Those that voted for a value in a round: their letters.
+/// The messages that report votes for one value in one round.
 struct Votes<R> {
     round: R,
     value: Bytes,
     letters: u128,
 }
 
-/// All that was seen: parts and letters by their numbers, and what comes of a letter for a part.
+/// All roles and messages so far, by their numbers, and the result of each message for each role.
 pub(crate) struct Search<P: Party> {
     parts: Vec<Part<P>>,
     numbers: BTreeMap<u64, u16>,
     letters: Vec<Letter<P>>,
-    /// By part, then by letter.
+    /// The results of messages, by role and then by message.
     arrivals: Vec<Vec<Option<(u16, u128)>>>,
     ticks: Vec<Option<(u16, u128)>>,
     votes: Vec<Votes<P::Round>>,
@@ -153,18 +155,18 @@ pub(crate) struct Search<P: Party> {
     proposers: usize,
 }
 
-/// What a search has found.
+/// The result of a search.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub(crate) states: usize,
-    /// Which values are chosen in any state.
+    /// For each reachable state, the set of values that are chosen in it.
     pub(crate) outcomes: BTreeSet<BTreeSet<Bytes>>,
-    /// What is broken in the last state, if anything is.
+    /// The violation in the last state, if there is one.
     pub(crate) broken: Option<&'static str>,
 }
 
 impl<P: Party> Search<P> {
-    /// Visits all states that may follow a scene, or all until one is broken.
+    /// Visits all states that can follow an initial state, until a violation is found.
     #[expect(clippy::disallowed_types, reason = "states are only looked up, in no order")]
     pub(crate) fn explore(scene: Scene<P>) -> Found {
         let mut search = Self {
@@ -235,7 +237,8 @@ impl<P: Party> Search<P> {
         number
     }
 
-    /// Tells what is broken in a state in which these letters were sent, and notes what is chosen.
+    /// Returns the violation in a state in which these messages were sent, if there is one. Adds
+    /// the chosen values to `outcomes`.
     fn judge(&self, sent: u128, outcomes: &mut BTreeSet<BTreeSet<Bytes>>) -> Option<&'static str> {
         let is_chosen = |votes: &&Votes<P::Round>| {
             (votes.letters & sent).count_ones() >= P::needed(&votes.round)
@@ -254,7 +257,7 @@ impl<P: Party> Search<P> {
         lies.then_some("a value is said to be chosen that is not")
     }
 
-    /// Lists the states that may follow.
+    /// Lists the possible next states.
     fn next(&mut self, state: State, next: &mut Vec<State>) {
         let mut left = state.sent;
         while left != 0 {
@@ -288,7 +291,7 @@ impl<P: Party> Search<P> {
         }
     }
 
-    /// Returns what a part becomes when a letter arrives, and what it sends then.
+    /// Returns the role after it has received a message, and the messages that it sends.
     fn arrives(&mut self, part: u16, letter: usize) -> (u16, u128) {
         let known = self.arrivals[part as usize].get(letter).copied().flatten();
         if let Some(known) = known {
@@ -304,7 +307,7 @@ impl<P: Party> Search<P> {
         done
     }
 
-    /// Returns what a part becomes when its timer runs out, and what it sends then.
+    /// Returns the role after its timers have fired, and the messages that it sends.
     fn ticks(&mut self, part: u16) -> (u16, u128) {
         if let Some(known) = self.ticks[part as usize] {
             return known;

@@ -1,4 +1,4 @@
-//! What a client makes of operators' requests.
+//! Tests of how a client handles operators' requests.
 
 use bytes::Bytes;
 use consensus_core::{
@@ -19,10 +19,10 @@ fn led_by(leader: u64) -> Result<Answered, CallError> {
     Ok(Admin::reply(Some(id(leader))).into())
 }
 
-// Goal: an operator's request needs no session, is asked again until it has an answer, and ends
-// with it.
+// Goal: an operator's request needs no session. The client repeats it until it is answered. The
+// answer ends it.
 #[test]
-fn request_is_asked_again_until_it_is_answered() {
+fn request_is_repeated_until_it_is_answered() {
     let mut driver = Driver::new();
     driver.client.route(Some(id(1)));
     let call = driver.call(hand_over(Some(2)));
@@ -38,7 +38,7 @@ fn request_is_asked_again_until_it_is_answered() {
     assert_eq!(driver.finished.remove(&call), Some(led_by(2)));
 }
 
-// Goal: what a leader will not do, and would not if it were asked again, ends the request.
+// Goal: a refusal that a retry would not change ends the request.
 #[test]
 fn refused_request_ends() {
     let mut driver = Driver::new();
@@ -56,10 +56,10 @@ fn refused_request_ends() {
     }
 }
 
-// Goal: to hand over to nobody in particular moves the lead once: who leads after the one that was
-// asked is not asked to hand over too, whose answer was lost.
+// Goal: a transfer without a named target moves leadership only once. If its answer is lost and
+// another node leads, the new leader is not asked to hand over as well.
 #[test]
-fn lead_moves_once_although_the_answer_is_lost() {
+fn leadership_moves_once_if_the_answer_is_lost() {
     let mut driver = Driver::new();
     driver.client.route(Some(id(1)));
     let (moved, kept) = (driver.call(hand_over(None)), driver.call(hand_over(Some(2))));
@@ -74,10 +74,10 @@ fn lead_moves_once_although_the_answer_is_lost() {
     assert_eq!(driver.finished.remove(&kept), None);
 }
 
-// Goal: a command that a leader does not take since it hands over is sent to the next as soon as
-// that is known.
+// Goal: a leader that hands over refuses a command. The client sends it to the next leader as soon
+// as it knows that leader.
 #[test]
-fn command_follows_the_lead() {
+fn command_is_sent_to_the_next_leader() {
     let mut driver = Driver::in_session();
     driver.call(Ask::Command(Bytes::from_static(b"command")));
     let (_, attempt, request) = driver.one_sent();

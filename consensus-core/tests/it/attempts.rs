@@ -1,4 +1,4 @@
-//! The numbers of a client's attempts.
+//! Tests of the numbers of a client's attempts.
 
 use consensus_core::{
     Outcome,
@@ -11,17 +11,18 @@ use crate::{
     node::id,
 };
 
-// Goal: however often the leader changes, an attempt is told from those of other calls; a session
-// that could not be opened by so many attempts is opened by another call.
+// Goal: the attempts of different calls have different numbers, however often the leader changes.
+// The number of attempts per call is limited. If a session is not open by then, a new call opens
+// it.
 #[test]
-fn attempts_of_a_call_are_bounded() {
+fn attempts_of_a_call_are_limited() {
     let mut driver = Driver::new();
     let call = driver.call(command());
     let mut last = None;
     for term in 0..5_000 {
         driver.client.route(Some(id(1 + term % 2)));
         driver.flush();
-        // One more is not sent, and then another call is.
+        // Nothing is sent when the call has no attempt left. Then a new call starts.
         let Some((_, attempt, _)) = driver.sent.pop() else { continue };
         assert!(last.is_none_or(|last| attempt > last), "{attempt:?} after {last:?}");
         last = Some(attempt);

@@ -1,6 +1,7 @@
-//! Tests of what Basic Paxos and Fast Paxos have in common.
+//! Tests that Basic Paxos and Fast Paxos have in common.
 
-/// Makes tests of functions that take the protocol as a type parameter, its role.
+/// Makes two tests of each function, one for each protocol. The functions take the protocol's role
+/// as a type parameter.
 macro_rules! under_both {
     ($($test:ident),+ $(,)?) => {
         mod by_paxos {

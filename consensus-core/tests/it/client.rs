@@ -1,4 +1,4 @@
-//! A client's routing, retries, and what it tells its callers.
+//! Tests of a client's routing and retries, and of the results that its callers get.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -49,8 +49,7 @@ pub(crate) fn identity(request: &Request) -> (SessionId, RequestId, RequestId) {
     }
 }
 
-// Goal: nothing is sent before there is a leader, and a command waits for a session, which its
-// reply opens.
+// Goal: nothing is sent without a leader, and commands are only sent once a session is open.
 #[test]
 fn command_waits_for_leader_and_session() {
     let mut driver = Driver::new();
@@ -86,10 +85,9 @@ fn only_commands_need_a_session() {
     identity(&driver.one_sent().2);
 }
 
-// Goal: requests are numbered in their session, and tell which of them still wait, so that the rest
-// can be dropped.
+// Goal: a request names the oldest unanswered one, so that replicas can drop earlier replies.
 #[test]
-fn request_tells_the_oldest_unanswered() {
+fn request_names_the_oldest_unanswered_one() {
     let mut driver = Driver::in_session();
     driver.call(command());
     let (_, second, request) = driver.one_sent();
@@ -101,7 +99,7 @@ fn request_tells_the_oldest_unanswered() {
     assert_eq!(identity(&driver.one_sent().2).2, RequestId(3));
 }
 
-// Goal: when the leader changes, what waits goes to the new one at once, the very same request.
+// Goal: if the leader changes, unanswered requests are sent to the new one at once, unchanged.
 #[test]
 pub(crate) fn new_leader_gets_the_same_request() {
     let mut driver = Driver::in_session();
@@ -117,9 +115,9 @@ pub(crate) fn new_leader_gets_the_same_request() {
     assert_ne!(first, second, "answers name the attempt");
 }
 
-// Goal: a call that stays unanswered is sent again, ever less often.
+// Goal: an unanswered call is sent again. The wait doubles with each attempt.
 #[test]
-fn silence_is_met_with_patience() {
+fn retry_wait_doubles() {
     let mut driver = Driver::in_session();
     driver.call(command());
     let (_, _, request) = driver.one_sent();
@@ -131,8 +129,7 @@ fn silence_is_met_with_patience() {
     }
 }
 
-// Goal: a request that is lost is sent again as soon after many refusals as after none: a full disk
-// that has room again serves at once.
+// Goal: earlier refusals, such as of a full disk, do not delay the retry of a lost request.
 #[test]
 fn refusals_do_not_lengthen_the_wait() {
     let mut driver = Driver::new();
@@ -148,8 +145,7 @@ fn refusals_do_not_lengthen_the_wait() {
     driver.one_sent();
 }
 
-// Goal: who is refused by a node that does not lead asks again after a pause, and is told nothing
-// yet.
+// Goal: a call that a follower refuses is sent again after a pause. The caller gets no error.
 #[test]
 fn refusal_by_a_follower_is_retried() {
     let mut driver = Driver::in_session();
@@ -162,9 +158,9 @@ fn refusal_by_a_follower_is_retried() {
     assert!(driver.finished.is_empty());
 }
 
-// Goal: the answer to any attempt ends the call, and what comes later is nobody's.
+// Goal: the answer to any attempt ends the call. Later answers are ignored.
 #[test]
-fn any_attempt_may_be_answered_and_once() {
+fn first_answer_to_any_attempt_ends_the_call() {
     let mut driver = Driver::in_session();
     let call = driver.call(command());
     let (_, first, _) = driver.one_sent();
@@ -178,11 +174,9 @@ fn any_attempt_may_be_answered_and_once() {
     assert!(driver.finished.is_empty());
 }
 
-// Goal: a process that takes the place of one that died is not told what that one had asked, so its
-// session and its replies are its own.
-// Method: answers to attempts of the first life reach the second, which counts from elsewhere.
+// Goal: a restarted client ignores answers to its previous run, whose attempts had other numbers.
 #[test]
-pub(crate) fn answer_to_another_life_is_nobodys() {
+pub(crate) fn answer_to_previous_run_is_ignored() {
     let mut first = Driver::new();
     first.client.route(Some(id(1)));
     first.call(command());
@@ -200,18 +194,18 @@ pub(crate) fn answer_to_another_life_is_nobodys() {
     assert_eq!(identity(&second.one_sent().2), (SessionId(9), RequestId(1), RequestId(1)));
 }
 
-// Goal: at its deadline a command is denied only if no attempt can be in a log.
+// Goal: at its deadline, a command is reported as not applied only if no attempt can be in a log.
 #[test]
-pub(crate) fn deadline_tells_the_truth() {
+pub(crate) fn deadline_error_has_the_right_outcome() {
     let asks = [command, keyed];
     for ask in asks {
-        // Never sent, for want of a leader.
+        // Never sent, because there is no leader.
         let mut driver = Driver::new();
         let call = driver.call(ask());
         driver.pass(DEADLINE);
         assert_eq!(driver.outcome(call), Some(Outcome::NotApplied));
 
-        // Refused by every node that was asked.
+        // Refused by every node that received it.
         let mut driver = Driver::in_session();
         let call = driver.call(ask());
         let (_, attempt, _) = driver.one_sent();
@@ -220,13 +214,12 @@ pub(crate) fn deadline_tells_the_truth() {
         driver.pass(DEADLINE);
         assert_eq!(driver.outcome(call), Some(Outcome::NotApplied));
 
-        // Sent, and never answered.
         let mut driver = Driver::in_session();
         let call = driver.call(ask());
         driver.pass(DEADLINE);
         assert_eq!(driver.outcome(call), Some(Outcome::Unknown));
 
-        // Taken by a leader that was deposed; whatever others say of their attempts.
+        // Accepted by a leader that lost its leadership. Refusals of later attempts change nothing.
         let mut driver = Driver::in_session();
         let call = driver.call(ask());
         let (_, first, _) = driver.one_sent();
@@ -240,17 +233,16 @@ pub(crate) fn deadline_tells_the_truth() {
     }
 }
 
-// Goal: a query changes nothing, so its deadline never leaves doubt.
+// Goal: a query changes nothing, so its outcome is known at its deadline.
 #[test]
-fn overdue_query_has_not_happened() {
+fn overdue_query_is_not_applied() {
     let mut driver = Driver::in_session();
     let call = driver.call(query());
     driver.pass(DEADLINE);
     assert_eq!(driver.outcome(call), Some(Outcome::NotApplied));
 }
 
-// Goal: a full window or disk is reported at once, unless an attempt may be in a log: then only
-// asking again can tell.
+// Goal: a full window or disk ends a call at once, unless an earlier attempt may be in a log.
 #[test]
 pub(crate) fn busy_is_reported_unless_an_attempt_is_open() {
     let busy = || SubmitError::Busy { limit: 4 };
@@ -277,8 +269,7 @@ pub(crate) fn busy_is_reported_unless_an_attempt_is_open() {
     }
 }
 
-// Goal: a leader that cannot read a command ends the call, unless another leader may have put it
-// into its log: the members run two releases then.
+// Goal: `Malformed` ends a call, unless a leader of another release may have logged the command.
 #[test]
 fn unreadable_command_is_reported_unless_an_attempt_is_open() {
     let mut driver = Driver::in_session();
@@ -299,8 +290,7 @@ fn unreadable_command_is_reported_unless_an_attempt_is_open() {
     assert_eq!(driver.outcome(call), Some(Outcome::Applied));
 }
 
-// Goal: a command whose session expired goes into a new one, if it was certainly not applied in the
-// old.
+// Goal: a command that was certainly not applied in an expired session is sent in a new one.
 #[test]
 fn expired_session_is_replaced() {
     let mut driver = Driver::in_session();
@@ -316,10 +306,9 @@ fn expired_session_is_replaced() {
     assert_eq!(driver.outcome(call), Some(Outcome::Applied));
 }
 
-// Goal: a command of an expired session that may have been applied is not sent under a new
-// identity.
+// Goal: a command that may have been applied in an expired session is not sent in a new one.
 #[test]
-pub(crate) fn expired_session_leaves_doubt_where_an_attempt_is_open() {
+pub(crate) fn command_of_expired_session_with_open_attempt_is_unknown() {
     let mut driver = Driver::in_session();
     let call = driver.call(command());
     let (_, first, _) = driver.one_sent();
@@ -332,7 +321,7 @@ pub(crate) fn expired_session_leaves_doubt_where_an_attempt_is_open() {
     assert_eq!(CallError::SessionExpired.outcome(), Outcome::Unknown);
 }
 
-// Goal: what the replicas decided is final, and says what became of the command.
+// Goal: a rejection by the replicas is final, and determines the outcome of the command.
 #[test]
 fn rejection_ends_the_call() {
     for (rejection, outcome) in [
@@ -350,8 +339,7 @@ fn rejection_ends_the_call() {
     }
 }
 
-// Goal: what the window refuses is asked again, and its caller not told that it was not applied: an
-// earlier attempt may be in a log, or get there.
+// Goal: a request beyond the session's window is retried: an earlier attempt may get into a log.
 #[test]
 pub(crate) fn refusal_by_the_window_is_retried() {
     let mut driver = Driver::in_session();
@@ -368,7 +356,7 @@ pub(crate) fn refusal_by_the_window_is_retried() {
     assert_eq!(driver.outcome(call), Some(Outcome::Applied));
 }
 
-// Goal: a query changes nothing, whatever the replica says of it.
+// Goal: a query changes nothing, so any rejection of it means that it was not applied.
 #[test]
 fn rejected_query_is_not_applied() {
     for rejection in [Rejection::Panicked, Rejection::ReplyTooLarge, Rejection::Malformed] {
@@ -380,10 +368,9 @@ fn rejected_query_is_not_applied() {
     }
 }
 
-// Goal: a session is opened in the end, whatever is said to the attempts at it; its call is none of
-// the callers'.
+// Goal: a session is opened in the end, whatever errors its attempts get. No caller sees them.
 #[test]
-fn session_is_asked_for_until_it_opens() {
+fn session_is_requested_until_it_opens() {
     let mut driver = Driver::new();
     driver.client.route(Some(id(1)));
     let call = driver.call(command());
@@ -409,7 +396,7 @@ fn session_is_asked_for_until_it_opens() {
     assert_eq!(driver.outcome(call), Some(Outcome::Applied));
 }
 
-// Goal: the calls in flight are bounded.
+// Goal: the number of calls in flight is limited.
 #[test]
 fn calls_are_bounded() {
     let mut driver = Driver::new();
@@ -422,8 +409,7 @@ fn calls_are_bounded() {
     assert_eq!(refused, Err((CallError::Busy { limit }, ())));
 }
 
-// Goal: commands never run beyond the session's window, which would refuse them, however long one
-// call stays unanswered: they wait for it.
+// Goal: commands that would exceed the session's window wait until the oldest call is answered.
 #[test]
 fn commands_wait_for_room_in_the_window() {
     let mut driver = Driver::in_session();
@@ -444,17 +430,14 @@ fn commands_wait_for_room_in_the_window() {
     assert_eq!(number, low);
 }
 
-// Goal: no caller is told that a command was not applied while an attempt at it may be in a log, or
-// get there.
-// Method: seeded answers of all kinds to attempts in any order, or none; the test keeps which
-// attempts are settled.
+// Goal: no command is reported as not applied while an attempt may be in a log, or get into one.
+// Method: seeded answers in any order, or none. `open` has the attempts that may be in a log.
 #[test]
-fn nothing_is_denied_while_an_attempt_is_open() {
+fn open_attempt_is_never_reported_as_not_applied() {
     let mut denied = 0;
     for seed in 0..300 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut driver = Driver::new();
-        // Attempts that may be in a log, and the call that each request belongs to.
         let mut open: Vec<(Attempt, Request)> = Vec::new();
         let mut calls: BTreeMap<CallId, Bytes> = BTreeMap::new();
         for step in 0..300_u64 {

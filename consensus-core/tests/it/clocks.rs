@@ -1,4 +1,4 @@
-//! The time that commands are stamped with.
+//! Tests of the time that commands are stamped with.
 
 use std::time::Duration;
 
@@ -38,7 +38,8 @@ fn wall(now: u64, ahead: i64) -> WallTime {
     WallTime((NOON + now).saturating_add_signed(ahead))
 }
 
-/// What clocks show that are this far ahead: since the process started, and now.
+/// Returns the reading of a clock that is `ahead` ms ahead, and was `at_start` ms ahead when the
+/// process started.
 fn shown(now: u64, at_start: i64, ahead: i64) -> ClockReading {
     ClockReading { wall: wall(now, ahead), steady: wall(now, at_start) }
 }
@@ -47,7 +48,8 @@ fn right(now: u64) -> ClockReading {
     shown(now, 0, 0)
 }
 
-/// What node 1 knows of these voters, after peers said how far their clocks are ahead.
+/// Returns the clocks of these voters as node 1 knows them, after peers have reported how many ms
+/// their clocks are ahead.
 fn clocks(membership: &Membership, said: &[(u64, i64)]) -> VoterClocks {
     let mut clocks = bug::clocks(VoterClocks::new(node(1)));
     let said = said.iter().map(|(peer, ahead)| (node(*peer), shown(0, *ahead, *ahead), after(0)));
@@ -55,10 +57,10 @@ fn clocks(membership: &Membership, said: &[(u64, i64)]) -> VoterClocks {
     clocks
 }
 
-// Goal: a clock that is wrong decides nothing while a majority is right, however long ago the
-// others said what theirs show; a slow one delays no other.
+// Goal: a wrong clock does not change the time while a majority of the clocks is right, however old
+// the readings of the other voters are. A slow clock does not hold back the time.
 #[test]
-fn middle_clock_of_three_decides() {
+fn one_wrong_clock_of_three_is_ignored() {
     for wrong in [3 * DAY, -3 * DAY] {
         let mut clocks = clocks(&voters(3), &[(2, 0), (3, 4)]);
         let stamped = clocks.stamp(after(9_000), shown(9_000, 0, wrong), WallTime(0));
@@ -67,10 +69,10 @@ fn middle_clock_of_three_decides() {
     }
 }
 
-// Goal: a voter that says nothing hinders no other, and lets no clock decide that another one
-// contradicts.
+// Goal: a voter without a reading does not hold back the time. It counts as the slowest clock, so a
+// clock is not used if another one contradicts it.
 #[test]
-fn silent_voter_counts_as_the_slowest() {
+fn voter_without_reading_counts_as_the_slowest() {
     let fast = shown(0, DAY, DAY);
     let stamped = |said| clocks(&voters(3), said).stamp(after(0), fast, WallTime(0));
     assert_eq!(stamped(&[(2, 0)]), wall(0, 0));
@@ -78,10 +80,10 @@ fn silent_voter_counts_as_the_slowest() {
     assert_eq!(stamped(&[(4, 0)]), wall(0, DAY), "node 4 does not vote");
 }
 
-// Goal: in a joint configuration both halves decide, and a node that does not vote goes by those
-// that do.
+// Goal: a node that does not vote uses the clocks of the voters. Without voters it uses its own
+// clock.
 #[test]
-fn clocks_of_voters_count() {
+fn only_clocks_of_voters_count() {
     let mut learner = VoterClocks::new(node(9));
     let said = [(2, 0), (3, 7)].map(|(peer, ahead)| (node(peer), shown(0, ahead, ahead), after(0)));
     learner.update(&voters(3), said);
@@ -90,10 +92,10 @@ fn clocks_of_voters_count() {
     assert_eq!(learner.stamp(after(5), shown(5, 1, 1), WallTime(0)), wall(5, 1));
 }
 
-// Goal: in groups of one or two, a clock that jumps while its node runs lets nothing expire; time
-// goes on all the same.
+// Goal: in groups of one or two voters, a clock that is changed while its node runs lets nothing
+// expire. The time in the log still advances.
 #[test]
-fn jump_changes_nothing_in_a_small_group() {
+fn clock_jump_is_ignored_in_a_small_group() {
     for count in [1, 2] {
         let mut clocks = clocks(&voters(count), &[(2, 0)]);
         let stamped = clocks.stamp(after(1_000), shown(1_000, 0, 3 * DAY), WallTime(0));
@@ -107,10 +109,10 @@ fn jump_changes_nothing_in_a_small_group() {
     }
 }
 
-// Goal: where the log is ahead of all clocks, time goes on at half their speed until they have
-// caught up, however often it is asked for.
+// Goal: if the time in the log is ahead of all clocks, it advances at half their speed until they
+// have caught up, however often commands are stamped.
 #[test]
-fn time_that_is_ahead_is_caught_up_with() {
+fn time_ahead_of_the_clocks_advances_at_half_speed() {
     let mut clocks = clocks(&voters(3), &[(2, 0), (3, 0)]);
     let mut log = wall(0, 10_000);
     for now in 0..=30_000 {
@@ -122,10 +124,10 @@ fn time_that_is_ahead_is_caught_up_with() {
     }
 }
 
-// Goal: a small group whose clocks were behind and are set right goes by them in the end, by an
-// entry that lets no key and no session expire early.
+// Goal: if the clocks of a small group were behind and are set right, the group uses the right time
+// after a while. The entry that advances the time lets no key and no session expire early.
 #[test]
-pub(crate) fn clocks_set_right_let_nothing_expire() {
+pub(crate) fn corrected_clocks_let_nothing_expire() {
     let mut clocks = clocks(&voters(1), &[]);
     let mut replica = bug::replica(Replica::<Kv>::new(GroupId(1)));
     let mut apply = |envelope| {
@@ -137,7 +139,7 @@ pub(crate) fn clocks_set_right_let_nothing_expire() {
     let (opened, mut log) = apply(kv::envelope(wall(0, 0), Body::Open));
     let (first, _) = apply(kv::keyed("k", log, &add));
 
-    // It is set right after a second, by ten days.
+    // After one second, the clock is set forward by ten days.
     let settled = 1_000 + SETTLED.as_millis() as u64;
     let mut advanced = None;
     for now in (1_000..=settled).step_by(1_000) {
@@ -157,7 +159,7 @@ pub(crate) fn clocks_set_right_let_nothing_expire() {
     assert_eq!(apply(kv::keyed("k", log, &add)).0, first);
     assert!(apply(in_session(2, kv::encode(&add))).0.is_ok(), "the session lives");
 
-    // From then on time goes on by the clock.
+    // From then on the time in the log follows the clock.
     let now = settled + 60_000;
     let shown = shown(now, 0, 10 * DAY);
     assert_eq!(clocks.stamp(after(settled), shown_at(settled), log), to);
@@ -176,13 +178,14 @@ struct Clock {
     knows: VoterClocks,
 }
 
-// Goal: time in the log never overtakes the clocks of a majority that are right, and never falls
-// behind them for good, whichever node leads and whatever the others show (the simulator's clocks
-// differ by less).
-// Method: groups of one to seven; a minority has clocks that jump by days, reports are late or
-// lost, and each command is stamped by another node. The log begins where the right clocks are.
+// Goal: the time in the log never passes the right clocks of a majority, and never stays behind
+// them for good, whichever node leads and whatever the other clocks show. (The simulator's clocks
+// differ by less.)
+// Method: groups of one to seven voters. A minority has clocks that jump by days, reports are late
+// or lost, and each command is stamped by another node. The log starts at the time of the right
+// clocks.
 #[test]
-pub(crate) fn no_majority_of_clocks_is_overtaken() {
+pub(crate) fn time_never_passes_a_majority_of_clocks() {
     for seed in 0..300 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut below = |limit: u64| random.next_u64() % limit;
@@ -198,12 +201,12 @@ pub(crate) fn no_majority_of_clocks_is_overtaken() {
         let (mut log, mut now) = (wall(0, 0), 0);
         for _ in 0..400 {
             now += below(2_000);
-            // The first ones are wrong.
+            // The first `wrong` nodes have wrong clocks.
             if wrong > 0 && below(4) == 0 {
                 let ahead = below(10 * DAY as u64) as i64 - 5 * DAY;
                 let it = &mut nodes[below(wrong) as usize];
                 it.ahead = ahead;
-                // Some start again with that clock.
+                // Some of them restart with that clock.
                 it.at_start = if below(2) == 0 { ahead } else { it.at_start };
             }
             for (it, said) in nodes.iter().zip(&mut said) {

@@ -1,13 +1,14 @@
 //! A cluster of Raft replicas under virtual time, moved one event at a time.
 //!
-//! Messages wait on directed links and records before disks until a test moves them. Every message
-//! and record passes through its encoding. After every step the protocol's invariants are checked,
-//! and what only a whole cluster can tell:
-//! * no message leaves before what it promises is durable, and nobody's vote is given twice in a
+//! Messages wait on directed links, and records wait before disks, until a test moves them. Every
+//! message and record is encoded and decoded. After every step the protocol's invariants are
+//! checked, and these properties of the whole cluster:
+//! * no message leaves before the state that it promises is durable, and no node votes twice in a
 //!   term;
-//! * all replicas decide the same and answer the same;
-//! * a linearizable read sees everything that was committed anywhere before it was submitted;
-//! * nothing is answered twice.
+//! * all replicas decide the same entries and give the same replies;
+//! * a linearizable read sees everything that was committed on any node before the read was
+//!   submitted;
+//! * no ticket is answered twice.
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
@@ -40,7 +41,7 @@ pub(crate) struct Cluster {
     links: Links<Message>,
     observer: Observer,
     promises: Promises,
-    /// What was decided, and what it answered on the first replica that applied it.
+    /// The decided commands, each with the reply of the first replica that applied it.
     decided: Vec<(Option<Bytes>, Option<Reply>)>,
     tickets: u64,
     trace: Vec<String>,
@@ -77,12 +78,12 @@ impl Cluster {
         self.nodes.get_mut(&node).expect("the test names a node of the cluster")
     }
 
-    /// Takes the lines that were written since the last call.
+    /// Returns and removes the lines that were written since the last call.
     pub(crate) fn take_trace(&mut self) -> Vec<String> {
         mem::take(&mut self.trace)
     }
 
-    /// Returns the ticket that is given out next.
+    /// Returns the number of the next ticket.
     pub(crate) fn next_ticket(&self) -> u64 {
         self.tickets + 1
     }
@@ -93,7 +94,7 @@ impl Cluster {
 
     // Inputs.
 
-    /// Lets time pass on one node, and lets it look at the clock.
+    /// Advances the clock of one node, and sends it a tick if it runs.
     pub(crate) fn tick(&mut self, node: NodeId, passed: Duration) {
         self.node_mut(node).clock += passed;
         if self.node(node).up {
@@ -101,7 +102,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass on a node that does not look at the clock.
+    /// Advances the clock of one node without a tick.
     pub(crate) fn pause(&mut self, node: NodeId, passed: Duration) {
         self.node_mut(node).clock += passed;
     }
@@ -118,7 +119,7 @@ impl Cluster {
     pub(crate) fn read(&mut self, node: NodeId, query: Bytes, level: ReadLevel) -> Ticket {
         let floor = match level {
             ReadLevel::Linearizable | ReadLevel::Lease => Index(self.decided.len() as u64),
-            // What a stale read may see depends on clocks, which scripts show.
+            // How old the state of a stale read may be depends on clocks. Scripts test that.
             ReadLevel::Stale { .. } => Index::ZERO,
             ReadLevel::After { index } => index,
         };
@@ -134,14 +135,14 @@ impl Cluster {
         ticket
     }
 
-    /// Asks a replica to hand over the lead.
+    /// Asks a replica to hand over leadership.
     pub(crate) fn transfer(&mut self, node: NodeId, to: Option<NodeId>) -> Ticket {
         let ticket = self.ticket(node, None);
         self.step(node, Input::Control(Control::Transfer { ticket, to }));
         ticket
     }
 
-    /// Asks a replica to change who takes part.
+    /// Asks a replica to change the membership, with all steps in one change.
     pub(crate) fn change(&mut self, node: NodeId, mut steps: Vec<Change>) -> Ticket {
         let ticket = self.ticket(node, None);
         let change = if steps.len() == 1 { steps.remove(0) } else { Change::All(steps) };
@@ -154,25 +155,25 @@ impl Cluster {
         self.control(node, Control::StorageFull(full));
     }
 
-    /// Tells a replica how its node stands.
+    /// Sends a control input to a replica.
     pub(crate) fn control(&mut self, node: NodeId, control: Control) {
         self.step(node, Input::Control(control));
     }
 
-    /// Tells a replica of records that are durable, late.
+    /// Reports to a replica once more that its records up to `upto` are durable.
     pub(crate) fn complete(&mut self, node: NodeId, upto: Token) {
         assert!(upto <= self.node(node).disk.upto(), "a disk reports what it has");
         self.step(node, Input::Persisted { upto });
     }
 
-    /// Asks a replica for a snapshot of what is committed.
+    /// Asks a replica to take a snapshot of the committed entries.
     pub(crate) fn take_snapshot(&mut self, node: NodeId) {
         self.step(node, Input::Control(Control::TakeSnapshot));
     }
 
-    /// Writes the oldest snapshot that a node is to take, if there is one.
+    /// Writes the oldest snapshot that was requested from a node. Returns false if there is none.
     pub(crate) fn save(&mut self, node: NodeId) -> bool {
-        let Some(saved) = self.node_mut(node).shelf.save() else { return false };
+        let Some(saved) = self.node_mut(node).snapshots.save() else { return false };
         self.note(format!("{node} saves snapshot {}", saved.id));
         self.step(node, Input::Snapshot(Report::Saved(saved)));
         true
@@ -181,7 +182,7 @@ impl Cluster {
     /// Changes a bit in each snapshot of a node that is down.
     pub(crate) fn damage(&mut self, node: NodeId) {
         assert!(!self.node(node).up, "{node} runs");
-        self.node_mut(node).shelf.damage();
+        self.node_mut(node).snapshots.damage();
     }
 
     fn ticket(&mut self, node: NodeId, read: Option<(Index, Bytes)>) -> Ticket {
@@ -194,12 +195,12 @@ impl Cluster {
 
     // The network.
 
-    /// Returns the links, with what is on its way over them.
+    /// Returns the links with the messages in flight.
     pub(crate) fn links(&self) -> &Links<Message> {
         &self.links
     }
 
-    /// Returns the links, to lose, repeat or cut.
+    /// Returns the links, so that a test can cut them, or drop and duplicate messages.
     pub(crate) fn links_mut(&mut self) -> &mut Links<Message> {
         &mut self.links
     }
@@ -214,7 +215,7 @@ impl Cluster {
         self.receive(from, to, message);
     }
 
-    /// Makes a node receive a message that nobody sent.
+    /// Makes a node receive a message. It may be one that no node sent.
     pub(crate) fn receive(&mut self, from: NodeId, to: NodeId, message: Message) {
         self.note(format!("{to} <- {from} {}", trace::message(&message)));
         self.step(to, Input::Receive { from, message });
@@ -230,8 +231,8 @@ impl Cluster {
 
     // Disks, crashes and restarts.
 
-    /// Makes the oldest `count` waiting records of a node durable, sends what waited for them, and
-    /// tells the replica. Returns how many there were.
+    /// Makes the oldest `count` waiting records of a node durable, sends the messages that waited
+    /// for them, and reports the records to the replica. Returns how many there were.
     pub(crate) fn persist(&mut self, node: NodeId, count: usize) -> usize {
         let mut written = 0;
         while written < count
@@ -253,7 +254,7 @@ impl Cluster {
         written
     }
 
-    /// Stops a node; of the records that wait, the oldest `kept` reach the disk all the same.
+    /// Stops a node. The oldest `kept` of its waiting records still become durable.
     pub(crate) fn crash(&mut self, node: NodeId, kept: usize) {
         self.note(format!("{node} crashes"));
         let group = self.node(node).config.group();
@@ -266,18 +267,18 @@ impl Cluster {
         host.open.clear();
         host.ready.clear();
         host.replica = bug::replica(Replica::new(group));
-        host.shelf.crash();
+        host.snapshots.crash();
         host.up = false;
         host.raft = host.recovered();
         self.check_recovered(node);
     }
 
-    /// Starts a node from what its disk holds.
+    /// Starts a node from the contents of its disk.
     pub(crate) fn restart(&mut self, node: NodeId) {
         let host = self.node_mut(node);
         assert!(!host.up, "{node} runs");
         host.clock = Duration::ZERO;
-        host.begin_life();
+        host.prepare_start();
         host.raft = host.recovered();
         host.up = true;
         let line = format!("{node} restarts as {}", self.describe(node));
@@ -286,16 +287,17 @@ impl Cluster {
         self.find_snapshots(node);
     }
 
-    /// Restores what the log of a node rests on, and tells it of the snapshots that it has.
+    /// Restores the snapshot that a node's log starts from, and reports all snapshots on its disk
+    /// to the replica.
     fn find_snapshots(&mut self, node: NodeId) {
         let host = self.node_mut(node);
         let state = host.raft.state();
         let cut = state.snapshot().filter(|_| !state.is_witness()).cloned();
         let covered = cut.as_ref().map_or(Index::ZERO, |cut| cut.index);
-        let whole = host.shelf.open();
+        let whole = host.snapshots.open();
         if let Some(cut) = cut {
             let mine = whole.iter().find(|saved| saved.cut == cut);
-            match mine.map(|saved| host.shelf.restore(saved.id)) {
+            match mine.map(|saved| host.snapshots.restore(saved.id)) {
                 Some(replica) => host.replica = replica,
                 None => {
                     self.note(format!("{node} has lost snapshot {}@{}", cut.index, cut.term));
@@ -309,7 +311,7 @@ impl Cluster {
         }
     }
 
-    /// Gives a node that is down these records on its disk in place of what it has.
+    /// Replaces the records on the disk of a node that is down.
     pub(crate) fn install(&mut self, node: NodeId, records: &[Record]) {
         self.observer.forget(node);
         let host = self.node_mut(node);
@@ -321,7 +323,7 @@ impl Cluster {
         }
     }
 
-    /// Tells a node's role and term.
+    /// Returns a node's role and term, as traces show them.
     pub(crate) fn describe(&self, node: NodeId) -> String {
         let node = self.node(node);
         let role = match node.raft.role() {
@@ -351,7 +353,7 @@ impl Cluster {
             self.carry_out(id, effect);
         }
         self.node(id).check_durable();
-        while let Some(report) = self.node_mut(id).shelf.reports.pop_front() {
+        while let Some(report) = self.node_mut(id).snapshots.reports.pop_front() {
             self.step(id, Input::Snapshot(report));
         }
     }
@@ -402,17 +404,17 @@ impl Cluster {
             Order::Take(cut) => {
                 self.note(format!("{id} takes snapshot {}@{}", cut.index, cut.term));
                 let node = self.node_mut(id);
-                node.shelf.taking.push_back((cut, node.replica.clone()));
+                node.snapshots.taking.push_back((cut, node.replica.clone()));
             }
             Order::Decline => self.note(format!("{id} takes no snapshot")),
             Order::Restore(snapshot) => {
                 self.note(format!("{id} restores snapshot {snapshot}"));
                 let node = self.node_mut(id);
-                node.replica = node.shelf.restore(snapshot);
+                node.replica = node.snapshots.restore(snapshot);
                 self.answer_reads(id);
             }
             Order::Fetch { .. } | Order::Store { .. } | Order::Prune { .. } => {
-                self.node_mut(id).shelf.carry_out(order);
+                self.node_mut(id).snapshots.carry_out(order);
             }
         }
     }
@@ -453,7 +455,7 @@ impl Cluster {
         assert!(open.is_some(), "t{} was asked of {id} and is answered once", ticket.0);
     }
 
-    // What must hold.
+    // Invariants.
 
     fn check_recovered(&mut self, node: NodeId) {
         holds(self.observer.recovered(&self.nodes[&node].raft));

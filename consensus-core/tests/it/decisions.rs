@@ -1,4 +1,5 @@
-//! Decisions by name: several roles of several instances in one process, by either protocol.
+//! Tests of named decisions, under both protocols. Each process has several instances with several
+//! roles.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,8 +12,8 @@ use consensus_core::{
     Effect, Effects, GroupId, Input, Members, NodeId, Process, Rng, Submission, Ticket, Time,
     Token,
     codec::{Decode, Encode},
+    colocated_roles::Roles,
     decisions::{Control, Decides, Decisions, NAME_BYTES_MAX, Named, is_name},
-    ensemble::Roles,
     fast_paxos, paxos,
 };
 use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
@@ -39,34 +40,35 @@ impl Deciding for fast_paxos::Role {
 }
 
 under_both! {
-    each_name_has_one_value_for_good,
-    what_nobody_decided_is_open,
-    what_is_decided_is_at_rest,
-    old_records_can_be_given_up,
-    minority_down_is_not_waited_for,
+    each_name_keeps_one_value,
+    read_leaves_the_decision_open,
+    finished_decision_causes_no_work,
+    old_records_can_be_released,
+    decisions_are_made_while_a_minority_is_down,
 }
 
 fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("tests use positive ids")
 }
 
-/// A node, and what is on its disk.
+/// A node and its disk.
 struct Host<R: Deciding> {
     process: Decisions<R>,
-    /// Encoded, as a journal has them, with their tokens; those from `durable` on may be lost.
+    /// The records as a journal stores them, with their tokens. A crash may lose those from
+    /// position `durable` on.
     records: Vec<(Token, Bytes)>,
     durable: usize,
     held: Vec<(Token, NodeId, Message<R>)>,
     compacted: Token,
 }
 
-/// Nodes whose messages arrive in any order, or never.
+/// Nodes whose messages arrive in any order, or are lost.
 struct Cluster<R: Deciding> {
     random: ChaCha8Rng,
     now: Time,
     members: Members,
     hosts: BTreeMap<NodeId, Host<R>>,
-    /// Those that do nothing, and are told nothing.
+    /// The nodes that are down. They do nothing and receive nothing.
     down: BTreeSet<NodeId>,
     network: Vec<(NodeId, NodeId, Message<R>)>,
     answers: BTreeMap<Ticket, Option<Bytes>>,
@@ -104,12 +106,13 @@ impl<R: Deciding> Cluster<R> {
         self.hosts.insert(id, Host { process, records, durable, held: Vec::new(), compacted });
     }
 
-    /// Ends a node; what was not synced may be lost from any point on.
+    /// Crashes and restarts a node. It may lose any number of its newest records that are not
+    /// synced.
     fn crash(&mut self, id: NodeId) {
         let mut host = self.hosts.remove(&id).expect("it runs");
         let kept = host.durable + self.below(host.records.len() - host.durable + 1);
         host.records.truncate(kept);
-        // A journal gives up segments from the oldest on, and no later than it is allowed to.
+        // A journal removes the oldest records first, and none from `compacted` on.
         let gone = host.records.iter().filter(|(token, _)| *token < host.compacted).count();
         let gone = self.below(gone + 1);
         self.start(id, host.records.split_off(gone), host.compacted);
@@ -154,7 +157,7 @@ impl<R: Deciding> Cluster<R> {
         self.step(id, Input::Persisted { upto });
     }
 
-    /// Lets one thing happen.
+    /// Makes one random event happen.
     fn advance(&mut self, faults: bool) {
         self.now = self.now + Duration::from_millis(1);
         let id = node(self.below(self.hosts.len()) as u64 + 1);
@@ -165,7 +168,7 @@ impl<R: Deciding> Cluster<R> {
             0..10 if !self.network.is_empty() => {
                 let at = self.below(self.network.len());
                 let (from, to, message) = self.network.swap_remove(at);
-                // A message is read as it was written.
+                // Messages are encoded and decoded.
                 let message = Named::decode_all(message.encoded().into()).expect("it is whole");
                 if !self.down.contains(&to) && (!faults || self.below(5) > 0) {
                     self.step(to, Input::Receive { from, message });
@@ -204,11 +207,11 @@ impl<R: Deciding> Cluster<R> {
     }
 }
 
-// Goal: decisions of several names, each asked for on every node at once, while messages are lost
-// and reordered and processes crash and lose what was not synced, come to one value each, which is
-// one that was proposed under that name; and all nodes tell the same, after they all crashed, too.
-// Method: 300 seeds; the records of a restart are those that a journal may have kept.
-fn each_name_has_one_value_for_good<R: Deciding>() {
+// Goal: each name gets one value, which was proposed under that name, although nodes propose
+// different values, messages are lost and reordered, and processes crash and lose records that are
+// not synced. All nodes report the same value, also after they have all crashed.
+// Method: 300 seeds. A restarted node has the records that a journal may have kept.
+fn each_name_keeps_one_value<R: Deciding>() {
     for seed in 0..300 {
         let mut cluster = Cluster::<R>::new(seed);
         let names = ["a", "b", "c"];
@@ -242,8 +245,8 @@ fn each_name_has_one_value_for_good<R: Deciding>() {
     }
 }
 
-// Goal: who asks for what nobody has decided is told so, and that leaves it open.
-fn what_nobody_decided_is_open<R: Deciding>() {
+// Goal: a read of a name without a decision returns no value, and leaves the decision open.
+fn read_leaves_the_decision_open<R: Deciding>() {
     let mut cluster = Cluster::<R>::new(1);
     assert_eq!(cluster.answer(node(1), "shards", None), None);
     assert_eq!(cluster.answer(node(2), "shards", Some("16")), Some(Bytes::from("16")));
@@ -251,8 +254,8 @@ fn what_nobody_decided_is_open<R: Deciding>() {
     assert_eq!(cluster.answer(node(1), "shards", None), Some(Bytes::from("16")));
 }
 
-// Goal: a decision that is made, or that nobody cares for any more, takes no time.
-fn what_is_decided_is_at_rest<R: Deciding>() {
+// Goal: a decision causes no more work once it is made, or if no caller waits for it.
+fn finished_decision_causes_no_work<R: Deciding>() {
     let mut cluster = Cluster::<R>::new(2);
     cluster.answer(node(1), "shards", Some("16"));
     cluster.answer(node(2), "open", None);
@@ -265,10 +268,10 @@ fn what_is_decided_is_at_rest<R: Deciding>() {
     assert!(cluster.network.is_empty());
 }
 
-// Goal: names that would be hard to write, or to bear, are none; and a message that names one is
-// refused.
+// Goal: names that are empty, too long, or contain a line break are invalid. A message with an
+// invalid name is refused.
 #[test]
-fn names_are_bounded() {
+fn invalid_names_are_refused() {
     assert!(is_name("shards/eu 1") && is_name(&"x".repeat(NAME_BYTES_MAX)));
     assert!(!is_name("") && !is_name("a\nb") && !is_name(&"x".repeat(NAME_BYTES_MAX + 1)));
     let named = Named { name: Arc::from("a\nb"), what: paxos::Message::Ask };
@@ -276,9 +279,9 @@ fn names_are_bounded() {
     assert!(read.is_err());
 }
 
-// Goal: what decisions rest on can always be written anew, so that the journal keeps nothing for
-// them but the latest, whether they are made or not; and nothing is lost by it.
-fn old_records_can_be_given_up<R: Deciding>() {
+// Goal: the state of all decisions can be written again at any time, so that the journal can remove
+// all older records, whether the decisions are made or not. Nothing is lost by that.
+fn old_records_can_be_released<R: Deciding>() {
     let mut cluster = Cluster::<R>::new(3);
     cluster.answer(node(1), "shards", Some("16"));
     cluster.answer(node(2), "open", None);
@@ -297,10 +300,12 @@ fn old_records_can_be_given_up<R: Deciding>() {
     assert_eq!(cluster.answer(node(1), "open", None), None);
 }
 
-// Goal: as long as a majority is there decisions are made, whoever is missing: where too few are
-// left for a fast quorum, in classic rounds. And who comes back is told.
-// Method: of three nodes each is down in turn, and of five each two neighbours are.
-fn minority_down_is_not_waited_for<R: Deciding>() {
+// Goal: decisions are made as long as a majority of the nodes runs, whichever nodes are down. If
+// too few nodes run for a fast quorum, classic rounds are used. A node that comes back learns the
+// values.
+// Method: of three nodes, each one is down in turn. Of five nodes, each two neighbours are down in
+// turn.
+fn decisions_are_made_while_a_minority_is_down<R: Deciding>() {
     for (nodes, missing) in [(3, 1), (5, 2)] {
         for first in 1..=nodes {
             let mut cluster = Cluster::<R>::of(nodes, first);
@@ -319,8 +324,9 @@ fn minority_down_is_not_waited_for<R: Deciding>() {
     }
 }
 
-/// Has nodes ask for a value each at once; returns after how many message delays all of them are
-/// told, and the value. Disks take no time, nor does what roles of one node say to each other.
+/// Makes each node in `asking` propose a value at the same time. Returns the number of message
+/// delays until all of them have the result, and the value. Disks and messages between the roles of
+/// one node take no time.
 fn delays<R: Deciding>(nodes: u64, asking: &[u64]) -> (u32, Bytes) {
     let mut cluster = Cluster::<R>::of(nodes, 1);
     let ask = |id: &u64| cluster.ask(node(*id), "shards", Some(&id.to_string()));
@@ -340,10 +346,10 @@ fn delays<R: Deciding>(nodes: u64, asking: &[u64]) -> (u32, Bytes) {
     panic!("nobody is told")
 }
 
-// Goal: by Fast Paxos a caller is told two message delays after it has asked, on any node: its
-// value goes to acceptors, and their votes come back. By Basic Paxos it takes four: Prepare,
+// Goal: with Fast Paxos, a caller on any node gets the result after two message delays: its value
+// goes to the acceptors, and their votes come back. With Basic Paxos it takes four: Prepare,
 // Promise, Accept and Accepted.
-// Method: messages that are on their way arrive all at once, and that is one delay.
+// Method: all messages in flight are delivered at once. This counts as one delay.
 #[test]
 fn fast_paxos_takes_two_delays_and_basic_paxos_four() {
     for nodes in [3, 5] {
@@ -355,11 +361,12 @@ fn fast_paxos_takes_two_delays_and_basic_paxos_four() {
     }
 }
 
-// Goal: those who decide on different values at once collide, and all are told the same one after
-// three delays: votes come to the coordinator after one, since each node's acceptor heard its own
-// caller first, and the classic round takes two more.
+// Goal: if callers propose different values at the same time, the values collide, and all callers
+// get the same result after three delays. The votes reach the coordinator after one delay, since
+// each node's acceptor receives the value of its own caller first. The classic round takes two
+// more.
 #[test]
-fn deciders_that_collide_agree() {
+fn colliding_proposals_take_three_delays() {
     for nodes in [3, 5] {
         let all: Vec<u64> = (1..=nodes).collect();
         let (delays, value) = delays::<fast_paxos::Role>(nodes, &all);

@@ -1,5 +1,5 @@
-//! A node's disk under test: records become durable when the test says so, and a crash loses the
-//! rest.
+//! A node's disk under test. The test decides when records become durable. A crash loses all
+//! others.
 
 use std::{collections::VecDeque, fmt::Debug};
 
@@ -10,7 +10,7 @@ use consensus_core::{
     raft::{Record, Term},
 };
 
-/// The records that a process handed over, encoded as they would be.
+/// The encoded records that a process has written.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Disk<V> {
     durable: Vec<(Token, Bytes)>,
@@ -19,26 +19,27 @@ pub(crate) struct Disk<V> {
     view: V,
 }
 
-/// What durable records say, read without the code under test.
-pub(crate) trait Reading: Default {
-    /// The records.
+/// The state that the durable records describe, computed without the code under test.
+pub(crate) trait RecordView: Default {
+    /// The type of the records.
     type Record: Encode + Decode + PartialEq + Debug;
 
-    /// Notes a record that is durable from now on.
+    /// Adds a record that has become durable.
     fn note(&mut self, record: &Self::Record);
 }
 
-/// What the durable records of a Raft replica say.
+/// The state that the durable records of a Raft replica describe.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
     pub(crate) term: Term,
     pub(crate) voted_for: Option<NodeId>,
-    /// The terms of the log's entries; below a snapshot that replaced the log, that of its last.
+    /// The terms of the log's entries. Entries that a snapshot replaced have the term of its last
+    /// entry.
     pub(crate) log: Vec<Term>,
 }
 
-impl<V: Reading> Disk<V> {
-    /// Takes a record over; a crash loses it until [`Disk::write`] has reached it.
+impl<V: RecordView> Disk<V> {
+    /// Adds a record. A crash loses it unless [`Disk::write`] has made it durable.
     pub(crate) fn push(&mut self, token: Token, record: &V::Record) {
         let last = self.queue.back().map_or(self.upto, |(token, _)| *token);
         assert_eq!(token, last.next(), "records are numbered without gaps");
@@ -60,7 +61,7 @@ impl<V: Reading> Disk<V> {
         self.durable.retain(|(token, _)| *token >= before);
     }
 
-    /// Loses what is not durable.
+    /// Removes the records that are not durable.
     pub(crate) fn crash(&mut self) {
         self.queue.clear();
     }
@@ -70,18 +71,18 @@ impl<V: Reading> Disk<V> {
         self.durable.iter().map(|(token, bytes)| (*token, decoded(bytes)))
     }
 
-    /// Returns the youngest durable token.
+    /// Returns the token of the newest durable record.
     pub(crate) fn upto(&self) -> Token {
         self.upto
     }
 
-    /// Returns what the durable records say.
+    /// Returns the state that the durable records describe.
     pub(crate) fn view(&self) -> &V {
         &self.view
     }
 }
 
-impl Reading for View {
+impl RecordView for View {
     type Record = Record;
 
     fn note(&mut self, record: &Record) {

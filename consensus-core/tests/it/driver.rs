@@ -1,4 +1,4 @@
-//! Drives one [`Client`] by hand: its clock, its leader's answers, and what it makes of them.
+//! Drives one [`Client`] by hand: its clock, the answers to its requests, and its effects.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,7 +17,7 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(500);
 pub(crate) const PAUSE: Duration = Duration::from_millis(50);
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A client, its clock, and what it sent and finished since it was last asked.
+/// A client, its clock, and the requests and results that the test has not taken yet.
 pub(crate) struct Driver {
     pub(crate) client: Client,
     pub(crate) now: Time,
@@ -36,8 +36,8 @@ impl Driver {
         }
     }
 
-    /// Makes a client beside the replica on a node.
-    pub(crate) fn at_home(node: u64) -> Self {
+    /// Makes a client that sends its queries to the local replica on `node`.
+    pub(crate) fn with_local_replica(node: u64) -> Self {
         let mut driver = Self::new();
         driver.client = driver.client.reading_from(id(node));
         driver

@@ -1,4 +1,4 @@
-//! Elections over a network of which parts are missing for good.
+//! Elections in a network with links that are broken for good.
 
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use crate::{
 
 const STEP: Duration = Duration::from_millis(25);
 
-/// Lets time pass everywhere, in steps, and everything arrive that can; returns the latest term.
+/// Lets time pass on all nodes, in steps, and delivers all messages that can arrive. Returns the
+/// highest term.
 fn pass(cluster: &mut Cluster, seconds: u32) -> u64 {
     let nodes: Vec<NodeId> = cluster.nodes().map(|(node, _)| node).collect();
     for _ in 0..seconds * 40 {
         for node in &nodes {
             cluster.tick(*node, STEP);
         }
-        // Far more rounds than one thing leads to another.
+        // Replies cause more messages. Ten rounds are more than enough to deliver all of them.
         for _ in 0..10 {
             for node in &nodes {
                 cluster.persist(*node, usize::MAX);
@@ -33,9 +34,10 @@ fn pass(cluster: &mut Cluster, seconds: u32) -> u64 {
     terms.max().unwrap_or_default()
 }
 
-/// Returns how many terms five nodes begin in a minute of which 1, 2 and 3 hear each other, 4 hears
-/// only 2, and 5 only 3; and whether somebody leads in the end whom a majority follows.
-fn terms_in_a_minute(careful: bool) -> (u64, bool) {
+/// Runs five nodes for a minute. Nodes 1, 2 and 3 are connected with each other, node 4 only with
+/// 2, and node 5 only with 3. Returns how many terms began, and whether a majority follows one
+/// leader at the end.
+fn count_terms_in_a_minute(careful: bool) -> (u64, bool) {
     let mut cluster = Cluster::new(&Options {
         nodes: 5,
         pre_vote: careful,
@@ -49,7 +51,7 @@ fn terms_in_a_minute(careful: bool) -> (u64, bool) {
             cluster.links_mut().cut(id(other), id(edge));
         }
     }
-    // Whoever led may have been one of the edge.
+    // The first leader may be node 4 or 5. Then another one must be elected first.
     let begun = pass(&mut cluster, 10);
     let terms = pass(&mut cluster, 60) - begun;
     let leader = cluster.nodes().find(|(_, node)| node.leads()).map(|(leader, _)| leader);
@@ -59,12 +61,12 @@ fn terms_in_a_minute(careful: bool) -> (u64, bool) {
     (terms, leader.map_or(0, follows) >= 3)
 }
 
-// Goal: R18, links that are missing for good cost no elections: who hears of no leader finds that
-// others do.
-// Method: a minute; without pre-vote and check-quorum the same minute has many terms.
+// Goal: R18, links that are broken for good cause no elections: a node that receives nothing from
+// the leader finds out that other nodes do.
+// Method: one minute. Without pre-vote and check-quorum, the same minute has many terms.
 #[test]
 fn partial_connectivity_costs_no_elections() {
-    assert_eq!(terms_in_a_minute(true), (0, true));
-    let (terms, _) = terms_in_a_minute(false);
+    assert_eq!(count_terms_in_a_minute(true), (0, true));
+    let (terms, _) = count_terms_in_a_minute(false);
     assert!(terms > 5, "only {terms} terms: the network is not what it is meant to be");
 }

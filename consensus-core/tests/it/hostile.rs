@@ -1,4 +1,4 @@
-//! Messages that no replica sends, and bytes that nobody encoded.
+//! Tests with messages that no replica sends, and with bytes that no encoder wrote.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ use crate::node::id;
 const ROUNDS: u64 = 400;
 const STEPS: u64 = 150;
 
-/// Draws numbers that are likely to hurt: small ones below `small`, and those at the ends of
-/// ranges.
-pub(crate) fn hurtful(rng: &mut ChaCha8Rng, small: u64) -> u64 {
+/// Draws numbers that are likely to cause errors: small ones below `small`, and numbers at the ends
+/// of ranges.
+pub(crate) fn boundary_value(rng: &mut ChaCha8Rng, small: u64) -> u64 {
     match rng.next_u64() % 10 {
         0 => u64::MAX - rng.next_u64() % 3,
         1 => (u64::MAX >> 1) - 1 + rng.next_u64() % 3,
@@ -37,7 +37,7 @@ pub(crate) fn hurtful(rng: &mut ChaCha8Rng, small: u64) -> u64 {
 }
 
 fn number(rng: &mut ChaCha8Rng) -> u64 {
-    hurtful(rng, 12)
+    boundary_value(rng, 12)
 }
 
 fn entries(rng: &mut ChaCha8Rng, term: Term) -> Vec<Entry> {
@@ -56,7 +56,7 @@ fn snapshot(rng: &mut ChaCha8Rng) -> SnapshotId {
     SnapshotId { index: Index(number(rng)), term: number(rng), digest: number(rng) }
 }
 
-/// Draws any message; now and then its term is `term`, so that it is not merely stale.
+/// Draws a random message. In half of the cases its term is `term`, since most others are outdated.
 fn message(rng: &mut ChaCha8Rng, term: Term) -> Message {
     let present = rng.next_u64().is_multiple_of(2);
     let term = if present { term } else { Term(number(rng)) };
@@ -68,7 +68,7 @@ fn message(rng: &mut ChaCha8Rng, term: Term) -> Message {
             transfer: rng.next_u64().is_multiple_of(2),
         },
         1 => Message::VoteReply { term, granted: rng.next_u64().is_multiple_of(2) },
-        // Often behind the first entries, where there are some.
+        // Often after one of the first entries, if there are any.
         2 => Message::Append {
             term,
             prev_index: Index(number(rng) / 4),
@@ -124,7 +124,7 @@ fn replica() -> Raft {
     Raft::recover(config, Time::ZERO, []).expect("nothing is wrong")
 }
 
-/// A replica and what its host keeps for it.
+/// A replica, and what its host stores for it.
 struct Host {
     raft: Raft,
     now: Time,
@@ -166,7 +166,7 @@ impl Host {
         self.persisted();
     }
 
-    /// Makes a leader of it with the vote of node 2.
+    /// Makes the replica the leader, with the vote of node 2.
     fn lead(&mut self) {
         self.campaign();
         let term = self.term();
@@ -175,9 +175,10 @@ impl Host {
     }
 }
 
-// Goal: whatever anybody sends, a replica in any role goes on (remote input never panics).
-// Method: seeded messages with values at the ends of their ranges, from members, strangers and
-// itself, between the inputs of its own host, from each role.
+// Goal: no message makes a replica panic, in any role.
+// Method: seeded messages with values at the ends of their ranges, from members, from other nodes,
+// and from the replica itself. They are mixed with inputs from the replica's own host. Runs start
+// in each role.
 #[test]
 fn no_message_panics_a_replica_in_any_role() {
     let mut roles = [0_u64; 3];
@@ -232,12 +233,12 @@ fn no_message_panics_a_replica_in_any_role() {
     assert!(roles.iter().all(|steps| *steps > 1_000), "every role was tried: {roles:?}");
 }
 
-// Goal: an answer of somebody who is no member counts for nothing and ends no tenure, in any role;
-// nor does a replica hear itself, by a message of its own that came back.
-// Method: grants, acknowledgements and refusals of the present term and a later one; from itself a
-// vote request and an Append too.
+// Goal: in every role, a replica ignores replies from nodes that are not members. It also ignores
+// its own messages if they come back.
+// Method: granted and refused votes, and acknowledgements, of the present term and a later one.
+// From the replica itself also a vote request and an Append.
 #[test]
-fn strangers_and_echoes_change_nothing() {
+fn replies_of_non_members_and_own_messages_are_ignored() {
     for prepare in [|_: &mut Host| {}, Host::campaign, Host::lead] {
         let mut host = Host::new();
         prepare(&mut host);
@@ -264,16 +265,17 @@ fn strangers_and_echoes_change_nothing() {
     }
 }
 
-// Goal: who is unknown may be a member of a configuration that this replica has not heard of: its
-// campaign is answered, and it is followed where it leads (RAFT-P25).
-// Method: a vote request and an Append of a later term, from a node that no configuration names.
+// Goal: an unknown node may be a member of a configuration that this replica has not received yet.
+// So the replica answers its vote request, and follows it if it leads (RAFT-P25).
+// Method: a vote request and an Append of a later term, from a node that is in no known
+// configuration.
 #[test]
-fn who_is_unknown_may_be_a_member() {
+fn unknown_sender_may_be_a_member() {
     for prepare in [|_: &mut Host| {}, Host::campaign, Host::lead] {
         let mut host = Host::new();
         prepare(&mut host);
         let term = Term(host.term().0 + 1);
-        // The log of one that has led is longer than the stranger's.
+        // A replica that has led has a longer log than the unknown node, so it refuses its vote.
         let granted = host.raft.state().log().last_index() == Index::ZERO;
         let effects = host.receive(id(7), vote(term));
         let reply = Message::VoteReply { term, granted };
@@ -298,10 +300,10 @@ fn append(term: Term) -> Message {
     }
 }
 
-// Goal: a term that leaves no room for the next one is nonsense and not adopted, so campaigns never
-// run out of terms.
+// Goal: a term so high that later terms could run out is not adopted, so there is a term for every
+// campaign.
 #[test]
-fn terms_without_successor_are_not_adopted() {
+fn highest_terms_are_not_adopted() {
     let mut host = Host::new();
     for term in [u64::MAX, u64::MAX - 1, u64::MAX / 2 + 1] {
         host.receive(id(2), Message::VoteReply { term: Term(term), granted: false });
@@ -311,10 +313,10 @@ fn terms_without_successor_are_not_adopted() {
     assert_eq!(host.term(), Term(1));
 }
 
-// Goal: entries that no leader could hold are not taken, since a restart could not read them back.
-// Method: terms that go back, that are later than the message's, or that are zero.
+// Goal: entries that no leader can have are refused, since a restart could not read them back.
+// Method: terms that decrease, that are higher than the message's term, or that are zero.
 #[test]
-fn entries_that_no_leader_holds_are_refused() {
+fn impossible_entries_are_refused() {
     let entry = |term| Entry { term: Term(term), payload: Payload::NoOp };
     for terms in [vec![2, 1], vec![4], vec![0, 1]] {
         let mut host = Host::new();
@@ -336,7 +338,8 @@ fn encoded(value: &impl Encode) -> Bytes {
     bytes.into()
 }
 
-/// Decodes bytes as everything there is; what they are, they are in one encoding only.
+/// Decodes bytes as each type, and returns how many types accept them. A decoded value must encode
+/// to the same bytes.
 fn decode_as_anything(bytes: &Bytes) -> u64 {
     fn decode<T: Decode + Encode>(bytes: &Bytes) -> u64 {
         let Ok(value) = T::decode_all(bytes.clone()) else { return 0 };
@@ -351,10 +354,9 @@ fn decode_as_anything(bytes: &Bytes) -> u64 {
         + decode::<Response>(bytes)
 }
 
-// Goal: S7, a snapshot up to a committed index whose entry there is another one takes nobody's
-// place.
+// Goal: S7, a snapshot is ignored if its last entry is not the committed entry at that index.
 #[test]
-fn snapshot_of_another_log_is_not_taken() {
+fn snapshot_that_contradicts_the_log_is_ignored() {
     let mut host = Host::new();
     let (term, payload) = (Term(2), Payload::Command(Bytes::from_static(b"x")));
     let entries = vec![Entry { term, payload }; 3];
@@ -373,9 +375,9 @@ fn snapshot_of_another_log_is_not_taken() {
     assert_eq!(host.raft.state().snapshot().map(|cut| cut.index), Some(Index(2)));
 }
 
-// Goal: no bytes panic a decoder, and nothing has two encodings.
-// Method: random bytes with likely tags in front, and encodings that were cut or had a byte
-// changed.
+// Goal: no bytes make a decoder panic, and no value has two encodings.
+// Method: random bytes after a likely tag, and encodings that were cut, extended, or changed in one
+// bit.
 #[test]
 fn no_bytes_panic_a_decoder() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
@@ -403,10 +405,10 @@ fn no_bytes_panic_a_decoder() {
     assert!(accepted > 1_000, "some of the bytes are encodings: {accepted}");
 }
 
-// Goal: a count of entries that the bytes cannot hold is refused before anything is allocated for
-// it.
+// Goal: if the number of entries is too large for the bytes, decoding fails before memory is
+// allocated.
 #[test]
-fn count_beyond_the_bytes_is_refused() {
+fn entry_count_larger_than_the_bytes_is_refused() {
     let mut record = vec![2];
     record.extend(0_u64.to_le_bytes());
     record.extend(u32::MAX.to_le_bytes());
@@ -414,9 +416,9 @@ fn count_beyond_the_bytes_is_refused() {
     assert_eq!(Record::decode_all(record.into()), Err(DecodeError::Truncated));
 }
 
-// Goal: bytes behind an encoding are refused, and an unknown tag is named.
+// Goal: bytes after an encoding are refused. The error for an unknown tag names the tag.
 #[test]
-fn what_is_no_encoding_is_named() {
+fn invalid_bytes_are_refused_with_a_reason() {
     let vote = Message::VoteReply { term: Term(1), granted: true };
     let mut bytes = encoded(&vote).to_vec();
     bytes.push(7);

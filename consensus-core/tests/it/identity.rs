@@ -1,4 +1,4 @@
-//! A node takes part with all of its disk, and in one process.
+//! Tests that a node is refused if its disk is an old copy, or if another process of it is running.
 
 use consensus_core::{
     GroupId, Token,
@@ -12,7 +12,7 @@ fn greeting(process: u64, began: u64) -> Greeting {
     Greeting { process: Process(process), began }
 }
 
-/// Returns what is remembered of a node whose second process said that 50 batches are durable.
+/// Returns the record of a node whose second process has reported 50 durable batches.
 fn remembered() -> Record {
     let mut record = bug::record(Record::default());
     assert_eq!(record.greet(greeting(1, 0), false), Ok(()));
@@ -24,9 +24,10 @@ fn remembered() -> Record {
     record
 }
 
-// Goal: a node that began with less than it had said is refused, also when it has written as much
-// again since, and when only what was kept is known; one that was restarted is not, and the process
-// that is known may greet again and again.
+// Goal: a node is refused if its disk had fewer batches at its start than the node had reported
+// before. It is also refused if it has written as many batches again since, or if only a stored
+// record is known. A node that was restarted with its disk is accepted, and the known process may
+// connect again at any time.
 #[test]
 pub(crate) fn old_disk_is_refused() {
     let record = remembered();
@@ -39,7 +40,7 @@ pub(crate) fn old_disk_is_refused() {
     assert_eq!(kept.process(), None, "a refused node is not remembered");
 }
 
-// Goal: a second process is refused as long as the first is heard, and takes its place after that.
+// Goal: a second process of a node is refused while the first one is live, and accepted after that.
 #[test]
 pub(crate) fn second_process_is_refused_while_the_first_is_live() {
     let mut record = remembered();
@@ -49,8 +50,8 @@ pub(crate) fn second_process_is_refused_while_the_first_is_live() {
     assert_eq!(record.greet(greeting(2, 31), true), Err(Impostor::Copy));
 }
 
-// Goal: a journal whose newest segment has no bytes is refused: it had its length before the first
-// batch was written to it.
+// Goal: a journal whose newest segment is empty is refused. A segment gets its length before the
+// first batch is written to it.
 #[test]
 pub(crate) fn newest_segment_has_its_length() {
     let config = bug::journal(Config::builder()).build().expect("the defaults fit");

@@ -1,4 +1,4 @@
-//! Idempotency keys whose replies are long.
+//! Tests of idempotency keys: long replies, and the maximum number of keys.
 
 use bytes::Bytes;
 use consensus_core::{
@@ -15,7 +15,7 @@ use crate::{bug, kv};
 
 const NOON: WallTime = WallTime(43_200_000);
 
-/// Counts how often it was written; answers with as many letters as it is asked for.
+/// Counts its commands, and replies with as many letters as requested.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Pages {
     written: u64,
@@ -39,7 +39,7 @@ impl StateMachine for Pages {
     }
 }
 
-/// Keeps the keys that its commands bring, for a day.
+/// Stores the keys that its commands contain, for a day.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Orders {
     keys: std::collections::BTreeMap<u64, WallTime>,
@@ -68,7 +68,7 @@ impl StateMachine for Orders {
     fn answer(&self, (): ()) {}
 }
 
-/// Returns a replica of a group that goes by the version of the framework that this build knows.
+/// Returns a replica of a group that was raised to the framework version of this build.
 fn raised() -> Replica<Pages> {
     let mut replica = bug::replica(Replica::new(GroupId(3)));
     let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
@@ -91,8 +91,9 @@ fn write(replica: &mut Replica<Pages>, key: &str, length: usize) -> Reply {
     apply(replica, key, NOON, kv::encode(&length))
 }
 
-// Goal: long replies take so much memory and no more. A key outlives its reply: a repeat is told
-// that the command was applied, after a snapshot too, and short replies stay.
+// Goal: the memory for long replies is limited. A key is stored longer than its reply: a repeated
+// command then gets the error that it was applied and its reply was dropped, also after a snapshot.
+// Short replies are kept.
 #[test]
 pub(crate) fn key_outlives_its_reply() {
     const LONG: usize = 1 << 20;
@@ -116,14 +117,15 @@ pub(crate) fn key_outlives_its_reply() {
     }
 }
 
-// Goal: where as many keys are kept as may be, a new one is refused before it gets into the log,
-// and a known one is not; commands of the framework itself need no room.
+// Goal: if the maximum number of keys is stored, a command with a new key is refused before it gets
+// into the log. A command with a known key is accepted. Commands of the framework itself need no
+// room.
 #[test]
-fn new_key_needs_room() {
+fn new_key_is_refused_when_the_table_is_full() {
     let mut replica = raised();
     write(&mut replica, "a", 1).unwrap();
     let lacks = |replica: &Replica<Pages>, key, at, command| {
-        // The key of the entry that raised the group is one, too.
+        // The entry that raised the group has a key, too.
         replica.lacks_room_for_key(&entry(key, at, command), 2)
     };
     let command = kv::encode(&1_usize);
@@ -138,9 +140,9 @@ fn new_key_needs_room() {
     assert!(!first.lacks_room_for_key(&entry("b", NOON, command), 0), "members may not know it");
 }
 
-// Goal: the same bound holds for the keys that a state keeps itself.
+// Goal: the same limit applies to the keys that a state stores itself.
 #[test]
-fn new_key_of_the_state_needs_room() {
+fn new_key_of_the_state_is_refused_at_the_limit() {
     let mut replica = Replica::<Orders>::new(GroupId(3));
     let order = |key: u64, at| entry("", at, kv::encode(&key));
     let decided = Decided { index: Index(1), command: Some(order(1, NOON)), ticket: None };
@@ -152,10 +154,10 @@ fn new_key_of_the_state_needs_room() {
     assert!(!replica.lacks_room_for_key(&order(2, later), 1), "its day is over");
 }
 
-// Goal: a key that is written in quotes, as in a header, is the same as without them from the entry
-// on at which all members know that, also for what was applied before.
+// Goal: a key in quotes, as in a header, equals the same key without quotes. This holds from the
+// entry on at which all members support it, also for commands that were applied before.
 #[test]
-fn quotes_are_no_part_of_a_key() {
+fn quoted_key_equals_the_unquoted_one() {
     let mut replica = bug::replica(Replica::<Pages>::new(GroupId(3)));
     let first = write(&mut replica, r#""a""#, 3);
     assert!(write(&mut replica, "a", 4).is_ok(), "another key to the first release");

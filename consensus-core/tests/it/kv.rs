@@ -1,4 +1,4 @@
-//! A small state machine for tests: numbers under names.
+//! A small state machine for tests, which maps names to numbers.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -11,21 +11,21 @@ use consensus_core::{
 use rand_chacha::rand_core::Rng;
 use serde::{Deserialize, Serialize};
 
-/// Numbers under names.
+/// Maps names to numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Kv {
     pub(crate) values: BTreeMap<String, u64>,
-    /// The keys in the order in which they were added to.
+    /// The keys of all additions, in order.
     pub(crate) history: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Command {
-    /// Sets a key; answers what it was.
+    /// Sets a key, and returns the old value.
     Put { key: String, value: u64 },
-    /// Adds to a key; answers the sum.
+    /// Adds to a key, and returns the sum.
     Add { key: String, by: u64 },
-    /// Sets a key to 1, notes it like an addition, and panics.
+    /// Sets a key to 1, adds it to the history, and panics.
     Panic { key: String },
     /// Sets a key to the milliseconds of `cx.now`.
     Stamp { key: String },
@@ -35,9 +35,9 @@ pub(crate) enum Command {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Query {
-    /// Answers the value of a key.
+    /// Returns the value of a key.
     Get { key: String },
-    /// Answers the keys in the order in which they were added to.
+    /// Returns the keys of all additions, in order.
     History,
     /// Panics.
     Panic,
@@ -69,7 +69,7 @@ impl StateMachine for Kv {
             Command::Panic { key } => {
                 self.history.push(key.clone());
                 self.values.insert(key, 1);
-                // A panic that prints nothing.
+                // This panic prints no message.
                 std::panic::resume_unwind(Box::new("a command that panics"));
             }
             Command::Stamp { key } => {
@@ -100,7 +100,7 @@ impl StateMachine for Kv {
             Command::Put { key, .. } | Command::Stamp { key } | Command::Draw { key } => {
                 Some(Key::new(key))
             }
-            // They are noted in one list.
+            // These commands change the same list.
             Command::Add { .. } | Command::Panic { .. } => None,
         }
     }
@@ -125,7 +125,7 @@ impl fmt::Display for Command {
     }
 }
 
-/// Encodes what a caller hands to a client.
+/// Encodes a command or a query as callers do.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
     rmp_serde::to_vec_named(value).expect("test values encode").into()
 }
@@ -135,7 +135,7 @@ pub(crate) fn number(reply: &[u8]) -> Option<u64> {
     rmp_serde::from_slice(reply).expect("a reply of the state machine")
 }
 
-/// Wraps a command as it stands in the log, applied once under `key`.
+/// Encodes a command as a log entry that is applied once under `key`.
 pub(crate) fn keyed(key: &str, at: WallTime, command: &Command) -> Bytes {
     let command = encode(command);
     let digest = twox_hash::XxHash3_128::oneshot(&command);
@@ -153,7 +153,7 @@ pub(crate) fn envelope(at: WallTime, body: Body) -> Bytes {
     bytes
 }
 
-/// Tells what an encoded envelope holds, for traces.
+/// Returns the contents of an encoded envelope, for traces.
 pub(crate) fn describe(envelope: &Bytes) -> String {
     let Ok(Envelope { body, .. }) = Envelope::decode_all(envelope.clone()) else {
         return format!("{} bytes", envelope.len());

@@ -1,4 +1,4 @@
-//! Reads that were promised less: what each level accepts, and what it refuses.
+//! Tests of weaker read levels: which histories each level accepts, and which it refuses.
 
 use consensus_core::sim::{
     history::{Event, Moment},
@@ -15,7 +15,7 @@ use crate::linearizability::{DONE, History, READ, STEPS_MAX, draw, history, text
 
 const STALE: Level = Level::Stale { since: None };
 
-/// Tells whether a history has an order if all its reads are held to `level`.
+/// Returns whether a history has an order if all its reads are checked at `level`.
 fn holds(history: &History, level: Level) -> bool {
     match judge(history, level) {
         Verdict::Linearizable => true,
@@ -30,10 +30,11 @@ fn judge(history: &History, level: Level) -> Verdict {
     check(&Cell, history, &levels, STEPS_MAX).expect("only reads are weak")
 }
 
-/// Reads; whether they hold linearizable, in a session, stale.
+/// Reads, and whether they are valid as linearizable, session and stale reads.
 type Case = (&'static [(u64, &'static str)], [bool; 3]);
 
-/// Process 1 writes "a" and then "b"; then the processes read, one after another.
+/// Returns a history in which process 1 writes "a" and then "b". These reads follow, one after
+/// another.
 fn reads(reads: &[(u64, &str)]) -> History {
     let mut events = vec![(1, write("a")), (1, DONE), (1, write("b")), (1, DONE)];
     for (process, value) in reads {
@@ -43,21 +44,21 @@ fn reads(reads: &[(u64, &str)]) -> History {
     history(events)
 }
 
-// Goal: each level accepts what it allows and refuses what it does not.
+// Goal: each level accepts the histories that it allows, and refuses all others.
 #[test]
 fn each_level_draws_its_line() {
     let cases: [Case; 8] = [
         (&[(2, "b"), (1, "b")], [true, true, true]),
-        // Another's writes may be missed, all of them or the last.
+        // A session may miss the writes of other processes, all of them or only the last one.
         (&[(2, "a"), (2, "b")], [false, true, true]),
         (&[(2, ""), (3, "b"), (2, "a")], [false, true, true]),
-        // One's own may not.
+        // It may not miss its own writes.
         (&[(1, "a")], [false, false, true]),
         (&[(1, "")], [false, false, true]),
-        // Nor may a session go back behind what it has read.
+        // It may not read an older state than before.
         (&[(2, "b"), (2, "a")], [false, false, true]),
         (&[(2, "a"), (2, "")], [false, false, true]),
-        // Nobody may see what never was.
+        // No read may return a value that was never written.
         (&[(2, "c")], [false, false, false]),
     ];
     for (calls, expected) in cases {
@@ -67,7 +68,7 @@ fn each_level_draws_its_line() {
     }
 }
 
-// Goal: no level may see a write that was invoked after the read had ended.
+// Goal: at no level may a read see a write that was invoked after the read had ended.
 #[test]
 fn no_level_sees_the_future() {
     let events = vec![(2, READ), (2, Event::Ok(text("a"))), (1, write("a")), (1, DONE)];
@@ -77,7 +78,8 @@ fn no_level_sees_the_future() {
     }
 }
 
-// Goal: a bounded read may see what was current within its bound, and nothing older.
+// Goal: a stale read with a bound may see any state that was current within the bound, and no older
+// one.
 #[test]
 fn stale_read_is_bounded() {
     let history = reads(&[(2, "a")]);
@@ -87,7 +89,8 @@ fn stale_read_is_bounded() {
     assert!(!since(4));
 }
 
-// Goal: sessions of different processes may differ about when, not about what came first.
+// Goal: sessions of different processes may see writes at different times, but not in a different
+// order.
 #[test]
 fn sessions_agree_on_the_order() {
     let both = |last: [&str; 2]| {
@@ -102,7 +105,8 @@ fn sessions_agree_on_the_order() {
     assert!(!both(["b", "a"]));
 }
 
-// Goal: the levels of one history mix; a session reads on from a stale read of its own.
+// Goal: one history may contain several levels. A session read sees no older state than an earlier
+// stale read of the same process.
 #[test]
 fn session_goes_on_from_a_stale_read() {
     let judged = |values: [&str; 2], levels: [Level; 2]| {
@@ -118,7 +122,8 @@ fn session_goes_on_from_a_stale_read() {
     assert!(!judged(["b", "a"], [STALE, Level::Linearizable]));
 }
 
-// Goal: a window says what a session's read went back behind.
+// Goal: if a session reads a state that is too old, the window shows the earlier operation that it
+// missed.
 #[test]
 fn window_holds_what_a_session_missed() {
     let Verdict::NotLinearizable { window } = judge(&reads(&[(1, "a")]), Level::Session) else {
@@ -132,8 +137,8 @@ fn window_holds_what_a_session_missed() {
     assert_eq!((window.operations, window.minimal), (vec![2, 3], true));
 }
 
-// Goal: every level accepts all that a stronger one does.
-// Method: small random histories, judged at every level; each level draws a line of its own.
+// Goal: every level accepts all histories that a stronger one accepts.
+// Method: small random histories, checked at every level. Weaker levels accept more of them.
 #[test]
 fn weaker_levels_accept_more() {
     let mut rng = ChaCha8Rng::seed_from_u64(5);

@@ -1,4 +1,4 @@
-//! The replica and what it is not prepared for: hostile commands, long replies, fast clocks.
+//! Tests of replicas with malicious commands, long replies and fast clocks.
 
 use bytes::Bytes;
 use consensus_core::{
@@ -8,11 +8,11 @@ use consensus_core::{
 };
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// Answers with as many bytes as it is asked for.
+/// Replies with as many bytes as requested.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Echo;
 
-/// A length; its decoding panics at zero.
+/// A length. Decoding it panics if it is zero.
 #[derive(Serialize)]
 struct Length(usize);
 
@@ -58,9 +58,9 @@ fn apply(replica: &mut Replica<Echo>, length: usize) -> Reply {
     replica.apply(&decided).expect("a command has a reply")
 }
 
-// Goal: a command whose decoding panics is that command's outcome, and the replica goes on.
+// Goal: if decoding a command panics, that is the outcome of this command. The replica continues.
 #[test]
-fn panic_in_decoding_is_an_outcome() {
+fn panic_in_decoding_is_the_result_of_the_command() {
     let mut replica = Replica::<Echo>::new(GroupId(1));
     assert_eq!(apply(&mut replica, 0), Err(Rejection::Panicked));
     assert_eq!(replica.query(&encoded(0)), Err(Rejection::Panicked));
@@ -68,7 +68,8 @@ fn panic_in_decoding_is_an_outcome() {
     assert_eq!(replica.applied(), Index(2));
 }
 
-// Goal: a reply that no frame holds is refused where it is made, and said to be applied.
+// Goal: a reply that is too long for a frame is refused where it is created. Its command is
+// reported as applied.
 #[test]
 fn long_reply_is_refused() {
     let mut replica = Replica::<Echo>::new(GroupId(1));
@@ -78,9 +79,10 @@ fn long_reply_is_refused() {
     assert!(apply(&mut replica, REPLY_BYTES_MAX - 5).is_ok());
 }
 
-// Goal: a leader takes no later time than its own from another node, and changes nothing else.
+// Goal: if a command from another node has a later time than the leader's clock, the leader
+// replaces it by its own time. It changes nothing else.
 #[test]
-fn fast_clock_is_held_back() {
+fn time_later_than_the_leaders_is_replaced() {
     let noon = WallTime(43_200_000);
     let fast = envelope(WallTime(u64::MAX), encoded(7));
     assert_eq!(Envelope::no_later_than(fast, noon), envelope(noon, encoded(7)));

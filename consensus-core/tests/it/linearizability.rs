@@ -1,4 +1,4 @@
-//! The checker of histories: it finds an order exactly where there is one.
+//! Tests of the linearizability checker: it finds an order exactly if there is one.
 
 use consensus_core::sim::{
     history::{Event, HistoryError, Operation, Recorder},
@@ -37,8 +37,8 @@ fn verdict(events: Vec<(u64, Event<Call, Value>)>) -> Verdict {
     check(&Cell, &history(events), STEPS_MAX)
 }
 
-/// Tells by the definition, trying all orders, whether the operations of a history that do not lie
-/// in `weakened` have an order; those that do may take effect while they run, or never.
+/// Returns whether a history has an order, by trying all orders. Operations in `weakened` may take
+/// effect at any time while they run, or never.
 pub(crate) fn has_order(history: &History, weakened: &[usize]) -> bool {
     fn extend(
         history: &History,
@@ -106,10 +106,10 @@ pub(crate) fn draw(rng: &mut ChaCha8Rng) -> History {
     recorder.finish()
 }
 
-// Goal: the search says what the definition says, and so does the window.
-// Method: thousands of small random histories, judged by trying all orders; both verdicts occur.
-// What is in the window has no order although all else is weakened, and has one if any of it is
-// too.
+// Goal: the checker's verdict and window match the definition.
+// Method: thousands of small random histories, checked by trying all orders. Both verdicts occur.
+// The operations in a window have no order even if all others are weakened. They have one if any of
+// them is weakened, too.
 #[test]
 fn verdict_and_window_are_those_of_the_definition() {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
@@ -141,7 +141,7 @@ fn verdict_and_window_are_those_of_the_definition() {
     assert!(small > 400, "{small} windows are small");
 }
 
-/// Draws a history of few operations on a text or a number that grows, many of them of unknown
+/// Draws a history of few operations on a growing text or number. Many of them have an unknown
 /// outcome.
 fn draw_growing(rng: &mut ChaCha8Rng, calls_max: usize) -> History {
     let mut recorder = Recorder::default();
@@ -177,9 +177,9 @@ fn draw_growing(rng: &mut ChaCha8Rng, calls_max: usize) -> History {
     recorder.finish()
 }
 
-// Goal: what spares the search work changes no verdict: operations that nobody sees, and those of
-// unknown outcome that explain nothing.
-// Method: thousands of small random histories, judged by trying all orders; both verdicts occur.
+// Goal: the shortcuts of the search change no verdict. It skips operations whose effect no read
+// sees, and operations of unknown outcome that explain nothing.
+// Method: thousands of small random histories, checked by trying all orders. Both verdicts occur.
 #[test]
 fn what_nobody_sees_changes_no_verdict() {
     let mut rng = ChaCha8Rng::seed_from_u64(11);
@@ -194,7 +194,8 @@ fn what_nobody_sees_changes_no_verdict() {
     assert!((1_000..11_000).contains(&orderable), "{orderable} of 12,000 have an order");
 }
 
-// Goal: an operation of unknown outcome may take effect much later, or never; a failed one never.
+// Goal: an operation of unknown outcome may take effect much later, or never. A failed operation
+// never takes effect.
 #[test]
 fn unknown_outcome_may_come_late_or_never() {
     let late = |outcome: Event<Call, Value>, read: &str| {
@@ -216,7 +217,7 @@ fn unknown_outcome_may_come_late_or_never() {
     assert!(matches!(late(DONE, "a"), Verdict::NotLinearizable { .. }));
 }
 
-// Goal: a search that takes too long says that it does not know.
+// Goal: if a search takes too long, its verdict is unknown.
 #[test]
 fn exhausted_search_is_unknown() {
     let many = (0..40).map(|process| (process, Event::Invoke(Call::Add(2 << process))));
@@ -224,7 +225,7 @@ fn exhausted_search_is_unknown() {
     assert_eq!(check(&Cell, &history(events), 10_000), Verdict::Unknown);
 }
 
-// Goal: events that are no history are refused.
+// Goal: events that cannot form a history are refused.
 #[test]
 fn impossible_events_are_refused() {
     let mut recorder = Recorder::<Call, Value>::default();

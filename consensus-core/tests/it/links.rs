@@ -1,4 +1,4 @@
-//! The links of a cluster under test: messages wait on them, encoded, until the test moves them.
+//! The links of a cluster under test. Encoded messages wait on them until the test moves them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,7 +16,7 @@ use consensus_core::{
 #[derive(Debug)]
 pub(crate) struct Links<M> {
     messages: BTreeMap<(NodeId, NodeId), VecDeque<Bytes>>,
-    /// Links that lose what is put on them.
+    /// The links that lose new messages.
     cut: BTreeSet<(NodeId, NodeId)>,
     carries: PhantomData<M>,
 }
@@ -28,24 +28,24 @@ impl<M> Default for Links<M> {
 }
 
 impl<M: Encode + Decode + PartialEq + Debug> Links<M> {
-    /// Returns the messages on their way over a link, oldest first.
+    /// Returns the messages in flight on a link, oldest first.
     pub(crate) fn in_flight(&self, from: NodeId, to: NodeId) -> Vec<M> {
         self.messages.get(&(from, to)).into_iter().flatten().map(decoded).collect()
     }
 
-    /// Returns the links that have messages on them, with how many.
+    /// Returns the links that have messages in flight, and how many.
     pub(crate) fn busy(&self) -> Vec<((NodeId, NodeId), usize)> {
         let busy = self.messages.iter().filter(|(_, messages)| !messages.is_empty());
         busy.map(|(link, messages)| (*link, messages.len())).collect()
     }
 
-    /// Takes the message at position `at` off a link.
+    /// Removes the message at position `at` from a link, and returns it.
     pub(crate) fn take(&mut self, from: NodeId, to: NodeId, at: usize) -> M {
         let message = self.messages.get_mut(&(from, to)).and_then(|link| link.remove(at));
         decoded(&message.expect("the test names a message that is in flight"))
     }
 
-    /// Puts a message on a link, behind all others; false if the link loses it.
+    /// Adds a message at the end of a link. Returns false if the link loses it.
     pub(crate) fn put(&mut self, from: NodeId, to: NodeId, message: &M) -> bool {
         if self.cut.contains(&(from, to)) {
             return false;
@@ -58,19 +58,19 @@ impl<M: Encode + Decode + PartialEq + Debug> Links<M> {
         true
     }
 
-    /// Puts a copy of the message at position `at` of a link behind all others.
+    /// Copies the message at position `at` of a link to the end of the link.
     pub(crate) fn duplicate(&mut self, from: NodeId, to: NodeId, at: usize) {
         let link = self.messages.entry((from, to)).or_default();
         let message = link.get(at).expect("the test names a message that is in flight").clone();
         link.push_back(message);
     }
 
-    /// Cuts a link in one direction: what is sent from now on is lost.
+    /// Cuts a link in one direction. New messages on it are lost.
     pub(crate) fn cut(&mut self, from: NodeId, to: NodeId) {
         self.cut.insert((from, to));
     }
 
-    /// Mends all links.
+    /// Repairs all links.
     pub(crate) fn heal(&mut self) {
         self.cut.clear();
     }

@@ -1,4 +1,4 @@
-//! Known bugs, put back one at a time: the tests find each, at the rule that it breaks, and none
+//! Known bugs, put back one at a time. The tests find each bug at the rule that it breaks. No bug
 //! shows in a cluster without faults.
 //!
 //! `cargo test -p consensus-core --features mutants --test it mutants`
@@ -16,9 +16,9 @@ use consensus_core::{
 
 use crate::{bug, multi_paxos, paxos::script::traced as traced_decision, raft::traced};
 
-// Goal: a bug is found by its name, which is its own, and says which rule it breaks.
+// Goal: each bug has its own name, is found by that name, and breaks its own rule.
 #[test]
-fn names_tell_bugs_apart() {
+fn names_and_rules_of_bugs_are_unique() {
     let names: BTreeSet<_> = Bug::all().map(Bug::name).collect();
     assert_eq!(names.len(), Bug::all().count());
     let rules: BTreeSet<_> = Bug::all().map(Bug::rule).collect();
@@ -30,8 +30,8 @@ fn names_tell_bugs_apart() {
     assert_eq!("x".parse::<Bug>(), Err(UnknownBug { name: "x".into() }));
 }
 
-// Goal: each of Raft's rules is pinned by a golden script, which fails without the rule.
-// Method: the script with the bug put back leaves another trace, or an invariant fails.
+// Goal: each of Raft's rules is tested by a golden script, which fails if the rule is broken.
+// Method: with the bug put back, the script leaves another trace, or an invariant fails.
 #[test]
 fn scripts_find_raft_bugs() {
     for mutant in raft::Mutant::ALL {
@@ -39,29 +39,30 @@ fn scripts_find_raft_bugs() {
     }
 }
 
-// Goal: each of Paxos's rules is pinned by a golden script, which fails without the rule.
-// Method: as for Raft's.
+// Goal: each of Paxos's rules is tested by a golden script, which fails if the rule is broken.
+// Method: as for Raft's rules.
 #[test]
 fn scripts_find_paxos_bugs() {
     Bug::of_paxos().for_each(|bug| find(bug, "paxos", traced_decision::<paxos::Role>));
 }
 
-// Goal: each of Fast Paxos's rules is pinned by a golden script, which fails without the rule.
-// Method: as for Raft's.
+// Goal: each of Fast Paxos's rules is tested by a golden script, which fails if the rule is broken.
+// Method: as for Raft's rules.
 #[test]
 fn scripts_find_fast_paxos_bugs() {
     let traced = traced_decision::<fast_paxos::Role>;
     Bug::of_fast_paxos().for_each(|bug| find(bug, "fast_paxos", traced));
 }
 
-// Goal: each of Multi-Paxos's rules is pinned by a golden script, which fails without the rule.
-// Method: as for Raft's.
+// Goal: each of Multi-Paxos's rules is tested by a golden script, which fails if the rule is
+// broken.
+// Method: as for Raft's rules.
 #[test]
 fn scripts_find_multi_paxos_bugs() {
     Bug::of_multi_paxos().for_each(|bug| find(bug, "multi_paxos", multi_paxos::traced));
 }
 
-/// Asserts that its script finds a bug, and passes without it.
+/// Checks that the script of a bug fails with the bug, and passes without it.
 fn find(bug: Bug, protocol: &str, traced: fn(&str) -> io::Result<String>) {
     let (folder, name) = (env!("CARGO_MANIFEST_DIR"), bug.pinned_by());
     let path = PathBuf::from(folder).join("tests/scripts").join(protocol).join(name);
@@ -71,19 +72,19 @@ fn find(bug: Bug, protocol: &str, traced: fn(&str) -> io::Result<String>) {
     assert!(!matches!(leaves(Some(bug)), Ok(true)), "{name} does not find {bug}");
 }
 
-// Goal: each of the replica's, the client's and sagas' rules is pinned by a test, which fails
-// without it.
+// Goal: each rule of replicas, clients, sagas and transactions is tested by a test, which fails if
+// the rule is broken.
 #[test]
 fn tests_find_bugs() {
     let others = Bug::of_raft().filter(|bug| !matches!(bug, Bug::Raft(_)));
-    for other in others.chain(Bug::of_sagas()) {
+    for other in others.chain(Bug::of_sagas()).chain(Bug::of_transactions()) {
         let (name, test) = (other.pinned_by(), test(other));
         assert!(bug::with(None, test).is_ok(), "{name} passes");
         assert!(bug::with(Some(other), test).is_err(), "{name} does not find {other}");
     }
 }
 
-/// Returns the test that pins the rule, by its name.
+/// Returns the test of the rule that a bug breaks.
 fn test(bug: Bug) -> fn() {
     macro_rules! named {
         ($name:expr, $($part:ident { $($test:ident),+ $(,)? }),+) => {
@@ -97,42 +98,73 @@ fn test(bug: Bug) -> fn() {
         Bug::Raft(_) | Bug::Paxos(_) | Bug::MultiPaxos(_) | Bug::FastPaxos(_) => {
             panic!("scripts pin the rules of protocols")
         }
+        Bug::Pbft(_) => panic!("`tests/pbft` finds the bugs of PBFT"),
+        Bug::PaxosCommit(_) | Bug::ThreePhaseCommit(_) => {
+            panic!("`tests/atomic_commit` finds the bugs of atomic commit")
+        }
         Bug::Saga(mutant) => named!(
             mutant.test(),
             saga {
                 s06_intent_before_call,
-                s15_what_goes_on_is_not_forgotten,
-                s34_old_executor_cannot_append,
+                s15_steps_of_running_sagas_are_remembered,
+                s34_replaced_executor_cannot_append,
                 s08_gap_is_refused,
                 s19_unknown_is_resolved_first,
                 s19_lost_step_is_undone,
                 s02_undo_runs_backwards,
                 s25_cancel_before_pivot_only,
-                s25_cancelled_saga_asks_for_nothing_new,
+                s25_cancelled_saga_requests_no_more_steps,
                 s24_pivot_waits_for_all,
                 s15_retry_has_the_same_key,
                 s20_unknown_is_not_rejected,
                 s15_reply_lost_effect_once,
-                s34_old_executor_cannot_command,
+                s34_replaced_executor_is_refused_by_participants,
                 s16_action_after_undo_is_refused,
                 s17_undo_before_action_undoes_nothing,
-                s29_circle_is_refused,
-                s29_keys_are_held_on_the_way_back,
-                s29_keys_of_a_step_are_held_for_its_saga,
-                s29_keys_outlive_a_saga_given_up,
-                s29_nobody_overtakes,
-                s29_what_is_cancelled_does_not_begin,
-                s31_ended_step_is_kept_for_its_saga,
-                s31_late_request_begins_nothing,
-                s31_step_asked_for_again_begins_nothing,
-                s31_what_is_refused_stays_so,
+                s29_deadlock_is_refused,
+                s29_keys_are_held_during_undo,
+                s29_keys_of_a_nested_saga_are_held_for_its_parent,
+                s29_keys_stay_locked_after_the_parent_is_abandoned,
+                s29_keys_are_granted_in_order,
+                s29_cancelled_saga_does_not_begin,
+                s31_ended_nested_saga_is_kept_for_its_parent,
+                s31_late_request_starts_no_saga,
+                s31_repeated_request_starts_no_second_saga,
+                s31_refused_step_stays_refused,
+            }
+        ),
+        Bug::Transaction(mutant) => named!(
+            mutant.test(),
+            transactions {
+                locked_part_is_refused_or_waited_for,
+                command_waits_for_the_decision,
+                query_waits_for_the_decision,
+                prepared_branch_has_no_effect,
+                prepared_branch_never_decides_alone,
+                snapshot_contains_prepared_branches,
+                refused_call_changes_nothing,
+                read_before_a_restore_counts_as_changed,
+                s46_operators_decision_is_kept_until_it_is_forgotten,
+                expired_transaction_never_commits,
+                abort_is_presumed_after_expiry_only,
+                snapshot_contains_decisions,
+                later_attempt_supersedes_earlier_ones,
+                participants_commit_after_the_decision_is_stored,
+                each_participant_votes_once,
+                decision_is_forgotten_after_all_answers,
+                locks_are_taken_in_order_after_a_conflict,
+                late_vote_changes_nothing,
+                transaction_without_a_record_may_be_committed,
+                home_is_locked_before_reads_are_checked,
+                reads_are_checked_before_the_decision,
+                locked_read_counts_as_changed,
             }
         ),
         Bug::Replica(
             mutant @ (replica::Mutant::OwnClockStamped | replica::Mutant::AdvanceAgesKeys),
         ) => named!(
             mutant.test(),
-            clocks { no_majority_of_clocks_is_overtaken, clocks_set_right_let_nothing_expire }
+            clocks { time_never_passes_a_majority_of_clocks, corrected_clocks_let_nothing_expire }
         ),
         Bug::Replica(mutant @ replica::Mutant::KeyGoesWithReply) => {
             named!(mutant.test(), keys { key_outlives_its_reply })
@@ -141,22 +173,22 @@ fn test(bug: Bug) -> fn() {
             mutant.test(),
             replica {
                 time_never_goes_back,
-                replicas_agree_whoever_took_a_request,
+                sessions_do_not_depend_on_the_receiving_replica,
                 request_of_a_session_applies_once,
                 refused_requests_change_nothing,
                 reply_is_kept_until_it_is_acknowledged,
                 session_expires_by_the_time_in_the_log,
-                panic_is_an_outcome_like_any_other,
-                key_stands_for_one_body,
-                snapshot_remembers_what_was_executed,
-                snapshot_remembers_the_keys,
+                panic_is_the_result_of_the_command,
+                key_is_valid_for_one_command,
+                snapshot_contains_the_sessions,
+                snapshot_contains_the_keys,
             },
             releases {
                 unreadable_command_stops_the_replica,
                 older_program_stops_where_the_group_is_raised,
                 behaviour_changes_at_one_entry,
                 group_is_raised_when_all_members_know_the_version,
-                command_is_refused_that_a_member_does_not_know,
+                command_unknown_to_a_member_is_refused,
                 snapshot_is_taken_when_all_members_can_read_it,
             }
         ),
@@ -164,7 +196,7 @@ fn test(bug: Bug) -> fn() {
             mutant.test(),
             snapshot {
                 part_of_another_snapshot_is_refused,
-                state_that_reads_back_as_another_is_not_saved,
+                state_that_reads_back_differently_is_not_saved,
                 whole_snapshot_survives_a_crash,
             }
         ),
@@ -179,21 +211,22 @@ fn test(bug: Bug) -> fn() {
         Bug::Client(mutant) => named!(
             mutant.test(),
             client {
-                answer_to_another_life_is_nobodys,
-                deadline_tells_the_truth,
+                answer_to_previous_run_is_ignored,
+                deadline_error_has_the_right_outcome,
                 busy_is_reported_unless_an_attempt_is_open,
                 refusal_by_the_window_is_retried,
-                expired_session_leaves_doubt_where_an_attempt_is_open,
+                command_of_expired_session_with_open_attempt_is_unknown,
                 new_leader_gets_the_same_request,
             }
         ),
     }
 }
 
-// Goal: no bug shows while nothing goes wrong, so that only faults, and what judges them, find it.
-// Method: simulated runs without faults, by all that a caller can tell; invariants are not judged.
+// Goal: no bug shows in a run without faults, so only faults and the checks can find it.
+// Method: simulated runs without faults, checked by the results that callers get. Invariants are
+// not checked.
 #[test]
-fn bugs_do_not_show_in_a_calm_cluster() {
+fn bugs_do_not_show_without_faults() {
     assert!(raft::Mutant::ALL.len() >= 25);
     for bug in Bug::of_raft() {
         for seed in 0..4 {

@@ -13,14 +13,14 @@ use crate::{
     bug,
     disk::{Disk, View},
     kv::Kv,
-    shelf::Shelf,
+    snapshot_host::SnapshotHost,
 };
 
-/// What a cluster is made of.
+/// The options of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) nodes: u64,
-    /// Nodes that are no members.
+    /// The number of nodes that are not members.
     pub(crate) spares: u64,
     /// A member that stores no commands.
     pub(crate) witness: Option<NodeId>,
@@ -28,21 +28,22 @@ pub(crate) struct Options {
     pub(crate) seed: u64,
     pub(crate) election_timeout: Duration,
     pub(crate) heartbeat: Duration,
-    /// Off where a script is about something else: its trace is shorter.
+    /// Off by default, since traces are shorter without it.
     pub(crate) pre_vote: bool,
     pub(crate) check_quorum: bool,
     pub(crate) lease: bool,
-    /// A member without leases that checks no quorum.
-    pub(crate) disloyal: Option<NodeId>,
+    /// A member without leases and check-quorum.
+    pub(crate) without_check_quorum: Option<NodeId>,
     pub(crate) rests: bool,
     pub(crate) append_bytes_max: usize,
     pub(crate) append_window: usize,
     pub(crate) append_window_bytes: usize,
     pub(crate) proposals_max: usize,
     pub(crate) proposals_bytes_max: usize,
-    /// How much the nodes are preferred as leaders, in order; of those that are missing, all alike.
+    /// The priorities of the nodes as leaders, in order. Missing ones have the default priority.
     pub(crate) priorities: Vec<u8>,
-    /// After how many entries a snapshot is taken, and how many behind it stay.
+    /// After how many entries a snapshot is taken, and how many of the entries that it covers are
+    /// kept.
     pub(crate) snapshot_entries: u64,
     pub(crate) tail_entries: u64,
     /// The length of a snapshot's chunks.
@@ -64,7 +65,7 @@ impl Default for Options {
             pre_vote: false,
             check_quorum: false,
             lease: false,
-            disloyal: None,
+            without_check_quorum: None,
             rests: false,
             append_bytes_max: 1 << 20,
             append_window: 64,
@@ -104,24 +105,25 @@ impl Options {
 /// A replica and its host.
 #[derive(Debug)]
 pub(crate) struct Node {
-    /// What the configuration of each life is made of.
+    /// The configuration for each start, without the offset of request numbers.
     builder: raft::Builder,
     pub(crate) config: Config,
-    lives: u64,
-    /// What runs, or what the disk would bring back while the node is down.
+    starts: u64,
+    /// The running replica. While the node is down, the one that its disk would restore.
     pub(crate) raft: Raft,
     pub(crate) up: bool,
-    /// Time since the host started; hosts' clocks differ.
+    /// The time since the host started. It differs between hosts.
     pub(crate) clock: Duration,
     pub(crate) disk: Disk<View>,
     /// Messages that wait for a record to be durable.
     pub(crate) held: Vec<(Token, NodeId, Message)>,
     pub(crate) replica: Replica<Kv>,
-    /// Snapshots that are whole, and those that are to be written.
-    pub(crate) shelf: Shelf,
-    /// Commands and reads that were taken, a read with what it must see and its query.
+    /// The complete snapshots, and those that are still to be written.
+    pub(crate) snapshots: SnapshotHost,
+    /// The accepted commands and reads without an answer. A read has the index that it must see,
+    /// and its query.
     pub(crate) open: BTreeMap<Ticket, Option<(Index, Bytes)>>,
-    /// Reads that wait until the replica has applied this much.
+    /// Reads that wait until the replica has applied the index.
     pub(crate) ready: Vec<(Index, Ticket, Bytes)>,
 }
 
@@ -133,8 +135,8 @@ impl Node {
             .election_timeout(options.election_timeout)
             .heartbeat(options.heartbeat)
             .pre_vote(options.pre_vote)
-            .check_quorum(options.check_quorum && options.disloyal != Some(id))
-            .lease(options.lease && options.disloyal != Some(id))
+            .check_quorum(options.check_quorum && options.without_check_quorum != Some(id))
+            .lease(options.lease && options.without_check_quorum != Some(id))
             .rests(options.rests)
             .seed(options.seed << 8 | id.number())
             .append_bytes_max(options.append_bytes_max)
@@ -152,14 +154,14 @@ impl Node {
         Self {
             builder,
             config,
-            lives: 1,
+            starts: 1,
             raft,
             up: true,
             clock: Duration::ZERO,
             disk: Disk::default(),
             held: Vec::new(),
             replica: bug::replica(Replica::new(group)),
-            shelf: Shelf::new(group, options.chunk_bytes, options.keep),
+            snapshots: SnapshotHost::new(group, options.chunk_bytes, options.keep),
             open: BTreeMap::new(),
             ready: Vec::new(),
         }
@@ -173,7 +175,7 @@ impl Node {
         Time::after_start(self.clock)
     }
 
-    /// What the replica takes for durable is on the disk.
+    /// Checks that the entries which the replica considers durable are on the disk.
     pub(crate) fn check_durable(&self) {
         let (state, view) = (self.raft.state(), self.disk.view());
         let (base, stable) = (state.log().base(), state.stable().0 as usize);
@@ -186,11 +188,11 @@ impl Node {
         );
     }
 
-    /// Begins another life, which numbers its requests where none was before.
-    pub(crate) fn begin_life(&mut self) {
-        let config = self.builder.clone().reads_from(self.lives * 100).build();
+    /// Prepares another start of the node. Each start numbers its requests from another offset.
+    pub(crate) fn prepare_start(&mut self) {
+        let config = self.builder.clone().reads_from(self.starts * 100).build();
         self.config = config.expect("test configurations are valid");
-        self.lives += 1;
+        self.starts += 1;
     }
 
     /// Rebuilds the replica from its disk, as a restart would.

@@ -1,4 +1,4 @@
-//! Histories that are checked key by key, and those of a user's state machine.
+//! Tests of histories that are checked key by key, and of histories of a user's state machine.
 
 use consensus_core::sim::{
     history::{Event, Operation, Recorder},
@@ -22,7 +22,8 @@ fn get(key: &str) -> MachineCall {
     MachineCall::Query(kv::encode(&Query::Get { key: key.into() }))
 }
 
-/// A put by each of many processes, all at once, under a key each; then a read of each key.
+/// Returns a history in which each process puts a value under its own key, all at once. Then each
+/// key is read.
 fn history(keys: u64, read: impl Fn(u64) -> Option<u64>) -> History {
     let mut recorder = Recorder::default();
     let mut record = |process, event| recorder.record(process, event).expect("a history");
@@ -39,7 +40,7 @@ fn history(keys: u64, read: impl Fn(u64) -> Option<u64>) -> History {
     recorder.finish()
 }
 
-// Goal: a user's struct is the specification of its own histories.
+// Goal: a user's state machine is the specification for its own histories.
 #[test]
 fn state_machine_is_its_own_specification() {
     let judged = |read: Option<u64>| check(&Machine::<Kv>::new(), &history(1, |_| read), STEPS_MAX);
@@ -47,9 +48,10 @@ fn state_machine_is_its_own_specification() {
     assert!(matches!(judged(None), Verdict::NotLinearizable { .. }));
 }
 
-// Goal: a machine that names its keys has long histories checked key by key, and a window names
-// places in the whole history.
-// Method: forty puts at once, of which one is lost: whole, all their orders would be tried.
+// Goal: if a state machine names the keys of its calls, a long history is checked key by key. The
+// window contains positions in the whole history.
+// Method: forty puts at once, one of which is lost. A check of the whole history would try all
+// their orders.
 #[test]
 fn machine_with_keys_is_checked_key_by_key() {
     assert_eq!(check_machine::<Kv>(&history(40, Some), 1_000), Verdict::Linearizable);
@@ -61,7 +63,8 @@ fn machine_with_keys_is_checked_key_by_key() {
     assert_eq!(check(&Machine::<Kv>::new(), &lost, 100_000), Verdict::Unknown);
 }
 
-// Goal: one call without a key, and the history is one part: the call may depend on all.
+// Goal: a call without a key may depend on all keys, so a history with such a call is checked as a
+// whole.
 #[test]
 fn call_without_a_key_joins_all() {
     let mut history = history(2, Some);
@@ -75,7 +78,7 @@ fn call_without_a_key_joins_all() {
     assert_eq!(by_key(&history, key).into_keys().collect::<Vec<_>>(), [Some(0), Some(1)]);
     history[3].call = MachineCall::Query(kv::encode(&Query::History));
     assert_eq!(by_key(&history, key).into_iter().collect::<Vec<_>>(), [(None, vec![0, 1, 2, 3])]);
-    // No key was added to, so the list is empty.
+    // There was no addition, so the list is empty.
     let (ended, _) = history[3].returned.clone().expect("it returned");
     history[3].returned = Some((ended, kv::encode(&Answer::History(Vec::new()))));
     assert_eq!(check_machine::<Kv>(&history, STEPS_MAX), Verdict::Linearizable);

@@ -1,16 +1,17 @@
-//! Each published bug of the protocols' implementations has a test that says so.
+//! Checks that each published bug of the protocols' implementations has a test that names it.
 //!
-//! A golden script names them in its first comment, a test in the comment that states its goal.
+//! A golden script names its bugs in its first comment. A test names them in the comment that
+//! states its goal.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-/// What they are called, and how many there are of a kind: mistakes that implementations of Raft's
-/// paper made, of Paxos's and of Multi-Paxos's; bugs of elections and logs, of reads, of storage
-/// and snapshots, and of failing disks.
+/// The prefixes of the bugs' names, and how many bugs each one has: errors in implementations of
+/// Raft, Paxos and Multi-Paxos from their papers, then bugs in elections and logs, in reads, in
+/// storage and snapshots, and with failing disks.
 const KINDS: [(&str, u32); 7] =
     [("RAFT-P", 34), ("PAX-P", 10), ("MPX-P", 9), ("R", 19), ("L", 5), ("S", 14), ("F", 4)];
 
-/// Collects the names that stand in what tests say of themselves, in `folder` and below.
+/// Collects the names of bugs in the comments of the tests in `folder` and its subfolders.
 fn collect(folder: &Path, names: &mut BTreeSet<String>) {
     for entry in fs::read_dir(folder).expect("the folder is there").flatten() {
         let path = entry.path();
@@ -30,7 +31,7 @@ fn collect(folder: &Path, names: &mut BTreeSet<String>) {
     }
 }
 
-/// Returns the comment that a script begins with.
+/// Returns the first comment of a script.
 fn said_by_script(text: &str) -> String {
     text.lines().take_while(|line| line.starts_with('#')).collect::<Vec<_>>().join(" ")
 }
@@ -47,8 +48,7 @@ fn said_by_goals(text: &str) -> String {
     said.join(" ")
 }
 
-// Goal: no published bug is forgotten: each is the subject of a test, here or where processes and
-// files are tested.
+// Goal: each published bug has a test, either here or where processes and files are tested.
 #[test]
 fn every_published_bug_has_its_test() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");

@@ -1,4 +1,4 @@
-//! What a message promises must survive a crash of its sender.
+//! Checks that the promises in a message survive a crash of its sender.
 
 use std::collections::BTreeMap;
 
@@ -9,27 +9,27 @@ use consensus_core::{
 
 use crate::disk::View;
 
-/// Who got whose vote, as peers were told.
+/// The votes that nodes have reported to their peers.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
     votes: BTreeMap<(NodeId, Term), NodeId>,
 }
 
 impl Promises {
-    /// Judges a message at the moment it leaves, by what the sender's disk holds then.
+    /// Checks a message when it is sent, against the contents of the sender's disk at that moment.
     pub(crate) fn check(&mut self, from: NodeId, to: NodeId, message: &Message, view: &View) {
         let term = message.term();
         if matches!(message, Message::PreVote { .. } | Message::PreVoteReply { .. }) {
-            // They promise nothing.
+            // Pre-votes promise nothing.
             return;
         }
-        assert!(view.term >= term, "{from} speaks in a term that is not durable");
+        assert!(view.term >= term, "{from} sends a message of a term that is not durable");
         let vote = match message {
             Message::Vote { last_index, last_term, .. } => {
                 let last = view.log.get((last_index.0 as usize).wrapping_sub(1));
                 assert!(
                     *last_index == Index::ZERO || last == Some(last_term),
-                    "{from} boasts of entries that are not durable"
+                    "{from} requests votes for entries that are not durable"
                 );
                 Some(from)
             }
@@ -59,7 +59,7 @@ impl Promises {
         let Some(candidate) = vote else { return };
         assert!(
             view.term > term || view.voted_for == Some(candidate),
-            "{from} votes for {candidate} and its disk does not know"
+            "{from} votes for {candidate}, but the vote is not durable"
         );
         let first = *self.votes.entry((from, term)).or_insert(candidate);
         assert_eq!(first, candidate, "{from} votes once in term {}", term.0);

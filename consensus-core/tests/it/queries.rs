@@ -1,4 +1,4 @@
-//! What a client makes of queries, and of the index that a reply comes with.
+//! Tests of how a client handles queries, and the index that comes with a reply.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::{
     node::id,
 };
 
-// Goal: with a replica beside it, a client asks that for every query, whichever leads; it repeats
-// one only when it was refused, for what is asked beside it cannot be lost.
+// Goal: a client with a local replica sends every query to it, whichever node leads. It repeats a
+// query only after a refusal, since requests to the local replica cannot be lost.
 #[test]
-fn queries_are_asked_at_home() {
-    let mut driver = Driver::at_home(3);
+fn queries_go_to_the_local_replica() {
+    let mut driver = Driver::with_local_replica(3);
     driver.call(query());
     let (to, first, _) = driver.one_sent();
     assert_eq!(to, id(3), "there need be no leader");
@@ -32,7 +32,7 @@ fn queries_are_asked_at_home() {
     driver.pass(PAUSE);
     let (to, second, _) = driver.one_sent();
     assert_eq!(to, id(3));
-    // A call that waits for its pause goes at once when there is a leader.
+    // A call that pauses after a refusal is sent at once when a leader is known.
     driver.refuse(second, NOT_LEADER);
     driver.client.route(Some(id(2)));
     driver.flush();
@@ -41,11 +41,11 @@ fn queries_are_asked_at_home() {
     assert_eq!(driver.one_sent().0, id(2), "the log is the leader's");
 }
 
-// Goal: where the replica beside a client has no state, its queries go to the leader, and are sent
-// again there as any call is; and nobody else is asked.
+// Goal: if the local replica has no state, the client sends its queries to the leader, and to no
+// other node. There it repeats them like any other call.
 #[test]
 fn queries_of_a_witness_go_to_the_leader() {
-    let mut driver = Driver::at_home(3);
+    let mut driver = Driver::with_local_replica(3);
     let call = driver.call(query());
     let (_, first, request) = driver.one_sent();
     driver.refuse(first, SubmitError::NoState { leader: None });
@@ -66,10 +66,11 @@ fn queries_of_a_witness_go_to_the_leader() {
     assert_eq!(driver.finished.remove(&call), Some(Ok(Bytes::from_static(b"7").into())));
 }
 
-// Goal: while no leader is reached, a client without a replica beside it asks the one that is: for
-// queries only, at their level, and again when it reaches another. The leader goes before it.
+// Goal: while no leader is reachable, a client without a local replica sends its queries to the
+// member that it can reach. It sends only queries, at their level, and sends them again if it
+// reaches another member. A known leader is preferred.
 #[test]
-fn queries_go_to_whoever_is_reached() {
+fn queries_go_to_a_reachable_replica_without_a_leader() {
     let mut driver = Driver::new();
     let stale = asked(ReadLevel::Stale { max_lag: PAUSE });
     driver.call(command());
@@ -95,11 +96,11 @@ fn queries_go_to_whoever_is_reached() {
     assert_eq!(told, [id(1), id(1)], "the query, and a session for the command");
 }
 
-// Goal: at its deadline a query is told what its level lacked: how old the state may be by then, or
-// what the replica has not applied.
+// Goal: the error at a query's deadline says what its level lacked: how old the state may be by
+// then, or which index the replica has not applied.
 #[test]
-fn deadline_tells_what_a_level_lacked() {
-    let mut driver = Driver::at_home(3);
+fn deadline_error_names_the_missing_guarantee() {
+    let mut driver = Driver::with_local_replica(3);
     driver.pass(PAUSE);
     let max_lag = Duration::from_millis(10);
     let stale = driver.call(asked(ReadLevel::Stale { max_lag }));
@@ -116,7 +117,8 @@ fn deadline_tells_what_a_level_lacked() {
     assert_eq!(told(after), Some(Err(CallError::Behind { index })));
 }
 
-// Goal: a caller learns the index that its token names, whatever attempt it was that was answered.
+// Goal: a caller gets the index of its command with the reply, for use as a token, whichever
+// attempt was answered.
 #[test]
 fn reply_comes_with_its_index() {
     let mut driver = Driver::in_session();

@@ -1,12 +1,13 @@
-//! Golden scripts for Raft: each file in `tests/scripts/raft` shows one property.
+//! Golden scripts for Raft. Each file in `tests/scripts/raft` shows one property.
 //!
-//! A script gives commands above `---` and the trace that they must leave below.
-//! `UPDATE_GOLDENFILES=1 cargo test` writes the traces anew; the difference is to be read before it
-//! is kept. A command in parentheses is silent. A new file is seen when this one is compiled anew.
+//! A script has commands above `---`, and below it the trace that they must leave.
+//! `UPDATE_GOLDENFILES=1 cargo test` writes new traces. Read the difference before you keep them. A
+//! command in parentheses writes no trace. A new script is found only after this file is compiled
+//! again.
 //!
-//! In traces `3@2` is the entry at index 3 of term 2, `Vote@2` a message of term 2, `#4` a record,
-//! `t1` a ticket; `->` goes onto a link, `-x` is lost, `..` waits for a record to be durable, `<-`
-//! arrives.
+//! In traces `3@2` is the entry at index 3 of term 2, `Vote@2` is a message of term 2, `#4` is a
+//! record, and `t1` is a ticket. `->` marks a message that is put on a link, `-x` one that is lost,
+//! `..` one that waits for a record to be durable, and `<-` one that arrives.
 
 use std::{error::Error, fmt::Write, path::Path, time::Duration};
 
@@ -32,7 +33,7 @@ fn run(path: &Path) {
     goldenscript::run(&mut runner, path).unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Runs a script and returns it with the trace that it left.
+/// Runs a script, and returns it with its trace.
 #[cfg(feature = "mutants")]
 pub(crate) fn traced(script: &str) -> std::io::Result<String> {
     let mut runner = Runner { cluster: Cluster::new(&Options::default()) };
@@ -59,13 +60,13 @@ impl goldenscript::Runner for Runner {
                 self.cluster.install(*node, &records);
                 self.cluster.restart(*node);
             }
-            Verb::Timeout(nodes) => self.pass(nodes, ELECTION_TIMEOUT_MAX),
+            Verb::Timeout(nodes) => self.advance(nodes, ELECTION_TIMEOUT_MAX),
             Verb::Heartbeat(node) => self.cluster.tick(*node, Options::default().heartbeat),
             Verb::Pause { node, passed } => self.cluster.pause(*node, passed.0),
-            Verb::Advance(passed) => self.pass(&self.all(), passed.0),
+            Verb::Advance(passed) => self.advance(&self.all(), passed.0),
             Verb::Submit { node, command, key } => {
                 let key = key.clone().unwrap_or_else(|| self.cluster.next_ticket().to_string());
-                self.cluster.submit(*node, kv::keyed(&key, WallTime(0), &parse(command)?));
+                self.cluster.submit(*node, kv::keyed(&key, WallTime(0), &parse_command(command)?));
             }
             Verb::Read { node, key, stale, after, lease } => {
                 let level = match (stale, after) {
@@ -76,7 +77,7 @@ impl goldenscript::Runner for Runner {
                 };
                 self.cluster.read(*node, kv::encode(&Query::Get { key: key.clone() }), level);
             }
-            Verb::Run { passed, stalled } => self.live(passed.0, *stalled)?,
+            Verb::Run { passed, stalled } => self.run_for(passed.0, *stalled)?,
             Verb::Resign(node) => {
                 self.cluster.resign(*node);
             }
@@ -84,7 +85,8 @@ impl goldenscript::Runner for Runner {
                 self.cluster.transfer(*node, *to);
             }
             Verb::Change { node, steps } => {
-                let steps = steps.iter().map(|step| changed(step)).collect::<Result<_, _>>()?;
+                let steps =
+                    steps.iter().map(|step| parse_change(step)).collect::<Result<_, _>>()?;
                 self.cluster.change(*node, steps);
             }
             Verb::Persist { node, count } => {
@@ -92,13 +94,13 @@ impl goldenscript::Runner for Runner {
             }
             Verb::Late { node, upto } => self.cluster.complete(*node, Token(*upto)),
             Verb::Deliver { from, to, at, count } => {
-                for _ in 0..self.chosen(*from, *to, *at, *count)? {
+                for _ in 0..self.count_selected(*from, *to, *at, *count)? {
                     self.cluster.deliver(*from, *to, at.unwrap_or(0));
                 }
             }
             Verb::Drop { from, to, at, count } => {
-                let count = self.chosen(*from, *to, *at, *count)?;
-                shown = self.lose(*from, *to, at.unwrap_or(0), count);
+                let count = self.count_selected(*from, *to, *at, *count)?;
+                shown = self.drop_messages(*from, *to, at.unwrap_or(0), count);
             }
             Verb::Duplicate { from, to, at } => {
                 self.cluster.links_mut().duplicate(*from, *to, at.unwrap_or(0));
@@ -141,13 +143,14 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-/// Returns what a new cluster is made of.
+/// Returns the options of a `cluster` command.
 fn options(verb: &Verb) -> Options {
     let plain = Options::default();
     #[rustfmt::skip]
     let Verb::Cluster {
         nodes, bytes, window, window_bytes, proposals, proposals_bytes, prevote, checkquorum,
-        lease, disloyal, rests, priorities, spares, witness, slack, snapshots, tail, chunk, keep, ..
+        lease, without_check_quorum, rests, priorities, spares, witness, slack, snapshots, tail,
+        chunk, keep, ..
     } = verb else { return plain };
     Options {
         nodes: nodes.unwrap_or(plain.nodes),
@@ -162,7 +165,7 @@ fn options(verb: &Verb) -> Options {
         catch_up_slack: slack.unwrap_or(plain.catch_up_slack),
         check_quorum: checkquorum.or(*lease).unwrap_or(plain.check_quorum),
         lease: lease.unwrap_or(plain.lease),
-        disloyal: *disloyal,
+        without_check_quorum: *without_check_quorum,
         rests: rests.unwrap_or(plain.rests),
         priorities: priorities.iter().flat_map(|list| list.split(' ')).map(priority).collect(),
         snapshot_entries: snapshots.unwrap_or(plain.snapshot_entries),
@@ -177,7 +180,7 @@ fn priority(text: &str) -> u8 {
     text.parse().expect("priorities are written 100 100 200")
 }
 
-/// Beyond it every election timer has run out: timeouts are drawn from T to 2T.
+/// The time after which every election timer has run out. Timeouts are drawn from T to 2T.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
 impl Runner {
@@ -185,7 +188,7 @@ impl Runner {
         self.cluster.nodes().map(|(id, _)| id).collect()
     }
 
-    fn pass(&mut self, nodes: &[NodeId], passed: Duration) {
+    fn advance(&mut self, nodes: &[NodeId], passed: Duration) {
         nodes.iter().for_each(|node| self.cluster.tick(*node, passed));
     }
 
@@ -198,8 +201,8 @@ impl Runner {
         self.cluster.take_trace();
     }
 
-    /// Returns how many messages of a link a verb is about.
-    fn chosen(
+    /// Returns how many messages of a link a command selects.
+    fn count_selected(
         &self,
         from: NodeId,
         to: NodeId,
@@ -212,7 +215,7 @@ impl Runner {
         there.then_some(count).ok_or_else(|| format!("{behind} messages are there").into())
     }
 
-    fn lose(&mut self, from: NodeId, to: NodeId, at: usize, count: usize) -> String {
+    fn drop_messages(&mut self, from: NodeId, to: NodeId, at: usize, count: usize) -> String {
         let lost = (0..count).map(|_| {
             let message = self.cluster.links_mut().take(from, to, at);
             format!("{from} -x {to} {}\n", trace::message(&message))
@@ -229,11 +232,11 @@ impl Runner {
         }
     }
 
-    fn live(&mut self, passed: Duration, stalled: Option<NodeId>) -> Result<(), Box<dyn Error>> {
+    fn run_for(&mut self, passed: Duration, stalled: Option<NodeId>) -> Result<(), Box<dyn Error>> {
         let (all, step) = (self.all(), Options::default().heartbeat);
         let mut left = passed;
         while !left.is_zero() {
-            self.pass(&all, step);
+            self.advance(&all, step);
             left = left.saturating_sub(step);
             self.settle(&all, stalled)?;
         }
@@ -340,7 +343,7 @@ impl Runner {
     }
 }
 
-pub(crate) fn changed(step: &str) -> Result<Change, Box<dyn Error>> {
+pub(crate) fn parse_change(step: &str) -> Result<Change, Box<dyn Error>> {
     let words: Vec<&str> = step.split(' ').collect();
     let contact = String::new();
     Ok(match words[..] {
@@ -358,7 +361,7 @@ pub(crate) fn changed(step: &str) -> Result<Change, Box<dyn Error>> {
     })
 }
 
-pub(crate) fn parse(words: &[String]) -> Result<Command, Box<dyn Error>> {
+pub(crate) fn parse_command(words: &[String]) -> Result<Command, Box<dyn Error>> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     Ok(match words[..] {
         ["put", key, value] => Command::Put { key: key.into(), value: value.parse()? },
@@ -368,7 +371,7 @@ pub(crate) fn parse(words: &[String]) -> Result<Command, Box<dyn Error>> {
     })
 }
 
-/// Makes the records of a disk.
+/// Makes the records of a disk with this term, vote and log.
 fn records(
     term: Term,
     voted_for: Option<NodeId>,
@@ -382,8 +385,7 @@ fn records(
     Ok(records)
 }
 
-/// Makes entries of these terms. Those of the same index and term are the same wherever they are
-/// made.
+/// Makes entries of these terms. Entries with the same index and term are always equal.
 fn entries(after: Index, terms: Option<&str>) -> Result<Vec<Entry>, Box<dyn Error>> {
     let terms = terms.into_iter().flat_map(|terms| terms.split(' '));
     let mut entries = Vec::new();

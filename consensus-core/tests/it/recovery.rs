@@ -1,4 +1,4 @@
-//! What a replica makes of the records that its journal gives back.
+//! Tests of how a replica recovers from the records that its journal returns.
 
 use bytes::Bytes;
 use consensus_core::{
@@ -32,22 +32,23 @@ fn vote(term: u64) -> Record {
     Record::Vote { term: Term(term), voted_for: None }
 }
 
-// Goal: entries that were all replaced are given up by the segment of the journal: what is left of
-// one comes back, without the entries that it followed, and must not keep the replica from
+// Goal: the journal deletes replaced entries in whole segments. So after a restart it may return
+// some replaced entries without the entries before them. This must not keep the replica from
 // starting. The simulator found it: five nodes, 60 s, 2,000 operations, seed 425.
 #[test]
-fn rest_of_what_was_given_up_is_skipped() {
+fn leftover_replaced_entries_are_skipped() {
     let records = vec![append(67, 3, 2), append(69, 3, 1), vote(11), append(0, 11, 4)];
     let raft = recovered(records, 71).expect("the log is whole from its first entry on");
     assert_eq!(raft.state().log().last_index(), Index(4));
     assert_eq!(raft.state().term(), Term(11));
 }
 
-// Goal: the same, where what replaced the entries follows a snapshot.
-// Method: the entries from 56 on come back; those from 53 on, which they followed, were replaced.
-// The simulator found it: three nodes, 20 s, 400 operations, seed 6550.
+// Goal: the same, if the entries that replaced them follow a snapshot.
+// Method: the journal returns the entries from 56 on, but not 53 to 55, which came before them.
+// Later entries replaced all of them from 53 on. The simulator found it: three nodes, 20 s, 400
+// operations, seed 6550.
 #[test]
-fn what_follows_a_snapshot_replaces_what_was_given_up() {
+fn entries_after_a_snapshot_replace_leftover_ones() {
     let records = vec![append(55, 9, 12), vote(9), covers(52, 9), vote(10), append(52, 10, 2)];
     let raft = recovered(records, 50).expect("the log is whole behind the snapshot");
     assert_eq!(raft.state().log().last_index(), Index(54));
@@ -55,9 +56,9 @@ fn what_follows_a_snapshot_replaces_what_was_given_up() {
     assert_eq!(raft.state().log().term_at(Index(52)), TermAt::Known(Term(9)));
 }
 
-// Goal: entries that follow nothing, and that nothing replaces, are no log.
+// Goal: a log is refused if entries before others are missing and no later entries replace them.
 #[test]
-fn log_without_its_beginning_is_refused() {
+fn log_with_a_gap_is_refused() {
     let reason = "entries follow a gap in the log";
     let refused = |records, token| {
         let error = recovered(records, 71).expect_err("a part is missing");

@@ -1,17 +1,18 @@
-//! What the first release writes to the wire and to disks: this build writes and reads the same.
+//! Tests that this build writes and reads the same bytes as the first release, on the wire and on
+//! disks.
 //!
-//! `tests/released/encodings.txt` was written by that release and is never written anew. A form
-//! that is added here later is only read by builds that know it, and has no line there.
+//! That release wrote `tests/released/encodings.txt`. The file must never be written again. An
+//! encoding that is added later is only read by builds that know it, and has no line there.
 
 use std::{collections::BTreeMap, fmt::Debug, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Change, GroupId, Index, Members, Membership, NodeId, ReadLevel, Seat, SubmitError, Token,
+    Change, GroupId, Index, Members, Membership, NodeId, ReadLevel, RoleId, SubmitError, Token,
     TransferError, WallTime,
-    client::{Admin, Answered, Attempt, Attempted, Failure, Request, Response, Whereabouts},
+    client::{Admin, Answered, Attempt, Attempted, ClusterInfo, Failure, Request, Response},
     codec::{Decode, Encode},
-    ensemble::{Addressed, Entry as Record},
+    colocated_roles::{Addressed, Entry as Record},
     journal::{Config, Disk, Journal, JournalId, MemoryDisk},
     multi_paxos,
     paxos::Round,
@@ -35,7 +36,7 @@ fn membership() -> Membership {
     Membership::from(members).with_contact(node(2), "127.0.0.1:4802").with_witness(node(3))
 }
 
-/// The encodings by name; each must be read back as what was written.
+/// The encodings by name. Each one must read back as the value that was written.
 #[derive(Default)]
 struct Encodings(BTreeMap<String, Bytes>);
 
@@ -120,7 +121,7 @@ fn of_multi_paxos(all: &mut Encodings) {
     let values = || vec![Value::NoOp, value.clone(), Value::Membership(membership())].into();
     let (first, chosen) = (INDEX, Index(990));
     let vote = Vote { slot: INDEX, ballot, value: value.clone() };
-    let messages: [(&str, Seat, Message); 8] = [
+    let messages: [(&str, RoleId, Message); 8] = [
         ("canvass", ACCEPTOR, Message::Canvass { ballot }),
         ("prepare", ACCEPTOR, Message::Prepare { ballot, first, transfer: Some(ballot) }),
         ("accept", ACCEPTOR, Message::Accept { ballot, first, values: values(), chosen }),
@@ -204,10 +205,10 @@ fn of_clients(all: &mut Encodings) {
         all.add(&format!("response: {name}"), &Response { attempt: Attempt(33), result });
     }
     let members = [(node(1), "127.0.0.1:4801".to_owned())].into();
-    all.add("whereabouts", &Whereabouts { leader: Some(node(1)), members });
+    all.add("whereabouts", &ClusterInfo { leader: Some(node(1)), members });
 }
 
-/// Returns a replica that has applied something of each kind.
+/// Returns a replica that has applied an entry of each kind.
 fn replica() -> Replica<Kv> {
     let mut replica = Replica::<Kv>::new(GROUP);
     let at = WallTime(1_700_000_000_000);
@@ -232,7 +233,7 @@ fn replica() -> Replica<Kv> {
     replica
 }
 
-/// Returns what a journal has on its disk, without the zeros at the end.
+/// Returns the contents of a journal's disk, without the zeros at the end.
 fn journal() -> Bytes {
     let config = Config::builder().segment_bytes(8 << 10).build().expect("it is valid");
     let opened = Journal::open(MemoryDisk::new(), JournalId(7), config);
@@ -264,8 +265,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-// Goal: nodes of two releases understand each other, and data of the first release is read.
-// Method: what that release wrote is what this build writes, and each is read back.
+// Goal: nodes of two releases can communicate, and this build reads the data of the first release.
+// Method: this build must write the same bytes as that release, and read them back.
 #[test]
 fn encodings_are_those_of_the_first_release() {
     let released = include_str!("../released/encodings.txt").lines();

@@ -1,5 +1,6 @@
-//! Releases of one program in one group: replicas stop at what they cannot apply, all change what
-//! commands do at one entry, and hosts refuse what a member does not know.
+//! Tests of groups whose members run different releases of a program. Replicas stop at entries that
+//! they cannot apply. All replicas change the behaviour of commands at the same entry. Hosts refuse
+//! commands that a member does not know.
 
 use bytes::Bytes;
 use consensus_core::{
@@ -15,7 +16,7 @@ use crate::{bug, kv, node::id};
 const GROUP: GroupId = GroupId(3);
 const NOON: WallTime = WallTime(43_200_000);
 
-/// The release before [`Store`]'s, which lacks two commands and a field.
+/// The release before that of [`Store`]. It lacks two commands and a field.
 fn former() -> Program {
     Program::former(1, &["delete", "stamp"]).with_fields(&["texts", "stamps"])
 }
@@ -45,7 +46,7 @@ fn raise(program: u32) -> Bytes {
     GroupCommand::Raise { to: Versions::known(program), fields }.encoded().into()
 }
 
-/// Puts a command into an entry, under a key of its own.
+/// Makes an entry with a command, under its own key.
 fn entry(index: Index, command: Bytes) -> Bytes {
     let key = Bytes::from(index.to_string());
     kv::envelope(NOON, Body::Keyed { key, digest: 0, command })
@@ -55,7 +56,7 @@ fn decided(index: Index, command: Bytes) -> Decided {
     Decided { index, command: Some(entry(index, command)), ticket: None }
 }
 
-/// Applies a command at the next index; `None` once the replica has stopped.
+/// Applies a command at the next index. Returns `None` if the replica has stopped.
 fn apply(replica: &mut Replica<Store>, command: Bytes) -> Option<Reply> {
     replica.apply(&decided(replica.applied().next(), command))
 }
@@ -64,8 +65,8 @@ fn texts(replica: &Replica<Store>) -> Store {
     replica.machine().clone()
 }
 
-// Goal: a replica stops at a command that its program does not know, says which, and changes
-// nothing more; a later program goes on from there.
+// Goal: a replica stops at a command that its program does not know. It names the command, and
+// changes nothing more. A later program continues from there.
 #[test]
 pub(crate) fn unreadable_command_stops_the_replica() {
     let mut old = replica(former());
@@ -88,8 +89,8 @@ pub(crate) fn unreadable_command_stops_the_replica() {
     assert_eq!(new.applied(), Index(2));
 }
 
-// Goal: bytes that are no entry stop a replica too, until the group passes over them: all replicas
-// do, also the one that is told so before it comes to them.
+// Goal: a replica also stops at bytes that are not an entry, until the group passes over them. All
+// replicas pass over them, also one that learns of it before it reaches them.
 #[test]
 fn unreadable_entry_is_passed_over() {
     for bytes in [&b""[..], b"\x09", b"\x02short", b"\x03\0\0\0\0\0\0\0\0\xff\xff\xff\xff"] {
@@ -110,8 +111,8 @@ fn unreadable_entry_is_passed_over() {
     }
 }
 
-// Goal: a replica of the former program stops at the entry from which on the group goes by the
-// later version, also where it knows the commands behind it.
+// Goal: a replica of the former program stops at the entry that raises the group to the later
+// version, even if it knows the commands after it.
 #[test]
 pub(crate) fn older_program_stops_where_the_group_is_raised() {
     let mut old = replica(former());
@@ -122,8 +123,8 @@ pub(crate) fn older_program_stops_where_the_group_is_raised() {
     assert_eq!(old.apply(&decided(Index(3), put("3"))), None);
 }
 
-// Goal: replicas of both programs answer alike, and hold the same, until the group is raised; from
-// that entry on commands do what they do in the later version, and new fields count.
+// Goal: replicas of both programs give the same replies and have the same state until the group is
+// raised. From that entry on, commands behave as in the later version, and new fields are used.
 #[test]
 pub(crate) fn behaviour_changes_at_one_entry() {
     let [mut old, mut new] = both();
@@ -132,7 +133,7 @@ pub(crate) fn behaviour_changes_at_one_entry() {
     }
     assert_eq!(texts(&old), texts(&new));
 
-    // A replica that replays the whole log changes what it does at the same entry.
+    // A replica that replays the whole log changes its behaviour at the same entry.
     let mut again = replica(Program::of::<Store>());
     for command in [put("1"), append("2"), raise(1), put("3"), append("4")] {
         apply(&mut again, command).expect("it is known").ok();
@@ -151,7 +152,8 @@ fn membership() -> Membership {
     Membership::from(Members::new([1, 2, 3].map(id)).expect("there are some"))
 }
 
-/// What node 1 knows, which runs the later program, when it has heard of these.
+/// Returns what node 1, which runs the later program, knows after these nodes have reported their
+/// releases.
 fn releases(others: &[(u64, Program)]) -> Releases {
     let mut releases = Releases::new(Release::of::<Store>(Program::of::<Store>()), u32::MAX);
     for (node, program) in others {
@@ -164,8 +166,8 @@ fn here() -> (NodeId, Membership) {
     (id(1), membership())
 }
 
-// Goal: a leader raises the group to what all members know, and not before it has heard of all; nor
-// does it take the command from another node.
+// Goal: a leader raises the group to the version that all members know, and only after all members
+// have reported their release. Until then it also refuses this command from another node.
 #[test]
 pub(crate) fn group_is_raised_when_all_members_know_the_version() {
     let replica = replica(Program::of::<Store>());
@@ -191,10 +193,11 @@ pub(crate) fn group_is_raised_when_all_members_know_the_version() {
     assert!(admit(&[(2, later), (3, later)]));
 }
 
-// Goal: a command that a member does not know is refused by the node that is asked and by the
-// leader, also where the version was not raised; and a leader that has stopped takes none.
+// Goal: a command that a member does not know is refused by the node that receives it and by the
+// leader, even if the version was not raised. A leader whose replica has stopped accepts no
+// commands.
 #[test]
-pub(crate) fn command_is_refused_that_a_member_does_not_know() {
+pub(crate) fn command_unknown_to_a_member_is_refused() {
     let all = Program::former(1, &[]);
     let (here, membership) = here();
     for program in [Program::of::<Store>(), all] {
@@ -223,8 +226,8 @@ pub(crate) fn command_is_refused_that_a_member_does_not_know() {
     }
 }
 
-// Goal: a state that is encoded otherwise is saved only once all members can read it, and who
-// cannot says so.
+// Goal: a state with a new encoding is saved only when all members can read it. A program that
+// cannot read it returns an error that says so.
 #[test]
 pub(crate) fn snapshot_is_taken_when_all_members_can_read_it() {
     let mut new = replica(Program::of::<Store>().with_form(2));

@@ -1,4 +1,4 @@
-//! The replica: each command once, and the same on all.
+//! Tests of replicas: each command is applied once, with the same result on all replicas.
 
 use bytes::Bytes;
 use consensus_core::{
@@ -22,10 +22,10 @@ use crate::{
 const GROUP: GroupId = GroupId(3);
 const NOON: WallTime = WallTime(43_200_000);
 
-/// A replica and the index at which it applies next.
+/// A replica that applies entries one after another.
 struct Log {
     replica: Replica<Kv>,
-    /// The ticket of what is applied, if this replica took it.
+    /// The ticket of the next entries, if this replica received their requests.
     ticket: Option<Ticket>,
 }
 
@@ -40,7 +40,7 @@ impl Log {
         self.replica.apply(&decided).expect("a command has a reply")
     }
 
-    /// Applies what can be read, and passes over what cannot.
+    /// Applies an entry. If it cannot be read, the group passes over it.
     fn apply_or_pass(&mut self, envelope: &Bytes) -> Reply {
         let index = self.replica.applied().next();
         let decided = Decided { index, command: Some(envelope.clone()), ticket: self.ticket };
@@ -76,7 +76,7 @@ impl Log {
         self.apply(kv::keyed(key, at, command))
     }
 
-    /// Goes on as another replica does that was given a snapshot of this one.
+    /// Returns another replica, restored from a snapshot of this one.
     fn restored(&self) -> Self {
         let mut saved = Vec::new();
         self.replica.save(&mut saved).expect("memory does not fail");
@@ -93,19 +93,19 @@ fn add(by: u64) -> Command {
     Command::Add { key: "a".into(), by }
 }
 
-// Goal: entries of the protocol's own are skipped, and count as applied.
+// Goal: entries without a command are skipped, and count as applied.
 #[test]
 fn entry_without_command_has_no_reply() {
     let mut log = Log::new();
     let decided = Decided { index: Index(1), command: None, ticket: None };
     assert_eq!(log.replica.apply(&decided), None);
     assert_eq!(log.replica.applied(), Index(1));
-    // A session's id is the index of its entry, so no two have the same.
+    // A session's id is the index of its entry, so no two sessions have the same id.
     assert_eq!(log.open(NOON), SessionId(2));
 }
 
-// Goal: a request of a session applies once, and its repeats get its reply, in whatever order
-// requests come (SES-P01).
+// Goal: a request in a session is applied once. Its repetitions get the same reply, in whatever
+// order requests arrive (SES-P01).
 #[test]
 pub(crate) fn request_of_a_session_applies_once() {
     let mut log = Log::new();
@@ -118,7 +118,7 @@ pub(crate) fn request_of_a_session_applies_once() {
     assert_eq!(log.value("a"), Some(11));
 }
 
-// Goal: the reply to a request stays until its client acknowledges that very request (SES-P01).
+// Goal: the reply to a request is kept until the client acknowledges this very request (SES-P01).
 #[test]
 pub(crate) fn reply_is_kept_until_it_is_acknowledged() {
     let mut log = Log::new();
@@ -130,10 +130,10 @@ pub(crate) fn reply_is_kept_until_it_is_acknowledged() {
     assert_eq!(log.value("a"), Some(111));
 }
 
-// Goal: it makes no difference which replica took a request: after a change of leaders, all know
-// what was executed (SES-P01).
+// Goal: it does not matter which replica received a request. After a change of the leader, all
+// replicas know which requests were executed (SES-P01).
 #[test]
-pub(crate) fn replicas_agree_whoever_took_a_request() {
+pub(crate) fn sessions_do_not_depend_on_the_receiving_replica() {
     let mut logs = [Log::new(), Log::new()];
     for taker in [0, 1] {
         for (at, log) in logs.iter_mut().enumerate() {
@@ -147,7 +147,8 @@ pub(crate) fn replicas_agree_whoever_took_a_request() {
     assert_eq!(left.replica.machine(), right.replica.machine());
 }
 
-// Goal: what cannot be applied once is not applied at all, and each case is told apart (SES-P03).
+// Goal: a request that cannot be applied exactly once is not applied at all. Each case has its own
+// error (SES-P03).
 #[test]
 pub(crate) fn refused_requests_change_nothing() {
     let mut log = Log::new();
@@ -165,7 +166,7 @@ pub(crate) fn refused_requests_change_nothing() {
     assert_eq!(log.value("a"), Some(2));
 }
 
-// Goal: a session lives a day from its last request, by the time in the log; after that its
+// Goal: a session expires a day after its last request, by the time in the log. After that its
 // requests are refused.
 #[test]
 pub(crate) fn session_expires_by_the_time_in_the_log() {
@@ -177,16 +178,16 @@ pub(crate) fn session_expires_by_the_time_in_the_log() {
     let much_later = WallTime(next_noon.0 + day + 1);
     let refused = log.in_session(much_later, session, (1, 1), &add(1));
     assert_eq!(refused, Err(Rejection::UnknownSession));
-    // A slow clock does not bring it back, nor does a repeat apply again.
+    // A slow clock does not restore the session, and the repeated request is not applied again.
     let refused = log.in_session(NOON, session, (1, 1), &add(1));
     assert_eq!(refused, Err(Rejection::UnknownSession));
     assert_eq!(log.value("a"), Some(1));
 }
 
-// Goal: a key stands for one body for a day: its repeats get its reply, and another body is
-// refused.
+// Goal: a key belongs to one command for a day. Repetitions of the command get its reply, and
+// another command under the same key is refused.
 #[test]
-pub(crate) fn key_stands_for_one_body() {
+pub(crate) fn key_is_valid_for_one_command() {
     let mut log = Log::new();
     let first = log.keyed(NOON, "k", &add(1));
     assert_eq!(kv::number(&first.clone().unwrap()), Some(1));
@@ -197,10 +198,10 @@ pub(crate) fn key_stands_for_one_body() {
     assert_eq!(kv::number(&log.keyed(later, "k", &add(2)).unwrap()), Some(3));
 }
 
-// Goal: a command that panics has that for its outcome on every replica, keeps what it had changed
-// by then, is not applied again, and harms no command after it.
+// Goal: if a command panics, that is its outcome on every replica. Its changes up to the panic
+// stay, it is not applied again, and later commands are not affected.
 #[test]
-pub(crate) fn panic_is_an_outcome_like_any_other() {
+pub(crate) fn panic_is_the_result_of_the_command() {
     let mut logs = [Log::new(), Log::new()];
     for log in &mut logs {
         let session = log.open(NOON);
@@ -215,7 +216,7 @@ pub(crate) fn panic_is_an_outcome_like_any_other() {
     assert_eq!(left.replica.machine().history, ["a", "a"]);
 }
 
-// Goal: time in the log never goes back, though the clocks that stamp it do.
+// Goal: the time in the log never goes back, even if the clocks that stamp the commands do.
 #[test]
 pub(crate) fn time_never_goes_back() {
     let mut log = Log::new();
@@ -226,8 +227,8 @@ pub(crate) fn time_never_goes_back() {
     }
 }
 
-// Goal: a command draws the same random numbers on every replica, and others than the commands
-// before it.
+// Goal: a command draws the same random numbers on every replica, but not the same as earlier
+// commands.
 #[test]
 fn random_numbers_are_the_same_on_every_replica() {
     let mut logs = [Log::new(), Log::new()];
@@ -245,8 +246,8 @@ fn random_numbers_are_the_same_on_every_replica() {
     assert_ne!(other.value("a"), left.value("a"), "groups draw differently");
 }
 
-// Goal: a query sees what is applied and changes nothing; one that panics or is none has that for
-// its answer.
+// Goal: a query sees all applied commands, and changes nothing. A query that panics or cannot be
+// decoded gets an error.
 #[test]
 fn query_sees_what_is_applied() {
     let mut log = Log::new();
@@ -259,9 +260,10 @@ fn query_sees_what_is_applied() {
     assert_eq!(log.replica.applied(), Index(1));
 }
 
-// Goal: whatever is decided, replicas answer and hold the same, and none panics.
-// Method: seeded envelopes, many of them repeats, with small numbers so that they meet, and bytes
-// that are none, which the group passes over.
+// Goal: whatever is decided, all replicas give the same replies and have the same state, and none
+// panics.
+// Method: seeded envelopes, many of them repetitions, with small numbers so that they conflict.
+// Some are invalid bytes, which the group passes over.
 #[test]
 fn replicas_agree_on_anything() {
     for seed in 0..40 {
@@ -294,10 +296,10 @@ fn replicas_agree_on_anything() {
     }
 }
 
-// Goal: what was executed is known after a snapshot, and so is what was acknowledged (SES-P02).
-// Method: requests that were executed before come again, to the replica that was restored.
+// Goal: a snapshot contains which requests were executed, and which were acknowledged (SES-P02).
+// Method: the restored replica receives requests that were executed before.
 #[test]
-pub(crate) fn snapshot_remembers_what_was_executed() {
+pub(crate) fn snapshot_contains_the_sessions() {
     let mut log = Log::new();
     let session = log.open(NOON);
     log.in_session(NOON, session, (1, 1), &add(1)).unwrap();
@@ -309,9 +311,10 @@ pub(crate) fn snapshot_remembers_what_was_executed() {
     assert_eq!((restored.value("a"), restored.replica.applied()), (Some(11), Index(5)));
 }
 
-// Goal: a key stands for its body after a snapshot too, and expires when it would have (SES-P02).
+// Goal: after a snapshot, a key still belongs to its command, and expires at the same time
+// (SES-P02).
 #[test]
-pub(crate) fn snapshot_remembers_the_keys() {
+pub(crate) fn snapshot_contains_the_keys() {
     let mut log = Log::new();
     let reply = log.keyed(NOON, "k", &add(1));
     let mut restored = log.restored();
@@ -322,10 +325,11 @@ pub(crate) fn snapshot_remembers_the_keys() {
     assert_eq!(restored.value("a"), Some(3));
 }
 
-// Goal: a snapshot goes on as its original does, and is the same wherever it is taken.
-// Method: two replicas apply the same; one is restored half-way.
+// Goal: a replica that was restored from a snapshot behaves like the original. Snapshots of the
+// same state are equal on all replicas.
+// Method: two replicas apply the same entries. One of them is restored half-way.
 #[test]
-fn snapshot_is_the_replica() {
+fn restored_replica_behaves_like_the_original() {
     let (mut left, mut right) = (Log::new(), Log::new());
     for log in [&mut left, &mut right] {
         let session = log.open(NOON);
@@ -343,7 +347,8 @@ fn snapshot_is_the_replica() {
     assert_eq!(saved(&left), saved(&right));
 }
 
-// Goal: bytes that nobody saved are refused, never a panic; and what is of another group is told.
+// Goal: an incomplete snapshot is refused without a panic. A snapshot of another group is refused
+// with its own error.
 #[test]
 fn damaged_snapshot_is_refused() {
     let mut log = Log::new();

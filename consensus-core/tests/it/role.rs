@@ -1,4 +1,4 @@
-//! The loop above all roles: [`role::advance`].
+//! Tests of [`role::advance`], the loop that passes inputs to roles.
 
 use consensus_core::{
     Effect, Effects, Input, Process, RecoverError, Status, Time, Token,
@@ -7,15 +7,15 @@ use consensus_core::{
 
 use crate::node::id;
 
-/// A process of two roles that passes what it is told on, and writes down what happens.
+/// A process whose roles may pass an input on. Its records show what happened.
 #[derive(Clone, Debug)]
 struct Toy;
 
-/// A role, by its name.
+/// A role with a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Named(&'static str);
 
-/// Whether the rule above all roles has been applied.
+/// Whether the rule for all roles has been applied.
 #[derive(Debug)]
 struct Deposed(bool);
 
@@ -51,7 +51,8 @@ impl Seated for Toy {
         out: &mut Effects<Self>,
     ) -> Option<Named> {
         let Input::Receive { message: "depose", .. } = input else { return None };
-        // As a term is adopted once: the role that comes of it consumes the input.
+        // The rule applies once, as a higher term is adopted once. Then the new role consumes the
+        // input.
         if state.0 {
             return None;
         }
@@ -115,13 +116,13 @@ fn advance(message: &'static str) -> (Option<Named>, Vec<String>) {
     (next, notes.collect())
 }
 
-// Goal: a role that stays keeps its tenure.
+// Goal: if the process keeps its role, the role is not retired.
 #[test]
 fn role_that_stays_is_not_retired() {
     assert_eq!(advance("stay"), (None, vec!["first hears stay".into()]));
 }
 
-// Goal: a role that becomes another has consumed the input, and is retired behind its effects.
+// Goal: a role that is replaced has consumed the input. It is retired after its effects.
 #[test]
 fn role_that_becomes_another_retires_and_consumes_the_input() {
     let (next, notes) = advance("become");
@@ -129,8 +130,8 @@ fn role_that_becomes_another_retires_and_consumes_the_input() {
     assert_eq!(notes, ["first hears become", "first retires"]);
 }
 
-// Goal: an input that is passed on reaches each role in turn, every one retired before the next
-// hears of it, and the last holds the seat.
+// Goal: an input that is passed on reaches one role after another. Each role is retired before the
+// next one receives the input. The process keeps the last role.
 #[test]
 fn input_that_is_passed_on_is_consumed_by_the_last_role() {
     let (next, notes) = advance("pass");
@@ -147,10 +148,10 @@ fn input_that_is_passed_on_is_consumed_by_the_last_role() {
     );
 }
 
-// Goal: the rule above all roles comes first, before the present role hears the input; the role
-// that comes of it consumes the input, and may pass it on.
+// Goal: the rule for all roles is applied before the present role receives the input. The role that
+// it returns consumes the input instead, and may pass it on.
 #[test]
-fn rule_above_all_roles_comes_first() {
+fn rule_for_all_roles_comes_first() {
     let (next, notes) = advance("depose");
     assert_eq!(next, Some(Named("third")));
     assert_eq!(

@@ -1,5 +1,5 @@
-//! The simulator itself: that a seed decides all, that faults happen, and that what is broken is
-//! found, told and made small.
+//! Tests of the simulator: a seed determines a run, faults happen, and failures are found, reported
+//! and shrunk.
 
 use std::time::Duration;
 
@@ -25,9 +25,9 @@ fn report(plan: &Plan) -> Report {
     run::<Raft, Store>(plan, &StoreWorkload).expect("operations can be made up")
 }
 
-// Goal: under every fault nothing that must hold breaks, every fault of the profile happens, and
-// most callers are served.
-// Method: seeded runs; the command `consensus sim` runs many more.
+// Goal: no fault breaks an invariant, every fault of the profile happens, and most operations are
+// answered.
+// Method: seeded runs. The command `consensus sim` runs many more.
 #[test]
 fn faults_break_nothing() {
     let runs = 200;
@@ -45,9 +45,10 @@ fn faults_break_nothing() {
     assert!(answered * 10 > asked * 7, "{answered} of {asked} were answered");
 }
 
-// Goal: a follower that has lost its state is sent a snapshot that is late enough, though an older
-// one is on its way to it.
-// Method: a seed that came to that; the leader went on with the older one for ever.
+// Goal: a follower that has lost its state gets a snapshot that is new enough, even if an older one
+// is already being sent.
+// Method: a seed in which this happens. If the rule is broken, the leader sends the older one for
+// ever.
 #[test]
 fn older_snapshot_gives_way_to_the_one_that_is_wanted() {
     let plan = Plan::builder().seed(3_694).operations(400).duration(Duration::from_secs(20));
@@ -55,9 +56,10 @@ fn older_snapshot_gives_way_to_the_one_that_is_wanted() {
     assert_eq!(failure.map(|failure| failure.to_string()), None);
 }
 
-// Goal: a node is lost, and nothing is broken, when a write to its journal goes to another place
-// and is overwritten by the next, which is torn: the last durable batch is gone without a trace.
-// Method: a seed that came to that.
+// Goal: a write to a node's journal may go to a wrong place, and be overwritten by the next write,
+// which is torn. Then the last durable batch is gone without a trace. The node counts as lost, and
+// no invariant is broken.
+// Method: a seed in which this happens.
 #[test]
 fn node_whose_journal_was_overwritten_is_lost() {
     let plan = Plan::builder().seed(318).nodes(3).operations(400);
@@ -65,8 +67,9 @@ fn node_whose_journal_was_overwritten_is_lost() {
     assert_eq!(report(&plan).failure.map(|failure| failure.to_string()), None);
 }
 
-// Goal: a seed decides a run, so that a failure can be looked at again, recorded or not.
-// Method: the whole trace, line by line; another seed gives another.
+// Goal: a seed determines a run, so that a failure can be reproduced, with or without a recorded
+// trace.
+// Method: compares the whole traces, line by line. Another seed gives another trace.
 #[test]
 fn same_seed_gives_same_trace() {
     for seed in 0..6 {
@@ -79,8 +82,8 @@ fn same_seed_gives_same_trace() {
     assert_ne!(report(&plan(1)).digest, report(&plan(3)).digest);
 }
 
-// Goal: without faults every operation is answered, and nothing is counted but the snapshots that
-// replicas take.
+// Goal: without faults every operation is answered, and nothing is counted except the snapshots
+// that replicas take.
 #[test]
 fn calm_is_calm() {
     for seed in 0..5 {
@@ -100,7 +103,7 @@ fn calm_is_calm() {
     }
 }
 
-// Goal: a profile that promises what did not happen is told so.
+// Goal: if faults of a profile did not happen, they are reported.
 #[test]
 fn missing_faults_are_told() {
     let faults = Faults::NONE.with(Fault::Loss).with(Fault::BitRot);
@@ -115,7 +118,7 @@ fn missing_faults_are_told() {
     assert_eq!("crash".parse(), Ok(Profile::Crash));
 }
 
-// Goal: what makes no plan is refused with the bound that it is out of.
+// Goal: an invalid plan is refused, and the error names the limit.
 #[test]
 fn plans_are_bounded() {
     let nodes = Plan::builder().nodes(0).build();
@@ -127,7 +130,7 @@ fn plans_are_bounded() {
     assert_eq!(many, Err(PlanError::Operations { operations: 2_000_000 }));
 }
 
-/// Answers nobody.
+/// A node that never sends a message.
 struct Silent;
 
 impl Adversary<Raft> for Silent {
@@ -136,7 +139,7 @@ impl Adversary<Raft> for Silent {
     fn receive(&mut self, _: Time, _: NodeId, _: Message, _: &mut Vec<(NodeId, Message)>) {}
 }
 
-/// Acknowledges whatever it is sent, and keeps nothing.
+/// A node that acknowledges every message, and stores nothing.
 struct Liar;
 
 impl Adversary<Raft> for Liar {
@@ -185,8 +188,8 @@ fn with_adversary(plan: &Plan, adversary: Box<dyn Adversary<Raft>>) -> Report {
     run.with_adversary(id(2), adversary).report()
 }
 
-// Goal: a silent minority changes nothing; one that lies breaks a protocol for crashes only, and
-// that is seen.
+// Goal: a silent minority changes nothing. A node that lies breaks the protocol, which only
+// tolerates crashes, and the simulator finds that.
 #[test]
 fn an_adversary_takes_the_place_of_a_node() {
     let calm = |seed| {
@@ -198,7 +201,7 @@ fn an_adversary_takes_the_place_of_a_node() {
     assert!(found.is_some(), "entries that nobody holds are committed");
 }
 
-/// A counter that forgets one addition in a while when it is read back from a snapshot.
+/// A counter that loses a part of its state when it is read back from a snapshot.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Forgetful {
     total: i64,
@@ -243,8 +246,8 @@ fn additions() -> impl Workload<Forgetful> {
     )
 }
 
-// Goal: a state that a snapshot does not hold whole is found, though no replica has taken one, and
-// the run that shows it is made small.
+// Goal: a state that loses something in a snapshot is found, even if no replica has taken a
+// snapshot. The run that shows it is shrunk.
 #[test]
 fn a_state_that_a_snapshot_loses_is_found_and_shrunk() {
     let report = run::<Raft, Forgetful>(&plan(0), &additions()).expect("operations are made up");
@@ -260,7 +263,8 @@ fn a_state_that_a_snapshot_loses_is_found_and_shrunk() {
     assert!(!shrunk.report.trace.is_empty());
 }
 
-// Goal: a workload that cannot make anything up is an error, not a run without operations.
+// Goal: a workload that cannot create an operation returns an error. There is no run without
+// operations.
 #[test]
 fn a_workload_may_give_up() {
     let stuck = Made::new(

@@ -1,4 +1,4 @@
-//! Snapshots on a disk: what is whole survives, what is not is never taken for one.
+//! Tests of snapshots on a disk: complete ones survive, and incomplete ones are never used.
 
 use std::io::{Read, Write};
 
@@ -24,7 +24,7 @@ fn body(index: u64, length: usize) -> Vec<u8> {
 
 fn write<D: Disk>(disk: D, index: u64, length: usize) -> Result<Manifest, SnapshotError> {
     let mut draft = bug::draft(Draft::begin(disk, GROUP, cut(index), CHUNK_BYTES)?);
-    // What the disk says comes back from the end.
+    // `finish` returns the disk's error again.
     draft.write_all(&body(index, length)).ok();
     draft.finish(WallTime(9))
 }
@@ -40,7 +40,7 @@ fn read<D: Disk>(store: &mut Store<D>, manifest: &Manifest) -> std::io::Result<V
     Ok(bytes)
 }
 
-/// Sends every part of a snapshot from one store to another; returns what came of the last.
+/// Sends all parts of a snapshot from one store to another. Returns the result of the last part.
 fn send(from: &mut Store<MemoryDisk>, to: &mut Store<MemoryDisk>, manifest: &Manifest) -> Received {
     let mut received = Received { next: 0, whole: None };
     while received.whole.is_none() {
@@ -52,8 +52,9 @@ fn send(from: &mut Store<MemoryDisk>, to: &mut Store<MemoryDisk>, manifest: &Man
     received
 }
 
-// Goal: S4, a crash at any change of the disk leaves the former snapshot, and the new one or
-// nothing; one that was told to be whole survives the loss of all that was not synced (7).
+// Goal: S4, after a crash at any write to the disk, the former snapshot is still there, and the new
+// one is complete or absent. A snapshot that was reported as complete survives the loss of all data
+// that was not synced (7).
 #[test]
 pub(crate) fn whole_snapshot_survives_a_crash() {
     for length in [0, 1, 16, 100] {
@@ -80,10 +81,10 @@ pub(crate) fn whole_snapshot_survives_a_crash() {
     }
 }
 
-// Goal: a state that is written, and reads back as another, leaves no snapshot, whatever was there
-// stays, and the error names the field (7).
+// Goal: a state that reads back as another one is not saved. The former snapshot stays, and the
+// error names the field (7).
 #[test]
-pub(crate) fn state_that_reads_back_as_another_is_not_saved() {
+pub(crate) fn state_that_reads_back_differently_is_not_saved() {
     let mut disk = MemoryDisk::new();
     let former = encoding::ended(&[("a", Some(1)), ("b", Some(2))]);
     encoding::save(&mut disk, former).expect("it is read back");
@@ -97,10 +98,10 @@ pub(crate) fn state_that_reads_back_as_another_is_not_saved() {
     assert_eq!(disk.list().map(|files| files.len()), Ok(2), "the former one is left");
 }
 
-// Goal: a snapshot travels in parts, in order; one that comes again, or too early, changes nothing,
-// and whoever goes on with the same snapshot goes on where it stopped.
+// Goal: a snapshot is received in parts, in order. A part that comes again, or too early, changes
+// nothing. A sender of the same snapshot can continue at the first missing part.
 #[test]
-fn parts_make_up_the_snapshot() {
+fn snapshot_is_received_in_parts() {
     let (mut from, mut to) = (open(MemoryDisk::new()).0, open(MemoryDisk::new()).0);
     let manifest = write(from.disk_mut(), 4, 50).expect("the disk is sound");
     from.add(manifest.clone());
@@ -120,7 +121,8 @@ fn parts_make_up_the_snapshot() {
     assert_eq!(read(&mut to, &manifest).ok(), Some(body(4, 50)), "it is durable");
 }
 
-// Goal: a part of another snapshot, of another place, or that was changed on its way, is not taken.
+// Goal: a part is refused if it belongs to another snapshot or another position, or was changed on
+// its way.
 #[test]
 pub(crate) fn part_of_another_snapshot_is_refused() {
     let (mut from, mut to) = (open(MemoryDisk::new()).0, open(MemoryDisk::new()).0);
@@ -146,10 +148,10 @@ pub(crate) fn part_of_another_snapshot_is_refused() {
     assert_eq!(read(&mut to, &first).ok(), Some(body(4, 64)));
 }
 
-// Goal: a sender that has a newer snapshot starts that anew, and what was received of the former is
-// given up.
+// Goal: if the sender has a newer snapshot, it sends that one from the start. The received parts of
+// the former one are deleted.
 #[test]
-fn newer_snapshot_takes_the_place_of_a_former() {
+fn newer_snapshot_replaces_the_former() {
     let (mut from, mut to) = (open(MemoryDisk::new()).0, open(MemoryDisk::new()).0);
     let [first, second] = [4, 5].map(|index| {
         let manifest = write(from.disk_mut(), index, 64).expect("the disk is sound");
@@ -166,7 +168,8 @@ fn newer_snapshot_takes_the_place_of_a_former() {
     assert_eq!(to.disk_mut().list().map(|files| files.len()), Ok(2));
 }
 
-// Goal: whatever bit changes in a snapshot's files, it is refused and never read as another.
+// Goal: if any bit in a snapshot's files changes, the snapshot is refused, and never read as
+// another one.
 #[test]
 fn damaged_snapshot_is_never_read() {
     let mut disk = MemoryDisk::new();
@@ -191,9 +194,9 @@ fn damaged_snapshot_is_never_read() {
     }
 }
 
-// Goal: the newest ones stay, and those that are being sent, until they are not.
+// Goal: the newest snapshots are kept. Older ones are kept only while they are being sent.
 #[test]
-fn old_snapshots_go_unless_they_are_used() {
+fn unused_old_snapshots_are_removed() {
     let (mut store, _) = open(MemoryDisk::new());
     let written: Vec<_> = (1..=5)
         .map(|index| {
@@ -212,7 +215,7 @@ fn old_snapshots_go_unless_they_are_used() {
     assert_eq!(store.disk_mut().list().map(|files| files.len()), Ok(4));
 }
 
-// Goal: a full disk leaves no half of a snapshot, and what was there stays.
+// Goal: a full disk leaves no incomplete snapshot, and the former one stays.
 #[test]
 fn full_disk_takes_no_snapshot() {
     let mut disk = MemoryDisk::new();

@@ -1,4 +1,4 @@
-//! How traces write things down: `3@2` is the entry at index 3 of term 2, `Vote@2` a message of
+//! Formats values for traces: `3@2` is the entry at index 3 of term 2, and `Vote@2` is a message of
 //! term 2.
 
 use consensus_core::{
@@ -9,12 +9,12 @@ use consensus_core::{
 
 use crate::kv::{self, Answer};
 
-/// Writes a position down.
+/// Formats a position in the log.
 pub(crate) fn position(index: Index, term: Term) -> String {
     format!("{index}@{}", term.0)
 }
 
-/// Writes an entry's payload down.
+/// Formats an entry's payload.
 pub(crate) fn payload(payload: &Payload) -> String {
     match payload {
         Payload::NoOp => "noop".into(),
@@ -32,7 +32,7 @@ fn entries(after: Index, entries: &[Entry]) -> String {
     format!("[{}]", entries.collect::<Vec<_>>().join(", "))
 }
 
-/// Writes a message down.
+/// Formats a message.
 pub(crate) fn message(message: &Message) -> String {
     let term = message.term().0;
     match message {
@@ -72,7 +72,7 @@ pub(crate) fn message(message: &Message) -> String {
                 Some(priority) => format!(" priority={priority}"),
                 None => " unfit".into(),
             };
-            let promise = promise.map_or_else(String::new, |it| format!(" loyal={it:?}"));
+            let promise = promise.map_or_else(String::new, |it| format!(" promise={it:?}"));
             format!("HeartbeatReply@{term} round={round}{priority}{promise}")
         }
         Message::ReadIndex { id, lease, .. } => {
@@ -97,7 +97,7 @@ pub(crate) fn message(message: &Message) -> String {
     }
 }
 
-/// Writes a record down.
+/// Formats a record.
 pub(crate) fn record(record: &Record) -> String {
     match record {
         Record::Vote { term, voted_for } => {
@@ -113,12 +113,12 @@ pub(crate) fn record(record: &Record) -> String {
     }
 }
 
-/// Writes a node down that may be none.
+/// Formats a node, or `none`.
 pub(crate) fn node(node: Option<NodeId>) -> String {
     node.map_or_else(|| "none".into(), |node| node.to_string())
 }
 
-/// Writes down what a command answered.
+/// Formats the reply to a command.
 pub(crate) fn reply(reply: &Reply) -> String {
     match reply {
         Ok(reply) if reply.len() == 8 => "session".into(),
@@ -130,7 +130,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
     }
 }
 
-/// Writes down what a query answered.
+/// Formats the answer to a query.
 pub(crate) fn answer(reply: &Reply) -> String {
     match reply {
         Ok(reply) => match rmp_serde::from_slice(reply).expect("an answer of the state machine") {
@@ -142,7 +142,7 @@ pub(crate) fn answer(reply: &Reply) -> String {
     }
 }
 
-/// Writes down why something was not served, and what its caller may believe.
+/// Formats the reason for a refusal, and the outcome that the caller may assume.
 pub(crate) fn refusal(error: &SubmitError) -> String {
     let why = match error {
         SubmitError::NoState { leader } => format!("no state, leader={}", node(*leader)),

@@ -1,46 +1,46 @@
-//! What Raft's golden scripts may say.
+//! The commands of Raft's golden scripts.
 
 use std::{str::FromStr, time::Duration};
 
 use consensus_core::{Index, NodeId, raft::Term};
 
-/// What a script may say.
+/// A command of a script.
 #[derive(goldenscript::Command)]
 pub(crate) enum Verb {
-    /// Starts a new cluster. `leader` is elected and what it said has been heard.
+    /// Starts a new cluster. `leader` is elected, and all nodes know it.
     Cluster {
         #[arg(key)]
         nodes: Option<u64>,
         #[arg(key)]
         leader: Option<NodeId>,
-        /// The bytes of commands after which an Append is full.
+        /// The number of command bytes at which an Append is full.
         #[arg(key)]
         bytes: Option<usize>,
         /// How many Appends may be in flight to a follower.
         #[arg(key)]
         window: Option<usize>,
-        /// The bytes of commands in flight to a follower from which on it gets no more.
+        /// The number of command bytes in flight to a follower at which it gets no more.
         #[arg(key)]
         window_bytes: Option<usize>,
         /// How many commands may be in flight.
         #[arg(key)]
         proposals: Option<usize>,
-        /// The bytes of commands in flight from which on no more are taken.
+        /// The number of command bytes in flight at which no more commands are accepted.
         #[arg(key)]
         proposals_bytes: Option<usize>,
-        /// How many nodes there are besides that are no members.
+        /// How many further nodes are not members.
         #[arg(key)]
         spares: Option<u64>,
         /// A member that stores no commands.
         #[arg(key)]
         witness: Option<NodeId>,
-        /// How many entries a learner may lack to be let vote.
+        /// How many entries a learner may lack and still become a voter.
         #[arg(key)]
         slack: Option<u64>,
         /// After how many entries a snapshot is taken.
         #[arg(key)]
         snapshots: Option<u64>,
-        /// How many entries behind a snapshot stay.
+        /// How many entries that a snapshot covers are kept.
         #[arg(key)]
         tail: Option<u64>,
         /// The length of a snapshot's chunks.
@@ -49,27 +49,28 @@ pub(crate) enum Verb {
         /// How many snapshots are kept.
         #[arg(key)]
         keep: Option<usize>,
-        /// Whether replicas ask before they campaign.
+        /// Whether replicas use pre-vote.
         #[arg(key)]
         prevote: Option<bool>,
-        /// Whether leaders need to hear of a majority, and voters are loyal.
+        /// Whether leaders step down without a majority, and voters refuse to vote while they have
+        /// a leader.
         #[arg(key)]
         checkquorum: Option<bool>,
-        /// Whether members keep leases, for which leaders need to hear of a majority.
+        /// Whether members use leases. Leases require check-quorum.
         #[arg(key)]
         lease: Option<bool>,
-        /// A member that keeps none, and is loyal to nobody.
+        /// A member without leases and check-quorum.
         #[arg(key)]
-        disloyal: Option<NodeId>,
-        /// Whether the group comes to rest.
+        without_check_quorum: Option<NodeId>,
+        /// Whether an idle group stops its heartbeats.
         #[arg(key)]
         rests: Option<bool>,
-        /// How much the nodes are preferred as leaders, in order: `100 100 200`.
+        /// The priorities of the nodes as leaders, in order: `100 100 200`.
         #[arg(key)]
         priorities: Option<String>,
     },
-    /// Restarts a node from a disk that holds this term, vote, and log: the terms of its entries.
-    /// `2+4` is one of term 2 by which node 4 joins.
+    /// Restarts a node from a disk with this term, vote, and log. The log is given by the terms of
+    /// its entries. `2+4` is an entry of term 2 that adds node 4 to the members.
     Given {
         node: NodeId,
         #[arg(key)]
@@ -81,9 +82,9 @@ pub(crate) enum Verb {
     },
     /// Lets time pass on some nodes until their election timers have run out.
     Timeout(Vec<NodeId>),
-    /// Lets a heartbeat's time pass on a node.
+    /// Advances a node's clock by one heartbeat interval.
     Heartbeat(NodeId),
-    /// Lets time pass on a node that stands still: it does not look at the clock.
+    /// Advances a node's clock without a tick, as if its process were paused.
     Pause { node: NodeId, passed: Millis },
     /// Lets time pass on all nodes.
     Advance(Millis),
@@ -94,39 +95,40 @@ pub(crate) enum Verb {
         #[arg(key)]
         key: Option<String>,
     },
-    /// Asks for the value of a key, linearizably or at another level.
+    /// Reads the value of a key, linearizably or at another level.
     Read {
         node: NodeId,
         key: String,
         /// How old the state may be.
         #[arg(key)]
         stale: Option<Millis>,
-        /// The index that the state must have seen.
+        /// The index that the state must include.
         #[arg(key)]
         after: Option<u64>,
-        /// Whether the answer may rest on a lease.
+        /// Whether the answer may depend on a lease.
         #[arg(key)]
         lease: Option<bool>,
     },
-    /// Lets time pass on all nodes, a heartbeat at a time, while everything arrives and all disks
-    /// write, but one that stalls.
+    /// Lets time pass on all nodes, one heartbeat interval at a time, while all messages arrive and
+    /// all disks write, except that of a `stalled` node.
     Run {
         passed: Millis,
         #[arg(key)]
         stalled: Option<NodeId>,
     },
-    /// Tells a node that it is about to end.
+    /// Tells a node that its process is about to end.
     Resign(NodeId),
-    /// Asks a node to hand over the lead.
+    /// Asks a node to hand over leadership.
     Transfer { node: NodeId, to: Option<NodeId> },
-    /// Asks a node to change who takes part, all in one step: `change 1 "voter 4" "remove 3"`, with
-    /// `learner`, `voter`, `promote`, `demote`, `remove`, `replace 3 4`, `witness` and `move`.
+    /// Asks a node to change the membership, with all steps in one change:
+    /// `change 1 "voter 4" "remove 3"`. The steps are `learner`, `voter`, `promote`, `demote`,
+    /// `remove`, `replace 3 4`, `witness` and `move`.
     Change { node: NodeId, steps: Vec<String> },
     /// Makes the oldest records of a node durable, all by default.
     Persist { node: NodeId, count: Option<usize> },
-    /// Tells a replica once more that its records up to this one are durable.
+    /// Reports to a replica once more that its records up to this one are durable.
     Late { node: NodeId, upto: u64 },
-    /// Delivers from a link, in order from position `at`, all by default.
+    /// Delivers messages of a link, in order from position `at`, all by default.
     Deliver {
         from: NodeId,
         to: NodeId,
@@ -135,7 +137,7 @@ pub(crate) enum Verb {
         #[arg(key)]
         count: Option<usize>,
     },
-    /// Loses messages of a link, all by default.
+    /// Drops messages of a link, all by default.
     Drop {
         from: NodeId,
         to: NodeId,
@@ -144,15 +146,15 @@ pub(crate) enum Verb {
         #[arg(key)]
         count: Option<usize>,
     },
-    /// Copies a message of a link behind all others.
+    /// Copies a message of a link to the end of the link.
     Duplicate {
         from: NodeId,
         to: NodeId,
         #[arg(key)]
         at: Option<usize>,
     },
-    /// Makes a node receive an Append that nobody sent, as of a leader that batches otherwise.
-    /// `log` has the terms of the entries, which are those that `given` makes.
+    /// Makes a node receive an Append that no node sent, as if the leader had divided its entries
+    /// differently. `log` has the terms of the entries. They equal the entries that `given` makes.
     Forge {
         from: NodeId,
         to: NodeId,
@@ -165,13 +167,13 @@ pub(crate) enum Verb {
         #[arg(key)]
         commit: u64,
     },
-    /// Cuts some nodes off from all others, both ways.
+    /// Cuts all links between these nodes and all others, in both directions.
     Partition(Vec<NodeId>),
-    /// Cuts a link one way.
+    /// Cuts a link in one direction.
     Cut { from: NodeId, to: NodeId },
-    /// Mends all links.
+    /// Repairs all links.
     Heal,
-    /// Stops a node. Of the records that wait, the oldest `kept` reach the disk all the same.
+    /// Stops a node. The oldest `kept` of its waiting records still become durable.
     Crash {
         node: NodeId,
         #[arg(key)]
@@ -179,39 +181,38 @@ pub(crate) enum Verb {
     },
     /// Starts a node from its disk.
     Restart(NodeId),
-    /// Asks a node for a snapshot of what is committed.
+    /// Asks a node for a snapshot of the committed entries.
     Snapshot(NodeId),
-    /// Asks a node to write anew what its log rests on, so that the journal can give up old
-    /// records.
+    /// Asks a node to write the state of its log again, so that the journal can delete old records.
     Makeroom(NodeId),
-    /// Writes the oldest snapshot that a node is to take.
+    /// Writes the oldest snapshot that was requested from a node.
     Save(NodeId),
     /// Changes a bit in each snapshot of a node that is down.
     Damage(NodeId),
-    /// Fills a node's disk.
+    /// Reports to a node that its disk is full.
     Full(NodeId),
-    /// Makes room on a node's disk.
+    /// Reports to a node that its disk has room again.
     Room(NodeId),
-    /// Tells a replica that it has more to apply than it may.
+    /// Reports to a replica that too many entries wait to be applied.
     Behind(NodeId),
-    /// Tells a replica that it has caught up.
+    /// Reports to a replica that it has caught up.
     Caughtup(NodeId),
-    /// Tells a node that nothing is heard of a peer.
+    /// Reports to a node that a peer does not answer.
     Silent { node: NodeId, peer: NodeId },
-    /// Tells a node that a peer is heard of again.
+    /// Reports to a node that a peer answers again.
     Alive { node: NodeId, peer: NodeId },
-    /// Delivers and persists until nothing is left to do, among the nodes named, or all. No time
-    /// passes.
+    /// Delivers messages and writes records until there are none left, among the nodes named, or
+    /// all. No time passes.
     Stabilize(#[arg(optional)] Vec<NodeId>),
-    /// Shows all nodes.
+    /// Shows the status of all nodes.
     Status,
     /// Shows for how long a node holds a lease.
     Lease(NodeId),
-    /// Shows who takes part, as each node knows it.
+    /// Shows the membership that each node knows.
     Members,
     /// Shows the logs of some nodes.
     Log(Vec<NodeId>),
-    /// Shows what the replicas hold.
+    /// Shows the state of all replicas.
     State,
     /// Shows the messages in flight.
     Network,

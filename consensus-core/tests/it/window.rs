@@ -1,4 +1,5 @@
-//! The window of a history without an order: the operations that cannot be reconciled, no others.
+//! Tests of the window for a history without an order: it contains the operations that contradict
+//! each other, and no others.
 
 use consensus_core::sim::{
     Window,
@@ -20,7 +21,8 @@ fn window<M: Model<Call = Call, Return = Value>>(model: &M, history: &History) -
     }
 }
 
-/// Calls of one process after another, each ended before the next is invoked.
+/// Returns a history of calls by different processes. Each call ends before the next one is
+/// invoked.
 fn sequence(calls: Vec<(Call, Value)>) -> History {
     let events = (0..).zip(calls).flat_map(|(process, (call, returned))| {
         [(process, Event::Invoke(call)), (process, Event::Ok(returned))]
@@ -40,13 +42,14 @@ fn list(items: &[&str]) -> Value {
     Value::List(items.iter().map(|item| (*item).to_owned()).collect())
 }
 
-/// The operations of a minimal window, and those to read beside them.
+/// Returns a minimal window with these operations and this context.
 fn minimal(operations: &[usize], context: &[usize]) -> Window {
     Window { operations: operations.to_vec(), context: context.to_vec(), minimal: true }
 }
 
-// Goal: a stale read cannot be reconciled with the write that it missed, whatever went before; the
-// write that it saw explains it only at another time.
+// Goal: the window of a stale read contains the read and the write that it missed, whatever
+// happened before. The write that it saw is only context, since it explains the read only at
+// another time.
 #[test]
 fn stale_read_stands_with_the_write_that_it_missed() {
     let stale = sequence(vec![set("1"), set("2"), read(text("1"))]);
@@ -61,25 +64,25 @@ fn stale_read_stands_with_the_write_that_it_missed() {
     assert_eq!(window(&Cell, &history(events)), minimal(&[100, 101], &[98]));
 }
 
-// Goal: a read of what nobody wrote stands alone.
+// Goal: if a read returns a value that was not written before, the window contains only the read.
 #[test]
 fn value_out_of_nothing_stands_alone() {
     let history = sequence(vec![set("1"), read(text("1")), read(text("3")), set("3")]);
     assert_eq!(window(&Cell, &history).operations, [2]);
 }
 
-// Goal: an update that was lost stands with the one that overwrote it, and what was read.
+// Goal: the window of a lost update contains the update, the one that overwrote it, and the read.
 #[test]
 fn lost_update_stands_with_the_read() {
     let add = |by| (Call::Add(by), Value::Absent);
     let lost = sequence(vec![add(1), add(1), read(Value::Number(1))]);
     assert_eq!(window(&Cell, &lost).operations, [0, 1, 2]);
-    // An addition before, which was read, is needed by nobody; its own effect is.
+    // An earlier addition, and the read that saw its effect, are not in the window.
     let before = vec![add(5), read(Value::Number(5)), add(1), add(1), read(Value::Number(6))];
     assert_eq!(window(&Cell, &sequence(before)).operations, [2, 3, 4]);
 }
 
-// Goal: of two swaps from one value one must fail.
+// Goal: if two swaps replace the same value, one of them must fail. The window contains both.
 #[test]
 fn two_swaps_from_one_value_stand_together() {
     let swap =
@@ -88,8 +91,9 @@ fn two_swaps_from_one_value_stand_together() {
     assert_eq!(window(&Cell, &twice).operations, [1, 2]);
 }
 
-// Goal: a list in an order that the appends cannot have had refutes itself by their times alone,
-// and the appends stand beside it; a list that lacks an item stands with the item's append.
+// Goal: if a list has an order that the appends cannot have had, the window contains only the read,
+// since the times of the appends are enough to refute it. The appends are context. If the list
+// lacks an item, the window also contains the append of this item.
 #[test]
 fn list_in_the_wrong_order_stands_beside_the_appends() {
     let append = |item: &str| (Call::Append(item.to_owned()), Value::Absent);
@@ -103,7 +107,7 @@ fn list_in_the_wrong_order_stands_beside_the_appends() {
     assert_eq!(window(&List, &sequence(calls)).operations, [59, 60]);
 }
 
-/// Draws a history with an order: operations of eight processes that overlap.
+/// Draws a history that has an order, with up to eight operations at the same time.
 fn draw(rng: &mut ChaCha8Rng, length: usize) -> History {
     let (mut state, mut running) = (Cell.initial(), Vec::<(usize, Option<Value>)>::new());
     let (mut history, mut now) = (History::new(), 0);
@@ -138,8 +142,8 @@ fn draw(rng: &mut ChaCha8Rng, length: usize) -> History {
     history
 }
 
-// Goal: in a long history with one wrong result, the window holds it and little else.
-// Method: one read is made to return a value that was overwritten long before.
+// Goal: if a long history has one wrong result, the window contains this operation and little else.
+// Method: one read returns a value that was overwritten long before.
 #[test]
 fn planted_anomaly_is_found_in_a_long_history() {
     let mut rng = ChaCha8Rng::seed_from_u64(11);

@@ -1,4 +1,4 @@
-//! A journal whose node is stopped anywhere, and loses its power then.
+//! Tests of the journal with a node that is stopped at any point and then loses power.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,15 @@ use consensus_core::{GroupId, Token, journal::MemoryDisk};
 
 use super::{GROUPS, Records, SECTOR_BYTES, append, assert_continues, mix, noise, open, payload};
 
-// Goal: S14, wherever a node is stopped, what was confirmed is there, and only what was appended.
-// Method: stop a scripted run after every write, sync, creation, renaming and removal. Of what was
-// not synced, lose all, none, all from some byte on, or some sectors; then stop the recovery the
-// same way.
+// Goal: S14, wherever a node is stopped, all confirmed records are still there, and no record that
+// was never appended.
+// Method: stop a scripted run after every write, sync, creation, renaming and removal. Lose all
+// unsynced writes, none, all from some byte on, or some sectors. Then stop the recovery in the same
+// way.
 #[test]
 fn every_crash_point_keeps_what_was_confirmed() {
     let mut unlimited = MemoryDisk::new();
-    live(&mut unlimited);
+    run_script(&mut unlimited);
     let changes = unlimited.changes();
     assert!(changes > 100, "{changes} changes are many crash points");
 
@@ -21,7 +22,7 @@ fn every_crash_point_keeps_what_was_confirmed() {
     for stop in 0..=changes {
         let mut stopped = MemoryDisk::new();
         stopped.stop_after(stop);
-        let life = live(&mut stopped);
+        let calls = run_script(&mut stopped);
         for variant in 0..12 {
             let seed = mix(stop, variant);
             let mut disk = stopped.clone();
@@ -29,15 +30,15 @@ fn every_crash_point_keeps_what_was_confirmed() {
             let mut dying = disk.clone();
             dying.stop_after(seed % 5);
             if let Ok((_, recovered)) = open(&mut dying) {
-                life.check(&recovered.records);
+                calls.check(&recovered.records);
             }
             lose_power(&mut dying, seed % 12, seed);
             for mut disk in [disk, dying] {
                 let (_, recovered) = open(&mut disk).expect("a crash is no corruption");
-                life.check(&recovered.records);
+                calls.check(&recovered.records);
                 cuts += usize::from(recovered.cut.is_some());
                 let mut again = disk.clone();
-                life.tear(&mut again, &recovered.records, seed);
+                calls.tear(&mut again, &recovered.records, seed);
                 assert_continues(&mut disk, recovered.records);
             }
         }
@@ -45,31 +46,32 @@ fn every_crash_point_keeps_what_was_confirmed() {
     assert!(cuts > 200, "{cuts} torn batches were among them");
 }
 
-// Goal: what a restarted node was told is durable, even if it was stopped between write and sync.
+// Goal: all records that a restarted node has read are durable, even if the node was stopped
+// between write and sync.
 // Method: stop a run after every change, open the journal, and only then lose the power.
 #[test]
-fn what_was_recovered_is_durable() {
+fn recovered_records_are_durable() {
     for stop in 0..100 {
         let mut disk = MemoryDisk::new();
         disk.stop_after(stop);
-        let life = live(&mut disk);
+        let calls = run_script(&mut disk);
         disk.restart();
         let (_, seen) = open(&mut disk).expect("a stopped node is no corruption");
-        life.check(&seen.records);
+        calls.check(&seen.records);
         disk.crash();
         assert_continues(&mut disk, seen.records);
     }
 }
 
-/// What a scripted run has done to a journal.
+/// The calls that a scripted run has made to a journal.
 #[derive(Default)]
-struct Life {
+struct ScriptedCalls {
     appended: BTreeMap<GroupId, u64>,
     confirmed: BTreeMap<GroupId, u64>,
     released: BTreeMap<GroupId, u64>,
 }
 
-impl Life {
+impl ScriptedCalls {
     fn check(&self, records: &Records) {
         for group in GROUPS {
             let of = |map: &BTreeMap<GroupId, u64>| map.get(&group).copied().unwrap_or_default();
@@ -86,7 +88,8 @@ impl Life {
         }
     }
 
-    /// Loses the power between write and sync of another batch: `records` must still be there.
+    /// Loses power between write and sync of another batch, and checks that `records` are still
+    /// there.
     fn tear(&self, disk: &mut MemoryDisk, records: &Records, seed: u64) {
         let (mut journal, _) = open(&mut *disk).expect("a crash is no corruption");
         append(&mut journal, &mut records.clone(), GROUPS[0], noise(seed, 1_000));
@@ -100,37 +103,37 @@ impl Life {
     }
 }
 
-/// Appends, commits and releases until the script or the disk ends.
-fn live(disk: &mut MemoryDisk) -> Life {
-    let mut life = Life::default();
-    let Ok((mut journal, _)) = open(disk) else { return life };
+/// Appends, commits and releases until the script ends or the disk fails.
+fn run_script(disk: &mut MemoryDisk) -> ScriptedCalls {
+    let mut calls = ScriptedCalls::default();
+    let Ok((mut journal, _)) = open(disk) else { return calls };
     for round in 0..40 {
         for count in 0..1 + mix(round, 0) % 3 {
             let group = GROUPS[mix(round, count + 1) as usize % GROUPS.len()];
-            let token = life.appended.entry(group).or_default();
+            let token = calls.appended.entry(group).or_default();
             *token += 1;
             let bytes = payload(group, Token(*token));
             if journal.append(group, Token(*token), &bytes).is_err() {
-                return life;
+                return calls;
             }
         }
         if journal.commit().is_err() {
-            return life;
+            return calls;
         }
-        life.confirmed.clone_from(&life.appended);
+        calls.confirmed.clone_from(&calls.appended);
         if round % 10 == 9 {
-            for (group, token) in life.confirmed.clone() {
-                life.released.insert(group, token);
+            for (group, token) in calls.confirmed.clone() {
+                calls.released.insert(group, token);
                 if journal.release(group, Token(token)).is_err() {
-                    return life;
+                    return calls;
                 }
             }
         }
     }
-    life
+    calls
 }
 
-/// Loses what was not synced: all, nothing, all from some byte on, or some sectors.
+/// Loses unsynced writes: all, none, all from some byte on, or some sectors.
 fn lose_power(disk: &mut MemoryDisk, variant: u64, seed: u64) {
     let mut start = None;
     disk.crash_keeping(|_, offset| {

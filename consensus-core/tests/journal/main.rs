@@ -1,4 +1,4 @@
-//! The journal loses nothing that it confirmed and invents nothing, whatever the disk does.
+//! Tests that the journal loses no confirmed record and invents none, whatever the disk does.
 
 mod crashes;
 
@@ -25,7 +25,7 @@ fn open<D: Disk>(disk: D) -> Result<(Journal<D>, Recovered), JournalError> {
     Journal::open(disk, ID, config())
 }
 
-/// A number that looks random, from two.
+/// Returns a pseudorandom number that depends on two numbers.
 fn mix(left: u64, right: u64) -> u64 {
     let mut bits = left.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ right.wrapping_add(0x7f4a_7c15);
     for shift in [33, 29, 32] {
@@ -34,7 +34,7 @@ fn mix(left: u64, right: u64) -> u64 {
     bits ^ bits >> 31
 }
 
-/// What the record `token` of `group` says: up to two sectors of noise, or three of zeros.
+/// Returns the payload of record `token` of `group`: up to two sectors of noise, or three of zeros.
 fn payload(group: GroupId, token: Token) -> Vec<u8> {
     let seed = mix(group.0, token.0);
     match seed % 8 {
@@ -49,7 +49,7 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
     (0..length as u64).step_by(8).flat_map(|at| mix(seed, at).to_le_bytes()).take(length).collect()
 }
 
-/// Appends the record that follows the last one of `group` in `records` to both.
+/// Appends the next record of `group` to both `journal` and `records`.
 fn append<D: Disk>(
     journal: &mut Journal<D>,
     records: &mut Records,
@@ -62,7 +62,7 @@ fn append<D: Disk>(
     list.push((token, bytes.into()));
 }
 
-/// Appends to every group and opens the journal again: nothing of all that may be missing.
+/// Checks that the journal holds `records`, appends to every group, and checks again after a crash.
 fn assert_continues(disk: &mut MemoryDisk, mut records: Records) {
     let (mut journal, recovered) = open(&mut *disk).expect("the journal is sound");
     assert_eq!(recovered.records, records);
@@ -80,12 +80,13 @@ fn assert_continues(disk: &mut MemoryDisk, mut records: Records) {
 struct Written {
     disk: MemoryDisk,
     records: Records,
-    /// Where the header and each batch of the last segment ends, and what was written by then.
+    /// The offsets at which the header and each batch of the last segment end, with all records
+    /// written until then.
     ends: Vec<(usize, Records)>,
 }
 
 impl Written {
-    /// Writes batches until segment `segments` has four of them; `salt` varies what they say.
+    /// Writes batches until segment `segments` has four of them. The payloads depend on `salt`.
     fn new(id: JournalId, segments: usize, salt: u64) -> Self {
         let mut records = Records::new();
         let mut ends = Vec::new();
@@ -93,7 +94,8 @@ impl Written {
             Journal::open(MemoryDisk::new(), id, config()).expect("the disk is empty");
         while ends.len() < 5 {
             let before = journal.stats();
-            // Where a segment ends, a batch of several records would be divided.
+            // A batch with several records could be split at the end of a segment, so earlier
+            // segments get only one record per batch.
             let groups = if before.segments < segments { &GROUPS[..1] } else { &GROUPS[..] };
             let written = records.clone();
             for group in groups {
@@ -119,24 +121,24 @@ impl Written {
         self.disk.clone().list().expect("the disk is sound")
     }
 
-    /// Returns what had been written when the last segment was whole up to `end`.
+    /// Returns the records that were written before offset `end` of the last segment.
     fn records_before(&self, end: usize) -> &Records {
         let whole = self.ends.iter().rev().find(|(batch_end, _)| *batch_end <= end);
         &whole.unwrap_or(&self.ends[0]).1
     }
 }
 
-// Goal: what was committed comes back, over restarts and segments, by group and in order.
-// Method: six lives of one journal, each with commits of many records for all groups.
+// Goal: committed records are recovered after restarts and across segments, by group and in order.
+// Method: open one journal six times, each time with commits of many records for all groups.
 #[test]
 fn committed_records_survive_restarts() {
     let mut disk = MemoryDisk::new();
     let mut records = Records::new();
-    for life in 0..6 {
+    for run in 0..6 {
         let (mut journal, recovered) = open(&mut disk).expect("the journal is sound");
         assert_eq!(recovered.records, records);
         for round in 0..10 {
-            for count in 0..=mix(life, round) % 8 {
+            for count in 0..=mix(run, round) % 8 {
                 let group = GROUPS[mix(count, round) as usize % GROUPS.len()];
                 let next = Token(records.get(&group).map_or(1, |list| list.len() as u64 + 1));
                 append(&mut journal, &mut records, group, payload(group, next));
@@ -148,11 +150,12 @@ fn committed_records_survive_restarts() {
     assert!(disk.list().is_ok_and(|files| files.len() > 6), "there are several segments");
 }
 
-// Goal: a last segment whose end was never written keeps its whole batches; one that was shortened,
-// or lacks its header, had both before the first batch was written, and is refused.
+// Goal: if the end of the last segment was never written, its whole batches are kept. If the
+// segment was shortened or lacks its header, it is refused, because both were complete before the
+// first batch was written.
 // Method: shorten the file to every length, and zero it from every byte on; then append.
 #[test]
-fn a_torn_end_is_cut_and_the_journal_continues() {
+fn torn_end_is_removed_and_the_journal_continues() {
     let written = Written::new(ID, 2, 0);
     let file = written.files().pop().expect("there are segments");
     let contents = written.disk.contents(&file).expect("it is there");
@@ -180,8 +183,9 @@ fn a_torn_end_is_cut_and_the_journal_continues() {
     }
 }
 
-// Goal: F4, no bit that flips, anywhere, costs a record, changes one or adds one.
-// Method: flip every bit of every segment; what opens holds exactly what was written.
+// Goal: F4, no flipped bit removes, changes or adds a record.
+// Method: flip every bit of every segment. A journal that opens must hold exactly the written
+// records.
 #[test]
 fn a_flipped_bit_is_refused_or_harmless() {
     let written = Written::new(ID, 2, 0);
@@ -206,10 +210,11 @@ fn a_flipped_bit_is_refused_or_harmless() {
     }
 }
 
-// Goal: F2, what is damaged before the last batch is no torn tail, however much it looks like one.
-// Method: zero sectors, batches and ends of segments, and shorten one, where batches follow.
+// Goal: F2, damage before the last batch is never mistaken for a torn batch.
+// Method: zero sectors, batches and ends of segments, and shorten a segment, where other batches
+// follow.
 #[test]
-fn damage_before_the_last_batch_is_never_cut() {
+fn damage_before_the_last_batch_is_refused() {
     let written = Written::new(ID, 2, 0);
     let [first, last] = &written.files()[..] else { panic!("there are two segments") };
     let ends: Vec<usize> = written.ends.iter().map(|(end, _)| *end).collect();
@@ -238,10 +243,10 @@ fn damage_before_the_last_batch_is_never_cut() {
     }
 }
 
-// Goal: a segment that was begun proves that the one before it was complete, even if it is empty.
-// Method: tear the last segment and put an empty one after it.
+// Goal: a segment proves that the previous one was complete, even if it is empty.
+// Method: tear the last segment, and put an empty one after it.
 #[test]
-fn a_torn_batch_before_an_empty_segment_is_no_tear() {
+fn torn_batch_before_another_segment_is_refused() {
     let mut written = Written::new(ID, 2, 0);
     let [_, last] = &written.files()[..] else { panic!("there are two segments") };
     begin_third(&mut written.disk);
@@ -251,22 +256,23 @@ fn a_torn_batch_before_an_empty_segment_is_no_tear() {
     assert_corrupt(&written, last, contents, "torn before an empty segment");
 }
 
-/// Begins the third segment, as a node does that is stopped before it writes to it.
+/// Creates the third segment, as a node does that is stopped before it writes a batch to it.
 fn begin_third(disk: &mut MemoryDisk) {
     let (mut journal, _) = open(&mut *disk).expect("the journal is sound");
     let longest = config().payload_bytes_max();
     let records = open(journal.disk_mut().clone()).expect("it is sound").1.records;
     let next = records[&GROUPS[0]].last().expect("there are records").0.next();
     journal.append(GROUPS[0], next, &vec![7; longest]).expect("the disk is sound");
-    // It is created, written, synced and renamed.
+    // The segment is created, written, synced and renamed. The next change fails.
     journal.disk_mut().stop_after(4);
     journal.commit().expect_err("the node stops");
     disk.crash();
     assert_eq!(disk.list().map(|files| files.len()), Ok(3));
 }
 
-// Goal: a batch that stood at its place in another history of this journal is not taken.
-// Method: exchange each batch for the one of a twin that said other things at the same lengths.
+// Goal: a batch from another history of the same journal is refused, even at its own offset.
+// Method: replace each batch with the one from a second journal with the same id and lengths, but
+// other payloads.
 #[test]
 fn a_batch_of_another_history_is_refused() {
     let (written, twin) = (Written::new(ID, 2, 0), Written::new(ID, 2, 1));
@@ -288,10 +294,10 @@ fn assert_corrupt(written: &Written, file: &str, contents: Vec<u8>, what: &str) 
     assert_eq!(disk.contents(file), Some(&contents[..]), "what is refused is left as it is");
 }
 
-// Goal: F3, a batch is valid nowhere but where it was written.
-// Method: write each batch, and each of another journal, at every place of the last segment.
+// Goal: F3, a batch is valid only where it was written.
+// Method: write each batch, and each batch of another journal, at every place of the last segment.
 #[test]
-fn a_misdirected_batch_is_never_taken() {
+fn misdirected_batch_is_never_read() {
     let written = Written::new(ID, 2, 0);
     let other = Written::new(JournalId(1), 2, 0);
     let file = written.files().pop().expect("there are segments");
@@ -314,11 +320,11 @@ fn a_misdirected_batch_is_never_taken() {
     }
 }
 
-// Goal: F3, a last batch that a disk wrote to another place than its own is no end that was never
-// written: it was confirmed.
-// Method: move the last batch to every place behind its own.
+// Goal: F3, if a disk wrote the last batch to a wrong offset, the journal is refused. The batch was
+// confirmed, so it must not be taken for one that was never written.
+// Method: move the last batch to every later place.
 #[test]
-fn a_last_batch_that_went_astray_is_refused() {
+fn misdirected_last_batch_is_refused() {
     let written = Written::new(ID, 2, 0);
     let file = written.files().pop().expect("there are segments");
     let contents = written.disk.contents(&file).expect("it is there");
@@ -332,8 +338,9 @@ fn a_last_batch_that_went_astray_is_refused() {
     }
 }
 
-// Goal: what is no row of this journal's segments is refused, each with its own reason.
-// Method: take away, exchange, rename and add files.
+// Goal: files that are not a complete sequence of this journal's segments are refused, each with
+// its own error.
+// Method: remove, exchange, rename and add files.
 #[test]
 fn strange_segments_are_refused() {
     let written = Written::new(ID, 3, 0);
@@ -363,7 +370,7 @@ fn strange_segments_are_refused() {
         assert_eq!(open_with(&file, strange), JournalError::UnknownFormat { file });
     }
 
-    // What never got a segment's name is none, and files of other names are not looked at.
+    // Files without the final name of a segment are not segments, and other files are ignored.
     let mut disk = written.disk.clone();
     disk.replace("0000000000000004.journal.new", vec![7; 100]);
     disk.replace("README", vec![7; 100]);
@@ -372,8 +379,9 @@ fn strange_segments_are_refused() {
     assert_eq!(disk.list().map(|files| files.len()), Ok(4));
 }
 
-// Goal: whatever bytes stand in a segment, opening neither panics nor invents a record.
-// Method: seeded noise as a whole segment, after a true header, and in the middle of true batches.
+// Goal: with any bytes in a segment, opening neither panics nor invents a record.
+// Method: put seeded noise in place of a whole segment, after a valid header, and between valid
+// batches.
 #[test]
 fn arbitrary_bytes_never_panic() {
     let written = Written::new(ID, 2, 0);

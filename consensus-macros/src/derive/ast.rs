@@ -1,4 +1,4 @@
-//! What a type says: its fields, whether it is a struct or an enum.
+//! The parsed form of a type with a derive: its options and fields.
 
 use syn::{Attribute, Data, DeriveInput, Fields, Ident, Type, visit::Visit};
 
@@ -14,7 +14,7 @@ pub(crate) struct Input<'a> {
     pub(crate) item: &'a DeriveInput,
     /// Its options.
     pub(crate) options: Options,
-    /// Its fields, of all variants.
+    /// Its fields. Those of an enum are the fields of all variants.
     pub(crate) fields: Vec<Field<'a>>,
     /// The fields of a struct as they are encoded.
     pub(crate) encoded: Encoded<'a>,
@@ -33,7 +33,7 @@ pub(crate) struct Field<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Reads a type; nothing if there can be no code for it.
+    /// Reads a type. Returns `None` if no code can be generated for it.
     pub(crate) fn read(item: &'a DeriveInput, errors: &mut Errors) -> Option<Self> {
         let options = Options::parse(&item.attrs, errors);
         let fields = match &item.data {
@@ -77,7 +77,7 @@ fn fields<'a>(fields: &'a Fields, errors: &mut Errors) -> Vec<Field<'a>> {
     fields.iter().map(read).collect()
 }
 
-/// Returns whether `name` stands in `kind`, other than in a `PhantomData`, which holds nothing.
+/// Returns whether `kind` contains `name`. Ignores `PhantomData`, which holds no value.
 fn mentions(kind: &Type, name: &Ident) -> bool {
     struct Search<'a> {
         name: &'a Ident,

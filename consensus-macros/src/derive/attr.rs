@@ -1,6 +1,6 @@
 //! The options of `#[replica(..)]`, on a type and on a field.
 
-use syn::{Attribute, Error, Ident, LitInt, LitStr, Meta, Path, ext::IdentExt};
+use syn::{Attribute, Error, Ident, LitInt, LitStr, Meta, Path, Type, ext::IdentExt};
 
 use super::versions::Versions;
 use crate::{error::Errors, names, options::Entry, protocols};
@@ -8,30 +8,33 @@ use crate::{error::Errors, names, options::Entry, protocols};
 /// The options on a type.
 #[derive(Default)]
 pub(crate) struct Options {
-    /// The protocol, if it is not the usual one.
+    /// The protocol, if it is given.
     pub(crate) protocol: Option<Ident>,
-    /// The state's stable name, if it is not the type's.
+    /// The state's stable name, if it is given.
     pub(crate) name: Option<LitStr>,
-    /// Settings of its groups, by name.
+    /// The type of the keys, if there is a state for each key.
+    pub(crate) key: Option<Type>,
+    /// The settings of the state's groups, by name.
     pub(crate) settings: Vec<(String, String)>,
     /// Whether floating point is allowed in fields.
     pub(crate) floats: bool,
-    /// The version, and the functions that read states of former ones.
+    /// The version, and the functions that convert states of earlier versions.
     pub(crate) versions: Versions,
-    /// Where a simulation is asked for, if it is.
+    /// The word `simulate`, if the option is given. Errors point at it.
     pub(crate) simulate: Option<Ident>,
-    /// The file that the commands and the state are compared with.
+    /// The lock file that the commands and the state are compared with.
     pub(crate) lock: Option<LitStr>,
-    /// Where the facade is.
+    /// The path of `consensus_actors`, if the attribute gives one.
     pub(crate) krate: Option<Path>,
 }
 
-/// One list for both derives: they may stand on one type, and share its options.
-const KNOWN: [&str; 10] = [
-    "protocol", "name", "version", "upcast", "lock", "snapshot", "settings", "floats", "simulate",
-    "crate",
+/// The known options of both derives. One type may have both derives, and they read the same
+/// attribute.
+const KNOWN: [&str; 11] = [
+    "protocol", "name", "keyed", "version", "upcast", "lock", "snapshot", "settings", "floats",
+    "simulate", "crate",
 ];
-const PLANNED: [&str; 6] = ["read", "keyed", "shards", "merge", "commands", "queries"];
+const PLANNED: [&str; 5] = ["read", "shards", "merge", "commands", "queries"];
 
 impl Options {
     /// Parses the options among `attributes`.
@@ -50,6 +53,7 @@ impl Options {
                 "version" | "upcast" => {}
                 "protocol" => options.protocol = protocol(&entry, errors),
                 "name" => options.name = errors.take(name(&entry)),
+                "keyed" => options.key = errors.take(entry.kind()),
                 "settings" => options.settings.extend(settings(&entry, errors)),
                 "snapshot" => options.settings.extend(snapshot(&entry, errors)),
                 "trust" => errors.at_with_help(
@@ -57,7 +61,7 @@ impl Options {
                     "`trust` is about a field, not about the whole type",
                     "put `#[replica(trust = \"..\")]` on the field that needs it",
                 ),
-                key if PLANNED.contains(&key) => errors.push(entry.not_yet(&KNOWN)),
+                key if PLANNED.contains(&key) => errors.push(entry.planned(&KNOWN)),
                 _ => errors.push(entry.unknown(&KNOWN)),
             }
         }
@@ -66,7 +70,7 @@ impl Options {
 }
 
 fn protocol(entry: &Entry, errors: &mut Errors) -> Option<Ident> {
-    let word = errors.take(entry.head())?;
+    let word = errors.take(entry.first_word())?;
     if protocols::check(&word, errors) { errors.take(entry.word()) } else { None }
 }
 
@@ -78,7 +82,7 @@ fn name(entry: &Entry) -> syn::Result<LitStr> {
     }
 }
 
-/// Reads the settings; whether there are such is known where a group is hosted.
+/// Reads the settings. Whether they exist is checked at run time, when a group is hosted.
 fn settings(entry: &Entry, errors: &mut Errors) -> Vec<(String, String)> {
     let Some(list) = errors.take(entry.list()) else { return Vec::new() };
     let entries = Entry::parse_all(list, errors);
@@ -86,7 +90,8 @@ fn settings(entry: &Entry, errors: &mut Errors) -> Vec<(String, String)> {
     entries.iter().filter_map(|entry| errors.take(setting(entry))).collect()
 }
 
-/// Reads when snapshots are taken and how many are kept: settings with names of their own.
+/// Reads `snapshot(..)`: when snapshots are taken, and how many are kept. The options become
+/// settings whose names start with `snapshot.`.
 fn snapshot(entry: &Entry, errors: &mut Errors) -> Vec<(String, String)> {
     const KNOWN: [&str; 3] = ["every", "bytes", "keep"];
     let Some(list) = errors.take(entry.list()) else { return Vec::new() };
@@ -106,9 +111,9 @@ fn snapshot(entry: &Entry, errors: &mut Errors) -> Vec<(String, String)> {
 /// The options on a field.
 #[derive(Default)]
 pub(crate) struct FieldOptions {
-    /// Whether its author vouches for its determinism.
+    /// Whether `trust` accepts the field without a check of its type.
     pub(crate) trusted: bool,
-    /// The version of the state that adds it, if it says so.
+    /// The version of the state that adds the field, if it is given.
     pub(crate) since: Option<LitInt>,
 }
 
@@ -131,7 +136,7 @@ impl FieldOptions {
     }
 }
 
-/// Reports `#[replica(..)]` on a variant, where it says nothing.
+/// Reports `#[replica(..)]` on an enum's variant, where it has no effect.
 pub(crate) fn refuse(attributes: &[Attribute], errors: &mut Errors) {
     for attribute in ours(attributes) {
         errors.at(attribute, "`#[replica(..)]` goes on the type or on a field, not on a variant");

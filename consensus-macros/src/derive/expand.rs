@@ -1,4 +1,4 @@
-//! The code of the derive macros.
+//! The generated code of the derive macros.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -7,9 +7,9 @@ use syn::{Generics, Type, ext::IdentExt, parse_quote, spanned::Spanned};
 use super::{ast::Input, state};
 use crate::{crate_path, names, simulate, tokens, warning};
 
-/// Returns what the type says of itself; `#[replicated]` makes `Replicated` of it.
+/// Returns the implementation of `Declared`. `#[replicated]` uses it to implement `Replicated`.
 ///
-/// So each of the two macros reports the absence of the other, once.
+/// If one of the two macros is missing, the other one causes a single error about it.
 pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
     let private = crate_path::private(input.options.krate.as_ref());
     let ident = &input.item.ident;
@@ -19,8 +19,9 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
     };
     let (_, types, _) = input.item.generics.split_for_impl();
     let state = quote!(#ident #types);
-    // At the type's name: this is where a missing block is reported. Of a generic type the block
-    // may know more, so there it is reported where the type is used.
+    // The bound has the span of the type's name, where the compiler then reports a missing block.
+    // For a generic type the block may have more bounds, so the error is reported where the type is
+    // used.
     let has_commands = input
         .item
         .generics
@@ -29,14 +30,16 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
         .then(|| tokens::at(ident.span(), &quote!(#state: #private::Commands)));
     let checks = checks(input, checked, has_commands, &private);
     let declared = state::declared(input, &name, &private);
+    let keyed = state::keyed(input, &private);
     let parameters = deterministic_parameters(input, checked, &private);
     let is_one_type = input.item.generics.params.is_empty();
     let simulation = (input.options.simulate.is_some() && is_one_type)
-        .then(|| simulate::of_a_state(ident, &private));
+        .then(|| simulate::test_of_state(ident, &private));
     let lock = input.options.lock.as_ref().filter(|_| is_one_type);
     let lock = lock.map(|file| state::lock(ident, file, &private));
     quote! {
         #declared
+        #keyed
         #parameters
         #checks
         #simulation
@@ -44,7 +47,8 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
     }
 }
 
-/// Returns what tells of a generic state that the type parameters in its fields are deterministic.
+/// Returns the implementation that marks a generic state as deterministic if the type parameters in
+/// its fields are.
 fn deterministic_parameters(
     input: &Input<'_>,
     checked: &[&Type],
@@ -78,17 +82,17 @@ pub(crate) fn deterministic(input: &Input<'_>, checked: &[&Type]) -> TokenStream
     }
 }
 
-/// Returns warnings of values that cannot be stored, in fields without `trust`.
+/// Returns warnings for fields without `trust` whose types have values that cannot be stored.
 pub(crate) fn warnings(input: &Input<'_>) -> TokenStream {
     let fields = input.fields.iter().filter(|field| !field.options.trusted);
     let warnings = fields.map(|field| {
         let around = [&input.item.attrs[..], field.attributes];
-        warning::of_unstorable(std::iter::once(field.kind), &[], &around)
+        warning::unstorable_warnings(std::iter::once(field.kind), &[], &around)
     });
     warnings.collect()
 }
 
-/// Returns the generics with `Deterministic` demanded of the parameters in checked fields.
+/// Returns the generics with the bound `Deterministic` on the parameters that checked fields use.
 fn bounded(input: &Input<'_>, checked: &[&Type], private: &TokenStream) -> Generics {
     let mut generics = input.item.generics.clone();
     for parameter in generics.type_params_mut() {
@@ -99,10 +103,12 @@ fn bounded(input: &Input<'_>, checked: &[&Type], private: &TokenStream) -> Gener
     generics
 }
 
-/// Returns code that compiles if every checked field is deterministic, with errors at the fields.
+/// Returns code that compiles only if every checked field is deterministic. Errors point at the
+/// fields.
 ///
-/// A bound on an implementation that nobody asks for is reported where it stands and nowhere else.
-/// A bound with a parameter in it is only checked by a function that needs it.
+/// For types without parameters, bounds on an unused implementation are enough: the compiler
+/// reports a violation once, at the bound. A bound with a type parameter is only checked where a
+/// function with that bound is called.
 fn checks(
     input: &Input<'_>,
     checked: &[&Type],

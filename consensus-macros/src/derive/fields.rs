@@ -1,8 +1,8 @@
-//! What serde makes of the fields of a state, as far as their attributes tell.
+//! Reads serde's attributes on the fields of a state.
 //!
-//! Until a group is raised to the version that adds a field, the field keeps its default, which is
-//! set again after each command. That must never happen to a field that carries data of a former
-//! version, so what is not understood here counts as such.
+//! Until a group is raised to the version that adds a field, the field keeps its default: it is
+//! reset after each command. A field that contains data of an earlier version must never be reset.
+//! So a field whose attributes are not understood here is treated as if it had such data.
 
 use syn::{
     Attribute, Data, DeriveInput, Expr, ExprLit, ExprPath, Field, Fields, Ident, Lit, Meta, Path,
@@ -11,12 +11,12 @@ use syn::{
 
 use crate::names;
 
-/// The fields of a state as they are encoded.
+/// The encoded fields of a state.
 #[derive(Default)]
 pub(crate) struct Encoded<'a> {
-    /// The names of all; none if they are not known.
+    /// The names of all fields; empty if they are not known.
     pub(crate) names: Vec<String>,
-    /// Those that may be missing, so that a later version can have added them.
+    /// The fields that may be missing. A later version can have added them.
     pub(crate) optional: Vec<Optional<'a>>,
 }
 
@@ -28,25 +28,25 @@ pub(crate) struct Optional<'a> {
     pub(crate) kind: &'a Type,
     /// Its name in the encoding.
     pub(crate) name: String,
-    /// What it is when it is missing.
+    /// The value of the field if it is missing.
     pub(crate) default: Missing,
 }
 
-/// What a field is that is missing in an encoding.
+/// The value of a field that is missing in an encoding.
 #[derive(Clone)]
 pub(crate) enum Missing {
     /// The default of the field's type.
     OfField,
-    /// What a function returns.
+    /// The value that this function returns.
     Returned(ExprPath),
-    /// What the field is in the default of the state.
+    /// The field's value in the default of the state.
     OfState,
-    /// What the field is in the state that a function returns.
+    /// The field's value in the state that this function returns.
     OfReturned(ExprPath),
 }
 
 impl<'a> Encoded<'a> {
-    /// Reads the attributes of a struct with named fields; nothing is known of others.
+    /// Reads the attributes of a struct with named fields. Returns no fields for other types.
     pub(crate) fn read(item: &'a DeriveInput) -> Self {
         let Data::Struct(data) = &item.data else { return Self::default() };
         let Fields::Named(fields) = &data.fields else { return Self::default() };
@@ -63,17 +63,17 @@ impl<'a> Encoded<'a> {
     }
 }
 
-/// What the attributes of the type say.
+/// The serde attributes of the type.
 #[derive(Default)]
 struct Container {
     rule: Option<String>,
-    /// Whether fields are read by the names that they are written by.
+    /// Whether each field has the same name for reading and for writing.
     is_symmetric: bool,
     default: Option<Missing>,
 }
 
 impl Container {
-    /// Returns nothing if the fields are not known by it.
+    /// Reads the attributes. Returns `None` if the names of the fields cannot be determined.
     fn read(attributes: &[Attribute]) -> Option<Self> {
         let mut container = Self { is_symmetric: true, ..Self::default() };
         for meta in serde(attributes)? {
@@ -93,15 +93,15 @@ impl Container {
     }
 }
 
-/// What is known of a field.
+/// The serde attributes of a field.
 struct Read<'a> {
-    /// Its name, if it is written.
+    /// The field's name in the encoding, if the field is written.
     name: Option<String>,
     optional: Option<Optional<'a>>,
 }
 
 impl<'a> Read<'a> {
-    /// Returns nothing if the field's name is not known by its attributes.
+    /// Reads the attributes. Returns `None` if the field's name cannot be determined.
     fn of(field: &'a Field, container: &Container) -> Option<Self> {
         let ident = field.ident.as_ref()?;
         let plain = ident.unraw().to_string();
@@ -111,7 +111,7 @@ impl<'a> Read<'a> {
         };
         let mut is_symmetric = container.is_symmetric;
         let (mut is_written, mut is_read_by_type) = (true, true);
-        // Whether a former version can have kept its data under another name.
+        // Whether an earlier version can have stored the field's data under another name.
         let mut has_other_names = false;
         let mut default = container.default.clone();
         for meta in serde(&field.attrs)? {
@@ -142,7 +142,7 @@ impl<'a> Read<'a> {
     }
 }
 
-/// Returns what stands in `#[serde(..)]`; nothing if it is of no form that is known.
+/// Returns the content of all `#[serde(..)]` attributes, or `None` if one has an unknown form.
 fn serde(attributes: &[Attribute]) -> Option<Vec<Meta>> {
     let ours = attributes.iter().filter(|attribute| attribute.path().is_ident("serde"));
     let parse = Punctuated::<Meta, Token![,]>::parse_terminated;
@@ -154,8 +154,9 @@ fn word(path: &Path) -> Option<String> {
     path.get_ident().map(Ident::to_string)
 }
 
-/// Returns the name that `rename = ".."` or `rename(serialize = "..", deserialize = "..")` has
-/// written, and whether the same is read.
+/// Returns the name for writing that `rename = ".."` or
+/// `rename(serialize = "..", deserialize = "..")` gives, and whether the name for reading is the
+/// same.
 fn name(meta: &Meta) -> Option<(Option<String>, bool)> {
     let Meta::List(list) = meta else { return Some((Some(text(meta)?), true)) };
     let parse = Punctuated::<Meta, Token![,]>::parse_terminated;
@@ -182,7 +183,7 @@ fn path(meta: &Meta) -> Option<ExprPath> {
     syn::parse_str(&text(meta)?).ok()
 }
 
-/// Tells whether a type is `Option<T>`, which serde takes for `None` where it is missing.
+/// Returns whether a type is `Option<T>`. Serde reads a missing field of this type as `None`.
 fn is_option(kind: &Type) -> bool {
     let Type::Path(path) = kind else { return false };
     let names: Vec<String> = path.path.segments.iter().map(|part| part.ident.to_string()).collect();

@@ -15,7 +15,7 @@ mod state;
 mod valid;
 mod versions;
 
-/// Which of the derive macros.
+/// One of the two derive macros.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Derive {
     /// `#[derive(Replicated)]`
@@ -42,7 +42,8 @@ fn derive(item: TokenStream, derive: Derive) -> TokenStream {
     let mut errors = Errors::default();
     let code = Input::read(&item, &mut errors).map(|input| {
         let checked = valid::check(&input, derive, &mut errors);
-        // The code stands even beside errors, so that whoever uses the type sees only those.
+        // Code is generated even if there are errors, so that uses of the type cause no further
+        // errors.
         let code = match derive {
             Derive::Replicated => expand::replicated(&input, &checked),
             Derive::Deterministic => expand::deterministic(&input, &checked),

@@ -1,4 +1,4 @@
-//! What a state says of itself: its name and settings, its version, its fields, its lock.
+//! The generated description of a state: its name, settings, version, fields and lock file.
 
 use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote};
@@ -9,22 +9,21 @@ use super::{
     fields::{Encoded, Missing, Optional},
     versions::{Upcast, Versions},
 };
-use crate::names;
+use crate::{names, protocols};
 
 /// Returns the implementation of `Declared`.
 pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> TokenStream {
     let ident = &input.item.ident;
     let named = input.options.protocol.as_ref().map(Ident::to_string);
-    let protocol = match named.as_deref() {
-        Some("multi_paxos") => quote!(MultiPaxos),
-        Some(_) | None => quote!(Raft),
-    };
+    let protocol = named.as_deref().and_then(protocols::variant).unwrap_or("Raft");
+    let protocol = format_ident!("{protocol}");
     let settings = input.options.settings.iter().map(|(name, text)| quote!((#name, #text)));
     let versions = &input.options.versions;
     let (version, form) = (versions.version, versions.form());
+    let is_keyed = input.options.key.is_some();
     let former = former(versions, private);
     let Encoded { names, optional } = &input.encoded;
-    let withhold = optional.iter().map(|field| withheld(field, private));
+    let resets = optional.iter().map(|field| reset_new_field(field, private));
     let since = input.fields.iter().filter_map(|field| since(field, optional));
     let generics = with_defaults(input, optional);
     let (generics, _, clause) = generics.split_for_impl();
@@ -39,6 +38,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             const VERSION: u32 = #version;
             const FORM: u32 = #form;
             const FIELDS: &'static [&'static str] = &[#(#names),*];
+            const IS_KEYED: bool = #is_keyed;
 
             #former
 
@@ -53,13 +53,31 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             where
                 Self: #private::serde::Serialize + ::core::default::Default,
             {
-                #(#withhold)*
+                #(#resets)*
             }
         }
     }
 }
 
-/// Returns the method that reads states of former versions, if there are such.
+/// Returns the implementation of `KeyedState`, if the state has the option `keyed`.
+pub(crate) fn keyed(input: &Input<'_>, private: &TokenStream) -> Option<TokenStream> {
+    let (ident, key) = (&input.item.ident, input.options.key.as_ref()?);
+    let mut generics = input.item.generics.clone();
+    // Generic states need this bound because their block may have more bounds. For other states it
+    // avoids a second error if there is no block: the compiler does not check a bound with `for`
+    // until the implementation is used.
+    let replicated = parse_quote!(for<'a> Self: #private::Replicated);
+    generics.make_where_clause().predicates.push(replicated);
+    let (generics, types, clause) = generics.split_for_impl();
+    Some(quote! {
+        #[automatically_derived]
+        impl #generics #private::KeyedState for #ident #types #clause {
+            type Key = #key;
+        }
+    })
+}
+
+/// Returns the method that reads states of earlier versions, if there are conversion functions.
 fn former(versions: &Versions, private: &TokenStream) -> Option<TokenStream> {
     if versions.upcasts.is_empty() {
         return None;
@@ -70,12 +88,13 @@ fn former(versions: &Versions, private: &TokenStream) -> Option<TokenStream> {
         let read = functions.enumerate().fold(
             quote!(#private::read_state(state)),
             |former, (at, function)| {
-                // So that a function that returns something else is reported where it is named.
+                // If a function returns the wrong type, this makes the compiler report the error at
+                // the function's name in the attribute.
                 let made = if at == last { quote!(Self) } else { quote!(_) };
                 quote!(#private::convert::<_, #made>(#former, #function))
             },
         );
-        // The former encodings that an earlier arm reads are not read here.
+        // Earlier arms match the older encodings, so this one needs no lower bound.
         quote!(..#since => #read,)
     });
     Some(quote! {
@@ -91,15 +110,16 @@ fn former(versions: &Versions, private: &TokenStream) -> Option<TokenStream> {
     })
 }
 
-/// Returns the arm that tells which version adds a field, if it says so.
+/// Returns the match arm from a field's name to the version that adds it, if a version is given.
 fn since(field: &Field<'_>, optional: &[Optional<'_>]) -> Option<TokenStream> {
     let since = field.options.since.as_ref()?;
     let name = &optional.iter().find(|optional| Some(optional.ident) == field.ident)?.name;
     Some(quote!(#name => #since,))
 }
 
-/// Returns the code that gives a field its default if replicas of a former version lack it.
-fn withheld(field: &Optional<'_>, private: &TokenStream) -> TokenStream {
+/// Returns the code that resets a field to its default if replicas of an earlier version do not
+/// have the field.
+fn reset_new_field(field: &Optional<'_>, private: &TokenStream) -> TokenStream {
     let Optional { ident, name, default, .. } = field;
     let default = match default {
         Missing::OfField => quote!(::core::default::Default::default()),
@@ -114,7 +134,7 @@ fn withheld(field: &Optional<'_>, private: &TokenStream) -> TokenStream {
     }
 }
 
-/// Returns the generics with `Default` demanded of the types that serde demands it of, too.
+/// Returns the generics with the bound `Default` for each field type that serde requires it for.
 fn with_defaults(input: &Input<'_>, optional: &[Optional<'_>]) -> Generics {
     let mut generics = input.item.generics.clone();
     let of_type = optional.iter().filter(|field| matches!(field.default, Missing::OfField));
@@ -125,7 +145,7 @@ fn with_defaults(input: &Input<'_>, optional: &[Optional<'_>]) -> Generics {
     generics
 }
 
-/// Returns the test that compares the commands and the state with a file.
+/// Returns the test that compares the commands and the state with the lock file.
 pub(crate) fn lock(state: &Ident, file: &LitStr, private: &TokenStream) -> TokenStream {
     let name = format_ident!("{}_is_locked", names::snake_case(&state.unraw().to_string()));
     quote! {

@@ -1,4 +1,4 @@
-//! Which types can be replicated, as far as their syntax tells.
+//! Checks of the types that derive `Replicated` or `Deterministic`, as far as their syntax allows.
 
 use syn::Type;
 
@@ -11,9 +11,9 @@ use crate::{
     nondeterministic_types::{self, Place},
 };
 
-/// Checks a type and returns those of its fields' types whose determinism the compiler is to check.
+/// Checks a type. Returns the field types that the compiler must check for `Deterministic`.
 ///
-/// Fields that have been complained about are left out: one error a mistake.
+/// Fields with an error are left out, so that each mistake causes one error.
 pub(crate) fn check<'a>(input: &Input<'a>, derive: Derive, errors: &mut Errors) -> Vec<&'a Type> {
     if derive == Derive::Replicated {
         for lifetime in input.item.generics.lifetimes() {
@@ -29,14 +29,14 @@ pub(crate) fn check<'a>(input: &Input<'a>, derive: Derive, errors: &mut Errors) 
     {
         errors.at_with_help(
             simulate,
-            "a generic state is many types, and a simulation is of one",
+            "a generic state cannot be simulated: a simulation needs a single type",
             "write a test for the type you use: `#[simulate] fn kv(sim: Sim<Kv<String, u64>>) {}`",
         );
     }
     if let (Some(lock), false) = (&input.options.lock, input.item.generics.params.is_empty()) {
         errors.at_with_help(
             lock,
-            "a generic state is many types, and a lock is of one",
+            "a generic state cannot have a lock file: the file describes a single type",
             "write a test for the type you use: `Kv::<String, u64>::check_lock(\"state.lock\")`",
         );
     }
@@ -46,31 +46,32 @@ pub(crate) fn check<'a>(input: &Input<'a>, derive: Derive, errors: &mut Errors) 
     let floats = input.options.floats;
     let mut unchecked = Vec::new();
     for field in input.fields.iter().filter(|field| !field.options.trusted) {
-        let offences = nondeterministic_types::offences(field.kind, Place::Field { floats });
-        if offences.is_empty() && !(floats && nondeterministic_types::mentions_float(field.kind)) {
+        let violations = nondeterministic_types::violations(field.kind, Place::Field { floats });
+        if violations.is_empty() && !(floats && nondeterministic_types::mentions_float(field.kind))
+        {
             unchecked.push(field.kind);
         }
-        for (kind, offence) in offences {
-            let help = offence.help("the field `#[replica");
-            errors.at_with_help(kind, &offence.problem, &help);
+        for (kind, violation) in violations {
+            let help = violation.help("the field `#[replica");
+            errors.at_with_help(kind, &violation.problem, &help);
         }
     }
     unchecked
 }
 
-/// Checks a field that says which version adds it.
+/// Checks a field marked `#[replica(since = ..)]`.
 fn new_field(input: &Input<'_>, field: &Field<'_>, errors: &mut Errors) {
     let Some(since) = &field.options.since else { return };
     let version = input.options.versions.version;
     if since.base10_parse::<u32>().is_ok_and(|since| since > version) {
         let help = format!("raise it: `#[replica(version = {since})]`");
-        errors.at_with_help(since, &format!("the state is of version {version}"), &help);
+        errors.at_with_help(since, &format!("the state has only version {version}"), &help);
     }
     if !input.encoded.optional.iter().any(|optional| Some(optional.ident) == field.ident) {
         errors.at_with_help(
             since,
-            "a new field may be missing in what is stored, and has no other names",
-            "mark it `#[serde(default)]`; without `since` it is never set back",
+            "a new field must be optional in stored states, and have only one name",
+            "mark it `#[serde(default)]`, or remove `since`; then it is never reset",
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The version of a state, and how the encodings of former versions are read.
+//! The version of a state, and the functions that convert states of earlier versions.
 
 use syn::{
     Error, ExprPath, LitInt, Result, Token,
@@ -8,17 +8,17 @@ use syn::{
 
 use crate::{error::Errors, options::Entry, tokens};
 
-/// The version of a state.
+/// The version of a state, and its conversions.
 pub(crate) struct Versions {
-    /// It; 1 if nothing is said.
+    /// The current version; 1 by default.
     pub(crate) version: u32,
-    /// The versions that changed the encoding, earliest first.
+    /// The conversions, in the order of their versions.
     pub(crate) upcasts: Vec<Upcast>,
 }
 
-/// A function that makes a state of what it was before a version.
+/// A function that converts a state from an earlier encoding.
 pub(crate) struct Upcast {
-    /// The version whose encoding is that of what the function returns.
+    /// The first version with the encoding that the function returns.
     pub(crate) since: u32,
     /// The function.
     pub(crate) function: ExprPath,
@@ -31,7 +31,7 @@ impl Default for Versions {
 }
 
 impl Versions {
-    /// Returns the version since which the state is encoded as it is now.
+    /// Returns the first version with the current encoding.
     pub(crate) fn form(&self) -> u32 {
         self.upcasts.last().map_or(1, |last| last.since)
     }
@@ -43,36 +43,37 @@ impl Versions {
             Some(entry) => errors.take(entry.version()),
             None => Some(1),
         };
-        // One that is in error gives nothing to compare with.
+        // If `version` is invalid, `upcast` cannot be checked.
         let (Some(version), Some(entry)) = (version, named("upcast")) else {
             return Self { version: version.unwrap_or(1), upcasts: Vec::new() };
         };
         let upcasts = match entry.is_list() {
             true => entry.list().and_then(|list| {
                 let listed = Punctuated::<Listed, Token![,]>::parse_terminated.parse2(list)?;
-                in_order(listed.into_iter().collect(), version)
+                check_order(listed.into_iter().collect(), version)
             }),
-            false => entry.function().and_then(|function| only(entry, function, version)),
+            false => entry.function().and_then(|function| single_upcast(entry, function, version)),
         };
         Self { version, upcasts: errors.take(upcasts).unwrap_or_default() }
     }
 }
 
-/// Accepts `upcast = path` where there is one version that it can mean.
-fn only(entry: &Entry, function: ExprPath, version: u32) -> Result<Vec<Upcast>> {
+/// Accepts `upcast = path` if only one version is possible.
+fn single_upcast(entry: &Entry, function: ExprPath, version: u32) -> Result<Vec<Upcast>> {
     let path = tokens::text(&function);
     match version {
         1 => Err(Error::new_spanned(
             entry,
-            "version 1 has no former state to read\nhelp: raise the version: `version = 2`",
+            "there is no version before 1 whose state could be converted\n\
+             help: raise the version: `version = 2`",
         )),
         2 => Ok(vec![Upcast { since: 2, function }]),
         _ => Err(Error::new_spanned(
             entry,
             format_args!(
-                "`upcast` does not say since which version the state is encoded as it is now\n\
-                 help: write `upcast({version} = {path})` if that is new in version {version}, and \
-                 the earlier version if it has not changed since"
+                "`upcast` does not say which version introduced the present encoding\n\
+                 help: write `upcast({version} = {path})` if it was version {version}, or else the \
+                 earlier version"
             ),
         )),
     }
@@ -96,26 +97,26 @@ impl Parse for Listed {
     }
 }
 
-/// Looks whether each function stands for a version that can have changed the encoding.
-fn in_order(listed: Vec<Listed>, version: u32) -> Result<Vec<Upcast>> {
+/// Checks that the versions are in order, and that each is a version that can have changed the
+/// encoding.
+fn check_order(listed: Vec<Listed>, version: u32) -> Result<Vec<Upcast>> {
     let mut upcasts: Vec<Upcast> = Vec::new();
     for Listed { since: literal, function } in listed {
         let since: u32 = literal.base10_parse()?;
         let refuse = |why: String| Err(Error::new(literal.span(), why));
         if since < 2 {
             return refuse(
-                "a function stands for the version whose encoding it makes, and the first that can \
-                 have a former one is 2"
+                "`upcast` starts at version 2, the first version that can have a new encoding"
                     .to_owned(),
             );
         }
         if since > version {
             return refuse(format!(
-                "the state is of version {version}\nhelp: raise it: `version = {since}`"
+                "the state has only version {version}\nhelp: raise it: `version = {since}`"
             ));
         }
         if upcasts.last().is_some_and(|last| last.since >= since) {
-            return refuse("the versions are listed once each, the earliest first".to_owned());
+            return refuse("list each version once, in ascending order".to_owned());
         }
         upcasts.push(Upcast { since, function });
     }

@@ -1,4 +1,4 @@
-//! What an impl block says: its state, its commands and queries.
+//! The parsed form of a `#[replicated]` block: its state, commands and queries.
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
@@ -8,15 +8,15 @@ use super::read::Level;
 
 /// A checked block.
 pub(crate) struct Block<'a> {
-    /// The state's type as the block names it.
+    /// The state's type, as written in the block.
     pub(crate) state: &'a Type,
-    /// The last part of that name.
+    /// The last segment of the type's path.
     pub(crate) ident: &'a Ident,
     /// The block's generics.
     pub(crate) generics: &'a Generics,
-    /// The commands and queries that are well-formed, in order.
+    /// The valid commands and queries, in order.
     pub(crate) operations: Vec<Operation<'a>>,
-    /// Those that are not, for which an error has been reported.
+    /// The invalid ones. Their errors have been reported.
     pub(crate) broken: Vec<&'a ImplItemFn>,
 }
 
@@ -37,7 +37,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Returns the attribute's name, which is also the noun.
+    /// Returns the attribute's name. Messages use it as a noun, too.
     pub(crate) fn noun(self) -> &'static str {
         match self {
             Self::Command => "command",
@@ -48,7 +48,7 @@ impl Kind {
 
 /// A well-formed command or query.
 pub(crate) struct Operation<'a> {
-    /// Which of the two.
+    /// Whether it is a command or a query.
     pub(crate) kind: Kind,
     /// The method.
     pub(crate) function: &'a ImplItemFn,
@@ -56,18 +56,20 @@ pub(crate) struct Operation<'a> {
     pub(crate) message: Ident,
     /// Its name on the wire.
     pub(crate) name: String,
-    /// Its arguments without `cx`.
+    /// The arguments without `cx`.
     pub(crate) arguments: Vec<Argument<'a>>,
-    /// Whether `cx: &mut Cx` follows them.
+    /// Whether the last parameter is `cx: &mut Cx`.
     pub(crate) takes_cx: bool,
-    /// The type of its reply, free of `Self`.
+    /// The type of the reply, with `Self` replaced.
     pub(crate) reply: TokenStream,
-    /// At what level a query is read, if it says so.
+    /// The read level of a query, if it is given.
     pub(crate) read: Option<Level>,
-    /// The version from which on a command is taken, if it says so.
+    /// The version of the state that adds the command, if it is given.
     pub(crate) since: Option<LitInt>,
-    /// Whether the author vouches for it.
+    /// Whether `trust` switches off the search for nondeterminism.
     pub(crate) trusted: bool,
+    /// Whether the command can be part of a transaction.
+    pub(crate) transactional: bool,
 }
 
 impl Operation<'_> {
@@ -81,7 +83,7 @@ impl Operation<'_> {
         attributes(self.function, "doc")
     }
 
-    /// Returns the conditions under which the method exists.
+    /// Returns the method's `#[cfg]` attributes.
     pub(crate) fn cfgs(&self) -> Vec<&Attribute> {
         cfgs(self.function)
     }
@@ -101,7 +103,7 @@ impl Operation<'_> {
     }
 }
 
-/// Returns the conditions under which a method exists.
+/// Returns the `#[cfg]` attributes of a method.
 pub(crate) fn cfgs(function: &ImplItemFn) -> Vec<&Attribute> {
     attributes(function, "cfg")
 }
@@ -116,13 +118,14 @@ pub(crate) struct Argument<'a> {
     pub(crate) ident: &'a Ident,
     /// Its type as written.
     pub(crate) written: &'a Type,
-    /// Its type, free of `Self`.
+    /// Its type, with `Self` replaced.
     pub(crate) kind: TokenStream,
-    /// Whether it may be missing, and is left out while it has its default.
+    /// Whether it is marked `#[arg(default)]`: it may be missing, and is not encoded while it has
+    /// its default.
     pub(crate) default: bool,
 }
 
-/// Returns the type that `ty` is, without invisible delimiters and parentheses.
+/// Returns `ty` without invisible delimiters and parentheses around it.
 pub(crate) fn peel(ty: &Type) -> &Type {
     match ty {
         Type::Group(group) => peel(&group.elem),
@@ -131,7 +134,7 @@ pub(crate) fn peel(ty: &Type) -> &Type {
     }
 }
 
-/// Returns whether `ty` is the context of a command, however it is passed.
+/// Returns whether `ty` is `Cx` or a reference to it.
 pub(crate) fn is_context(ty: &Type) -> bool {
     match peel(ty) {
         Type::Reference(reference) => is_context(&reference.elem),

@@ -12,16 +12,16 @@ use crate::{crate_path, error::Errors, names, options::Entry};
 pub(crate) struct Options {
     /// The name of the messages' module.
     pub(crate) messages: Option<Ident>,
-    /// Who else may name the messages.
+    /// The visibility of the messages.
     pub(crate) visibility: Visibility,
-    /// Where the facade is.
+    /// The path of `consensus_actors`, if the attribute gives one.
     pub(crate) krate: Option<Path>,
 }
 
 impl Options {
     const KNOWN: [&str; 3] = ["messages", "pub", "crate"];
 
-    /// Parses what stands in the attribute's parentheses.
+    /// Parses the options in the attribute's parentheses.
     pub(crate) fn parse(tokens: TokenStream, errors: &mut Errors) -> Self {
         let mut options = Self { messages: None, visibility: Visibility::Inherited, krate: None };
         for entry in Entry::parse_all(tokens, errors) {
@@ -52,22 +52,24 @@ impl Options {
 
 /// `#[command]` or `#[query]` on a method.
 pub(crate) struct Mark<'a> {
-    /// Which of the two.
+    /// Whether it is a command or a query.
     pub(crate) kind: Kind,
     /// The attribute.
     pub(crate) attribute: &'a Attribute,
     /// Its name on the wire, if it is not the method's.
     pub(crate) name: Option<LitStr>,
-    /// Whether the author vouches for the method's determinism.
+    /// Whether `trust` switches off the search for nondeterminism.
     pub(crate) trusted: bool,
-    /// At what level a query is read, if it says so.
+    /// The read level of a query, if it is given.
     pub(crate) read: Option<Level>,
-    /// The version from which on a command is taken, if it says so.
+    /// The version of the state that adds the command, if it is given.
     pub(crate) since: Option<LitInt>,
+    /// Whether the command can be part of a transaction.
+    pub(crate) transactional: bool,
 }
 
 impl<'a> Mark<'a> {
-    /// Parses the marks of a method.
+    /// Parses all `#[command]` and `#[query]` attributes of a method.
     pub(crate) fn all(function: &'a ImplItemFn, errors: &mut Errors) -> Vec<Self> {
         let marks =
             function.attrs.iter().filter_map(|attribute| Some((attribute, kind(attribute)?)));
@@ -75,8 +77,15 @@ impl<'a> Mark<'a> {
     }
 
     fn parse(attribute: &'a Attribute, kind: Kind, errors: &mut Errors) -> Self {
-        let mut mark =
-            Self { kind, attribute, name: None, trusted: false, read: None, since: None };
+        let mut mark = Self {
+            kind,
+            attribute,
+            name: None,
+            trusted: false,
+            read: None,
+            since: None,
+            transactional: false,
+        };
         let tokens = match &attribute.meta {
             Meta::Path(_) => return mark,
             Meta::List(list) => list.tokens.clone(),
@@ -90,7 +99,7 @@ impl<'a> Mark<'a> {
             }
         };
         let known: &[&str] = match kind {
-            Kind::Command => &["name", "since", "trust"],
+            Kind::Command => &["name", "since", "trust", "tx"],
             Kind::Query => &["name", "read"],
         };
         for entry in Entry::parse_all(tokens, errors) {
@@ -104,9 +113,15 @@ impl<'a> Mark<'a> {
                     let since = entry.version().and_then(|_| entry.number());
                     mark.since = errors.take(since);
                 }
+                ("tx", Kind::Command) => mark.transactional = errors.take(entry.flag()).is_some(),
+                ("tx", Kind::Query) => errors.at_with_help(
+                    &entry.key,
+                    "`tx` is an option of commands: every query can be part of a transaction",
+                    "remove `tx`",
+                ),
                 ("read", Kind::Query) => mark.read = Level::parse(&entry, errors),
-                ("key" | "tx" | "retired", Kind::Command) | ("since" | "retired", Kind::Query) => {
-                    errors.push(entry.not_yet(known));
+                ("key" | "retired", Kind::Command) | ("since" | "retired", Kind::Query) => {
+                    errors.push(entry.planned(known));
                 }
                 _ => errors.push(entry.unknown(known)),
             }
@@ -121,7 +136,7 @@ impl<'a> Mark<'a> {
     }
 }
 
-/// Returns what an attribute makes of a method.
+/// Returns whether an attribute marks a command or a query, if it is one of the two.
 fn kind(attribute: &Attribute) -> Option<Kind> {
     match crate_path::own_name(attribute)?.as_str() {
         "command" => Some(Kind::Command),
@@ -130,7 +145,7 @@ fn kind(attribute: &Attribute) -> Option<Kind> {
     }
 }
 
-/// Returns whether an argument may be missing, by its `#[arg(default)]`.
+/// Returns whether an argument is marked `#[arg(default)]`, so that it may be missing.
 pub(crate) fn is_default(attributes: &[Attribute], errors: &mut Errors) -> bool {
     const KNOWN: [&str; 1] = ["default"];
     let mut default = false;
@@ -158,7 +173,7 @@ pub(crate) fn is_default(attributes: &[Attribute], errors: &mut Errors) -> bool 
     default
 }
 
-/// Returns the block without our attributes.
+/// Returns the block without the attributes of this macro.
 pub(crate) fn stripped(block: &ItemImpl) -> ItemImpl {
     let mut block = block.clone();
     for item in &mut block.items {

@@ -7,7 +7,7 @@ use syn::{FnArg, ImplItemFn, ReturnType, Type};
 use super::{
     ast::{self, Kind, Operation},
     context::{Context, located},
-    valid,
+    transactions, valid,
 };
 use crate::tokens;
 
@@ -88,6 +88,10 @@ fn method(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
         None => quote!(#message { #(#names),* }),
     };
     let (send, call) = match kind {
+        Kind::Command if operation.transactional => {
+            let marker = transactions::marker(operation);
+            (quote!(transactional), quote!(#private::Call<#reply, #private::#marker>))
+        }
         Kind::Command => (quote!(command), quote!(#private::Call<#reply>)),
         Kind::Query => (quote!(query), quote!(#private::Call<#reply, #private::Reads>)),
     };
@@ -100,11 +104,12 @@ fn method(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
     }
 }
 
-/// Returns a method for an operation that is in error, so that its callers are not in error too.
+/// Returns a placeholder method for an invalid operation, so that its callers cause no further
+/// errors.
 fn stub(function: &ImplItemFn, context: &Context<'_>) -> Option<TokenStream> {
     let Context { private, state, .. } = context;
     let signature = &function.sig;
-    if valid::TAKEN.iter().any(|taken| signature.ident == taken) {
+    if valid::CLIENT_METHODS.iter().any(|taken| signature.ident == taken) {
         return None;
     }
     if let ReturnType::Type(_, ty) = &signature.output
@@ -124,7 +129,7 @@ fn stub(function: &ImplItemFn, context: &Context<'_>) -> Option<TokenStream> {
     let clause = moved(signature.generics.where_clause.to_token_stream());
     let reply = moved(ast::output(function));
     Some(quote! {
-        /// Stands for an operation that is in error.
+        /// A placeholder for an invalid operation.
         pub fn #ident #generics (&self, #(#inputs),*) -> #private::Call<#reply> #clause {
             ::core::panic!("this operation is in error")
         }

@@ -1,4 +1,4 @@
-//! What the parts of the generated code share.
+//! Names and types that all parts of the generated code use.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{ToTokens, format_ident, quote};
@@ -10,29 +10,30 @@ use super::{
 };
 use crate::{crate_path, names, tokens::Relocation};
 
-/// A block on its way into the module of its messages.
+/// A block, and its types as they are written in the generated module.
 pub(crate) struct Context<'a> {
-    /// The block.
+    /// The parsed block.
     pub(crate) block: &'a Block<'a>,
     /// The name of the module.
     pub(crate) module: Ident,
     /// The name of the client.
     pub(crate) client: Ident,
-    /// The path of the facade's hidden module, as the module must write it.
+    /// The path of the hidden module of `consensus-actors`, as written in the generated module.
     pub(crate) private: TokenStream,
-    /// The state's type, as the module must write it.
+    /// The state's type, as written in the generated module.
     pub(crate) state: TokenStream,
-    /// The block's generics, as the module must write them.
+    /// The block's generics, as written in the generated module.
     pub(crate) generics: Generics,
-    /// The same with a promise that the state is replicated, where that depends on them.
+    /// `generics` with the bound that a generic state is `Replicated`.
     pub(crate) replicated: Generics,
-    /// The same with a promise that they are deterministic where fields use them.
+    /// `generics` with the bound that the type parameters in a generic state's fields are
+    /// `Deterministic`.
     pub(crate) deterministic: Generics,
     relocation: Relocation,
 }
 
 impl<'a> Context<'a> {
-    /// Gathers it.
+    /// Collects the names and types for a block.
     pub(crate) fn new(block: &'a Block<'a>, options: &Options) -> Self {
         let relocation = Relocation { hidden: hidden(block) };
         let private = relocation.apply(crate_path::private(options.krate.as_ref()));
@@ -40,8 +41,8 @@ impl<'a> Context<'a> {
         let generics = relocated(block.generics, &relocation);
         let (mut replicated, mut deterministic) = (generics.clone(), generics.clone());
         if !generics.params.is_empty() {
-            // It names the state machine's types too: the compiler takes them from the promise,
-            // and no longer from the implementation.
+            // The bound must name the associated types too. With this bound, the compiler no longer
+            // takes them from the implementation.
             let [command, query] = ["Command", "Query"].map(|of| enumeration(block, of));
             let (_, types, _) = generics.split_for_impl();
             replicated.make_where_clause().predicates.push(parse_quote! {
@@ -70,12 +71,12 @@ impl<'a> Context<'a> {
         enumeration(self.block, of)
     }
 
-    /// Returns a type as the module must write it.
+    /// Returns a type as it is written in the generated module.
     pub(crate) fn moved(&self, kind: impl ToTokens) -> TokenStream {
         self.relocation.apply(kind)
     }
 
-    /// Returns the attributes of an operation's documentation; `otherwise` if it has none.
+    /// Returns the doc attributes of an operation, or `otherwise` if it has none.
     pub(crate) fn docs(&self, operation: &Operation<'_>, otherwise: &str) -> TokenStream {
         let docs = operation.docs();
         match docs.is_empty() {
@@ -92,7 +93,7 @@ impl<'a> Context<'a> {
         quote!(<#state>::#method(self, #(message.#fields,)* #cx))
     }
 
-    /// Returns the type of a marker that uses the type parameters, if there are any.
+    /// Returns the type of a marker field that uses the type parameters, if there are any.
     pub(crate) fn marker(&self) -> Option<TokenStream> {
         let parameters: Vec<&Ident> =
             self.generics.type_params().map(|parameter| &parameter.ident).collect();
@@ -101,12 +102,12 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Returns the place of `span` with the hygiene of the macro's own names.
+/// Returns a span at the location of `span` whose names resolve like the macro's own.
 pub(crate) fn located(span: Span) -> Span {
     Span::call_site().located_at(span)
 }
 
-/// Returns the name of the trait of an operation's message, which also ends the name of its enum.
+/// Returns the name of the trait of an operation's message. The name of the enum ends with it, too.
 pub(crate) fn role(kind: Kind) -> Ident {
     let role = match kind {
         Kind::Command => "Command",
@@ -125,7 +126,8 @@ fn module(state: &Ident) -> Ident {
     names::identifier(&name, state).unwrap_or_else(|| format_ident!("{name}_", span = state.span()))
 }
 
-/// Returns the names that the module defines, which its types may mean of the parent.
+/// Returns the names that the generated module defines. They hide the same names of the parent
+/// module.
 fn hidden(block: &Block<'_>) -> Vec<Ident> {
     let messages = block.operations.iter().map(|operation| operation.message.clone());
     let others = ["Command", "Reply", "Query", "Answer", "Client"].map(|of| enumeration(block, of));

@@ -1,4 +1,5 @@
-//! The code of a block: itself, and a module with the messages, their traits and the client.
+//! The generated code of a block: the block itself, and a module with the messages, their traits
+//! and the client.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::warning;
 
-/// Returns the block and all that follows from it.
+/// Returns the block and all code generated for it.
 pub(crate) fn expand(
     item: &ItemImpl,
     visibility: &Visibility,
@@ -31,7 +32,7 @@ pub(crate) fn expand(
 
         #(#warnings)*
 
-        // Lints are for what people write; what is generated has the shape it has.
+        // Lints are meant for handwritten code, so they are off in the generated module.
         #[doc = #doc]
         #[allow(
             dead_code, deprecated, private_bounds, private_interfaces, unnameable_types,
@@ -53,15 +54,16 @@ pub(crate) fn expand(
     }
 }
 
-/// Returns warnings of arguments that cannot be stored.
+/// Returns warnings for arguments whose types have values that cannot be stored.
 fn warnings(operation: &Operation<'_>, item: &ItemImpl) -> Option<TokenStream> {
     let kinds = operation.arguments.iter().map(|argument| argument.written);
     let around = [&item.attrs[..], &operation.function.attrs];
-    let warnings = || warning::of_unstorable(kinds, &operation.cfgs(), &around);
+    let warnings = || warning::unstorable_warnings(kinds, &operation.cfgs(), &around);
     (!operation.trusted).then(warnings)
 }
 
-/// Makes a second block of the same type an error that says so.
+/// Returns a constant whose name explains the error if a second block of the same type defines it
+/// again.
 fn guard(context: &Context<'_>) -> TokenStream {
     let Context { block, state, generics, .. } = context;
     let name = Ident::new("only_one_replicated_impl_block_per_type", block.ident.span());
@@ -76,7 +78,7 @@ fn guard(context: &Context<'_>) -> TokenStream {
     }
 }
 
-/// Returns the traits of a message.
+/// Returns the trait implementations of a message.
 fn operation(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
     let Context { private, state, .. } = context;
     let Operation { kind, message: variant, name, .. } = operation;

@@ -1,4 +1,4 @@
-//! What stands in for the code of a block that is in error, so that only its own errors are seen.
+//! The output for items that cannot be parsed or used, so that they cause no further errors.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote};
@@ -6,7 +6,7 @@ use syn::{Error, Item, ItemImpl};
 
 use super::attr;
 
-/// Returns what was not even an impl block, unchanged, and the error.
+/// Returns `tokens` unchanged, followed by the error that they are not an impl block.
 pub(crate) fn no_block(tokens: TokenStream, error: Error) -> TokenStream {
     let error = match syn::parse2::<Item>(tokens.clone()) {
         Ok(Item::Struct(_) | Item::Enum(_)) => Error::new_spanned(
@@ -24,7 +24,7 @@ pub(crate) fn no_block(tokens: TokenStream, error: Error) -> TokenStream {
     quote!(#tokens #error)
 }
 
-/// Returns the block alone, without our attributes.
+/// Returns only the block, without the attributes of this macro.
 pub(crate) fn block(item: &ItemImpl) -> TokenStream {
     attr::stripped(item).into_token_stream()
 }

@@ -1,4 +1,4 @@
-//! The table of commands and queries, for people and tools.
+//! The table of commands and queries, for documentation and tools.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -7,7 +7,7 @@ use syn::ext::IdentExt;
 use super::{ast::Kind, context::Context};
 use crate::tokens;
 
-/// Returns the table as a constant expression, which no type parameter takes part in.
+/// Returns the table as a constant expression. It does not depend on type parameters.
 pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let commands = operations(context, Kind::Command);

@@ -1,4 +1,4 @@
-//! The messages, and the hidden enums that carry them.
+//! The message types, and the hidden enums of all commands and all queries.
 
 use proc_macro2::TokenStream;
 use quote::{ToTokens, quote, quote_spanned};
@@ -9,7 +9,7 @@ use super::{
     context::{Context, located, role},
 };
 
-/// Returns the messages and the enums.
+/// Returns the message types and the enums.
 pub(crate) fn expand(context: &Context<'_>, visibility: &Visibility) -> TokenStream {
     let visibility = below(visibility);
     let messages = context.block.operations.iter().map(|each| message(each, &visibility, context));
@@ -22,7 +22,7 @@ pub(crate) fn expand(context: &Context<'_>, visibility: &Visibility) -> TokenStr
     }
 }
 
-/// Returns a message.
+/// Returns the type of a message.
 fn message(
     operation: &Operation<'_>,
     visibility: &TokenStream,
@@ -62,7 +62,7 @@ fn message(
     }
 }
 
-/// Returns how a message with a marker is made.
+/// Returns the constructor of a message that has a marker field. Other messages need none.
 fn constructor(operation: &Operation<'_>, context: &Context<'_>) -> Option<TokenStream> {
     context.marker()?;
     let Operation { message, arguments, .. } = operation;
@@ -82,7 +82,7 @@ fn constructor(operation: &Operation<'_>, context: &Context<'_>) -> Option<Token
     })
 }
 
-/// Returns the enum that carries the operations of a kind, and that of what they return.
+/// Returns the enum of all commands or queries, and the enum of their replies.
 fn enums(context: &Context<'_>, kind: Kind, response: &str) -> TokenStream {
     let Context { block, private, .. } = context;
     let (generics, types, clause) = context.generics.split_for_impl();
@@ -98,7 +98,7 @@ fn enums(context: &Context<'_>, kind: Kind, response: &str) -> TokenStream {
         let (cfgs, span) = (operation.cfgs(), located(message.span()));
         quote_spanned!(span=> #(#cfgs)* #message(#reply),)
     });
-    // It uses the type parameters, and there is no value of it.
+    // A variant that uses the type parameters. It cannot be constructed.
     let marker = context
         .marker()
         .map(|marker| quote!(#[serde(skip)] __Phantom(::core::convert::Infallible, #marker),));
@@ -122,14 +122,15 @@ fn enums(context: &Context<'_>, kind: Kind, response: &str) -> TokenStream {
     }
 }
 
-/// Returns the `serde` attribute of a type: the bounds of the block are all that it needs.
+/// Returns the `serde` attribute of a type. It adds no bounds, because those of the block are
+/// enough.
 fn serde(context: &Context<'_>, more: &TokenStream) -> TokenStream {
     let private = &context.private;
     let path = quote!(#private::serde).to_string();
     quote!(#[serde(crate = #path, bound = "", #more)])
 }
 
-/// Returns a visibility that means in a child module what `visibility` means here.
+/// Returns `visibility` as a child module must write it.
 fn below(visibility: &Visibility) -> TokenStream {
     let path: &Path = match visibility {
         Visibility::Public(public) => return public.to_token_stream(),

@@ -18,6 +18,7 @@ mod read;
 mod scan;
 mod shape;
 mod state;
+mod transactions;
 mod types;
 mod valid;
 
@@ -33,7 +34,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> TokenStream {
         Some(block) => {
             let mut stripped = attr::stripped(&item);
             if !block.broken.is_empty() {
-                // Nothing calls a method that is in error; that is no second mistake.
+                // The generated code does not call invalid methods. This avoids further warnings.
                 stripped.attrs.push(parse_quote!(#[allow(dead_code)]));
             }
             let context = context::Context::new(&block, &options);

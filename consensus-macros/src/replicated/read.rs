@@ -1,4 +1,4 @@
-//! At what level a query is read: `read = stale(max_lag = "250ms")`.
+//! The read level of a query: `read = stale(max_lag = "250ms")`.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -9,7 +9,7 @@ use crate::{
     options::{self, Entry},
 };
 
-/// A level that a query declares.
+/// The read level of a query.
 #[derive(Clone, Copy)]
 pub(crate) enum Level {
     /// `linearizable`.
@@ -18,7 +18,7 @@ pub(crate) enum Level {
     Lease,
     /// `stale`.
     Stale {
-        /// How old the state may be.
+        /// The maximum age of the state.
         max_lag_ms: u64,
     },
 }
@@ -29,7 +29,7 @@ const PLANNED: [&str; 1] = ["local"];
 impl Level {
     /// Parses the value of `read`.
     pub(crate) fn parse(entry: &Entry, errors: &mut Errors) -> Option<Self> {
-        let (level, bound) = errors.take(entry.headed())?;
+        let (level, bound) = errors.take(entry.word_with_list())?;
         let name = level.to_string();
         match &*name {
             "linearizable" => {
@@ -75,7 +75,7 @@ impl Level {
     }
 }
 
-/// Reads what stands in the parentheses of `stale`.
+/// Parses the options in the parentheses of `stale`.
 fn max_lag(bound: TokenStream, level: &syn::Ident, errors: &mut Errors) -> Option<Level> {
     let mut found = None;
     let mut complete = true;

@@ -1,7 +1,7 @@
-//! A look through the bodies of commands for what differs between replicas.
+//! A search of command bodies for code that behaves differently on different replicas.
 //!
-//! A heuristic: it reads names, not meanings. It finds what people write by habit, and each finding
-//! says what to write instead.
+//! It is a heuristic: it compares names and does not know types. It finds common mistakes, and each
+//! error says what to write instead.
 
 use syn::{
     Expr, ExprAwait, ImplItemFn, Macro, Path, Token,
@@ -12,9 +12,10 @@ use syn::{
 
 use crate::error::Errors;
 
-/// Reports what the body of a command must not do.
+/// Reports code in the body of a command that a command must not contain.
 pub(crate) fn command(function: &ImplItemFn, errors: &mut Errors) {
-    // In a function that is `async` that is the mistake, and has been said.
+    // For an `async` function, the error about `async` has been reported. Each `.await` would
+    // repeat it.
     let awaits = function.sig.asyncness.is_none();
     Scan { awaits, errors }.visit_block(&function.block);
 }
@@ -28,9 +29,9 @@ impl<'a> Visit<'a> for Scan<'_> {
     fn visit_path(&mut self, path: &'a Path) {
         let names: Vec<String> = path.segments.iter().map(|part| part.ident.to_string()).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
-        match finding(&names) {
+        match find_problem(&names) {
             Some((problem, help)) => {
-                // Two names say enough, without the type arguments that may stand in them.
+                // The last two segments of the path are enough for the message.
                 let name = names.get(names.len().saturating_sub(2)..).unwrap_or_default();
                 self.errors.at_with_help(path, &problem.replace("{}", &name.join("::")), help);
             }
@@ -59,10 +60,10 @@ impl<'a> Visit<'a> for Scan<'_> {
             let help = "return what you want to see, or log it with `tracing::debug!`";
             self.errors.at_with_help(&mac.path, &problem, help);
         }
-        // What most macros take is a list of expressions; those of the others stay unread.
+        // The arguments of most macros are a list of expressions. Other arguments are not searched.
         let arguments = Punctuated::<Expr, Token![,]>::parse_terminated.parse2(mac.tokens.clone());
         for argument in arguments.iter().flatten() {
-            // The arguments' tree does not outlive this call, so a scan of its own reads it.
+            // `arguments` does not live as long as `'a`, so a new scan visits it.
             Scan { awaits: self.awaits, errors: self.errors }.visit_expr(argument);
         }
     }
@@ -70,14 +71,14 @@ impl<'a> Visit<'a> for Scan<'_> {
 
 const CLOCK: &str = "`cx.now()` is the proposer's clock, recorded in the log; \
     add `cx: &mut Cx` as the last parameter";
-const DICE: &str = "`cx.rng()` gives every replica the same numbers; \
+const RNG: &str = "`cx.rng()` gives every replica the same numbers; \
     add `cx: &mut Cx` as the last parameter";
 const IDENTITY: &str = "make it of numbers from `cx.rng()`, with `cx: &mut Cx` as the last \
     parameter, or pass it as an argument";
 const OUTSIDE: &str = "do it before the call and pass the outcome as an argument";
 
-/// Returns what is wrong with a path, and what to write instead.
-fn finding(path: &[&str]) -> Option<(&'static str, &'static str)> {
+/// Returns the problem with a path and what to write instead, if there is a problem.
+fn find_problem(path: &[&str]) -> Option<(&'static str, &'static str)> {
     let differs = "`{}()` gives each replica a different answer";
     let random = "`{}` gives each replica different numbers";
     let outside = "`{}` reaches outside the state, where replicas differ";
@@ -86,7 +87,7 @@ fn finding(path: &[&str]) -> Option<(&'static str, &'static str)> {
             Some((differs, CLOCK))
         }
         [.., "Instant", "now"] => Some((differs, CLOCK)),
-        ["rand" | "fastrand" | "getrandom", _, ..] | [.., "thread_rng"] => Some((random, DICE)),
+        ["rand" | "fastrand" | "getrandom", _, ..] | [.., "thread_rng"] => Some((random, RNG)),
         [.., "Uuid", "new_v4" | "new_v1" | "new_v7" | "now_v1" | "now_v6" | "now_v7"] => {
             Some((differs, IDENTITY))
         }
@@ -107,10 +108,9 @@ fn finding(path: &[&str]) -> Option<(&'static str, &'static str)> {
         [.., "TcpStream", "connect"] | [.., "UdpSocket" | "TcpListener", "bind"] => {
             Some((outside, OUTSIDE))
         }
-        ["std", "thread", ..] | ["thread", "spawn" | "sleep" | "current"] => Some((
-            "`{}` runs at a moment the log knows nothing of",
-            "do it before or after the call",
-        )),
+        ["std", "thread", ..] | ["thread", "spawn" | "sleep" | "current"] => {
+            Some(("`{}` runs outside the order of the log", "do it before or after the call"))
+        }
         _ => None,
     }
 }

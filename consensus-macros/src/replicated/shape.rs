@@ -1,4 +1,4 @@
-//! The shape of a method: its modifiers, its receiver and its arguments.
+//! Checks of a method's signature: modifiers, receiver and arguments.
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{error::Errors, tokens};
 
-/// Checks what stands around the method's name.
+/// Checks the method's modifiers and generics.
 pub(crate) fn modifiers(function: &ImplItemFn, kind: Kind, errors: &mut Errors) {
     let signature = &function.sig;
     if let Some(asyncness) = &signature.asyncness {
@@ -33,10 +33,7 @@ pub(crate) fn modifiers(function: &ImplItemFn, kind: Kind, errors: &mut Errors) 
     }
     let noun = kind.noun();
     if let Safety::Unsafe(unsafety) = &signature.safety {
-        errors.at(
-            unsafety,
-            format_args!("a {noun} must not be `unsafe`: anybody may send its message"),
-        );
+        errors.at(unsafety, format_args!("a {noun} must not be `unsafe`: any client can call it"));
     }
     if let Some(abi) = &signature.abi {
         errors.at(abi, format_args!("a {noun} is a plain Rust method, not `extern`"));
@@ -59,7 +56,7 @@ pub(crate) fn modifiers(function: &ImplItemFn, kind: Kind, errors: &mut Errors) 
     }
 }
 
-/// Checks how the method takes the state.
+/// Checks the method's receiver.
 pub(crate) fn receiver(function: &ImplItemFn, kind: Kind, errors: &mut Errors) {
     let receiver = match function.sig.inputs.first() {
         Some(FnArg::Receiver(receiver)) => receiver,
@@ -75,7 +72,7 @@ pub(crate) fn receiver(function: &ImplItemFn, kind: Kind, errors: &mut Errors) {
             errors.at(receiver, "a command takes `&mut self`; make it `#[query]` if it only reads");
         }
         (Kind::Command, Shape::Other) => {
-            errors.at(receiver, "a command takes `&mut self`: the state stays where it is");
+            errors.at(receiver, "a command takes `&mut self`, because the replica keeps the state");
         }
         (Kind::Query, Shape::Exclusive) => errors.at_with_help(
             receiver,
@@ -83,12 +80,12 @@ pub(crate) fn receiver(function: &ImplItemFn, kind: Kind, errors: &mut Errors) {
             "make it `#[command]`, or take `&self`",
         ),
         (Kind::Query, Shape::Other) => {
-            errors.at(receiver, "a query takes `&self`: the state stays where it is");
+            errors.at(receiver, "a query takes `&self`, because the replica keeps the state");
         }
     }
 }
 
-/// How a method takes the state.
+/// The form of a receiver.
 enum Shape {
     /// `&self`
     Shared,
@@ -112,7 +109,7 @@ fn shape(receiver: &Receiver) -> Shape {
     if mutable { Shape::Exclusive } else { Shape::Shared }
 }
 
-/// Reads the arguments and whether `cx` follows them.
+/// Reads the arguments. Also returns whether the last parameter is `cx`.
 pub(crate) fn arguments<'a>(
     function: &'a ImplItemFn,
     kind: Kind,
@@ -164,7 +161,7 @@ fn context(argument: &PatType, kind: Kind, last: bool, errors: &mut Errors) {
     }
 }
 
-/// Returns the name that a pattern binds, if it is nothing but a name.
+/// Returns the name in a pattern that is only a name. Reports an error for other patterns.
 fn plain_name<'a>(pat: &'a Pat, errors: &mut Errors) -> Option<&'a Ident> {
     match pat {
         Pat::Ident(name) if name.by_ref.is_none() && name.subpat.is_none() => Some(&name.ident),

@@ -1,4 +1,4 @@
-//! The traits of the state: what its replicas do, and what it says of itself.
+//! The trait implementations of the state.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -7,11 +7,11 @@ use syn::{Ident, LitInt, ext::IdentExt};
 use super::{
     ast::{Kind, Operation},
     context::{Context, located},
-    interface,
+    interface, transactions,
 };
 use crate::tokens;
 
-/// Returns the traits of the state.
+/// Returns the trait implementations of the state.
 pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, client, .. } = context;
     let state_machine = state_machine(context);
@@ -35,14 +35,15 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const NAME: &'static str = #declared::NAME;
             const PROTOCOL: #private::Protocol = #declared::PROTOCOL;
             const SETTINGS: &'static [(&'static str, &'static str)] = #declared::SETTINGS;
+            const IS_KEYED: bool = #declared::IS_KEYED;
         }
 
         #since
     }
 }
 
-/// Returns the path of what the derive says of the state, at the state's name: this is where it is
-/// reported if it says nothing.
+/// Returns the path of the `Declared` implementation, which the derive generates. It has the span
+/// of the state's name, where the compiler reports a missing derive.
 fn declared(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, .. } = context;
     tokens::at(block.ident.span(), &quote!(<#state as #private::Declared>))
@@ -58,6 +59,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
     let (generics, types, clause) = context.generics.split_for_impl();
     let declared = declared(context);
     let (levels, since, optional) = (levels(context), since(context), optional(context));
+    let transactions = transactions::methods(context);
     quote_spanned! {located(block.ident.span())=>
         #[automatically_derived]
         impl #generics #private::StateMachine for #state #clause {
@@ -105,11 +107,13 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
             fn withhold(&mut self, known: &[::std::string::String]) {
                 #declared::withhold(self, known)
             }
+
+            #transactions
         }
     }
 }
 
-/// Returns the `match` that gives the level of a query by its name.
+/// Returns the `match` from a query's name to its read level.
 fn levels(context: &Context<'_>) -> TokenStream {
     let private = &context.private;
     let arms = context.block.of(Kind::Query).filter_map(|operation| {
@@ -125,7 +129,7 @@ fn levels(context: &Context<'_>) -> TokenStream {
     }
 }
 
-/// Returns the `match` that gives the version of a command by its name.
+/// Returns the `match` from a command's name to the version that adds it.
 fn since(context: &Context<'_>) -> TokenStream {
     let arms = since_of(context).map(|(operation, since)| {
         let (cfgs, name) = (operation.cfgs(), &operation.name);
@@ -139,9 +143,10 @@ fn since_of<'a>(context: &'a Context<'_>) -> impl Iterator<Item = (&'a Operation
     commands.filter_map(|operation| Some((operation, operation.since.as_ref()?)))
 }
 
-/// Returns code that does not compile if a command is of a later version than the state.
+/// Returns code that does not compile if a command's `since` is later than the state's version.
 ///
-/// Of a generic state there is nothing to compile before it is used.
+/// Returns no code for a generic state, because a constant cannot be checked without the type's
+/// parameters.
 fn since_checks(context: &Context<'_>) -> TokenStream {
     if !context.generics.params.is_empty() {
         return TokenStream::new();
@@ -150,8 +155,8 @@ fn since_checks(context: &Context<'_>) -> TokenStream {
         let (cfgs, name) = (operation.cfgs(), &operation.name);
         let declared = declared(context);
         let message = format!(
-            "the command `{name}` is taken from version {since} on, and the state is of an earlier \
-             one: write `#[replica(version = {since})]`"
+            "the command `{name}` is new in version {since}, but the state has an earlier version: \
+             write `#[replica(version = {since})]`"
         );
         quote_spanned! {located(since.span())=>
             #(#cfgs)*
@@ -161,7 +166,7 @@ fn since_checks(context: &Context<'_>) -> TokenStream {
     checks.collect()
 }
 
-/// Returns a number for the body of each command, which changes when the body does.
+/// Returns a hash of each command's body. The hash changes when the body does.
 fn bodies(context: &Context<'_>) -> TokenStream {
     let bodies = context.block.of(Kind::Command).map(|operation| {
         let (cfgs, name) = (operation.cfgs(), &operation.name);
@@ -172,7 +177,7 @@ fn bodies(context: &Context<'_>) -> TokenStream {
     quote!(&[#(#bodies),*])
 }
 
-/// Returns the method that tells what arguments are that are left out, if there are such.
+/// Returns the method that lists the defaults of arguments that may be missing, if there are any.
 fn defaults(context: &Context<'_>) -> Option<TokenStream> {
     let private = &context.private;
     let defaults = context.block.of(Kind::Command).flat_map(|operation| {
@@ -198,14 +203,15 @@ fn defaults(context: &Context<'_>) -> Option<TokenStream> {
     })
 }
 
-/// Returns the 64-bit FNV-1a hash of a text: the standard library's hashes may change with it.
+/// Returns the 64-bit FNV-1a hash of a text. The hashes of the standard library may change between
+/// its versions.
 fn digest(text: &str) -> u64 {
     text.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
     })
 }
 
-/// Returns the `match` that gives the arguments of an operation that may be missing.
+/// Returns the `match` from an operation's name to the arguments that may be missing.
 fn optional(context: &Context<'_>) -> TokenStream {
     let arms = context.block.operations.iter().filter_map(|operation| {
         let (cfgs, name) = (operation.cfgs(), &operation.name);
@@ -217,10 +223,10 @@ fn optional(context: &Context<'_>) -> TokenStream {
     quote!(match operation { #(#arms)* _ => &[] })
 }
 
-/// Returns the `match` that calls the method for a message.
+/// Returns the `match` that calls the method of a message.
 ///
-/// It calls the method itself and not `Apply`, which demands that the state is replicated: of a
-/// generic state that is not known here.
+/// It calls the method directly and not through `Apply`. `Apply` requires that the state is
+/// `Replicated`, which is not known here for a generic state.
 fn dispatch(context: &Context<'_>, kind: Kind, from: &Ident, to: &Ident) -> TokenStream {
     let arms = context.block.of(kind).map(|operation| {
         let (cfgs, message) = (operation.cfgs(), &operation.message);

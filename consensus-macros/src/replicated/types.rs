@@ -1,4 +1,4 @@
-//! Which types can be arguments and replies.
+//! Checks of the types of arguments and replies.
 
 use syn::{
     Lifetime, Type, TypeImplTrait, TypeReference,
@@ -14,10 +14,10 @@ use crate::{
 
 /// Checks the type of an argument.
 pub(crate) fn argument(ty: &Type, errors: &mut Errors) {
-    let owned = "an argument is owned: it is kept in the log and sent to other machines";
+    let owned = "an argument owns its data: it is stored in the log and sent to other nodes";
     Owned {
         sentence: owned,
-        concrete: "an argument has a type with a name: it is a field of the message",
+        concrete: "an argument needs a type with a name: it is a field of the message",
         errors,
     }
     .visit_type(ty);
@@ -25,20 +25,20 @@ pub(crate) fn argument(ty: &Type, errors: &mut Errors) {
 
 /// Checks the type of a reply.
 pub(crate) fn reply(ty: &Type, errors: &mut Errors) {
-    let owned = "a reply is owned: it travels back to the caller";
+    let owned = "a reply owns its data: it is sent to the caller";
     Owned {
         sentence: owned,
-        concrete: "a reply has a type with a name: the caller decodes it",
+        concrete: "a reply needs a type with a name: the caller decodes it",
         errors,
     }
     .visit_type(ty);
 }
 
-/// Checks that a command's argument or reply is the same on every replica.
+/// Checks that a command's argument or reply has the same encoding on every replica.
 pub(crate) fn signature(ty: &Type, errors: &mut Errors) {
-    for (ty, offence) in nondeterministic_types::offences(ty, Place::Signature) {
-        let help = offence.help("the command `#[command");
-        errors.at_with_help(ty, &offence.problem, &help);
+    for (ty, violation) in nondeterministic_types::violations(ty, Place::Signature) {
+        let help = violation.help("the command `#[command");
+        errors.at_with_help(ty, &violation.problem, &help);
     }
 }
 
@@ -77,7 +77,8 @@ impl<'a> Visit<'a> for Owned<'_> {
     fn visit_type(&mut self, ty: &'a Type) {
         match ty {
             Type::Infer(_) => self.errors.at(ty, self.concrete),
-            // The lifetimes of `for<'a> Fn(&'a T)` are its own, and it cannot be encoded anyway.
+            // The lifetimes of `for<'a> Fn(&'a T)` are allowed, and such a type cannot be encoded
+            // anyway.
             Type::FnPtr(_) | Type::TraitObject(_) => {}
             _ => visit::visit_type(self, ty),
         }

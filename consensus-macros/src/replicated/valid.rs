@@ -1,4 +1,4 @@
-//! Which methods can be commands and queries; every complaint is pinned to what it is about.
+//! Checks of a `#[replicated]` block. Each error points at the code that causes it.
 
 use proc_macro2::TokenStream;
 use quote::ToTokens;
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::{error::Errors, names, tokens};
 
-/// Methods that every client has.
-pub(crate) const TAKEN: [&str; 4] = ["addr", "client", "clone", "connect"];
+/// Method names that every client already uses.
+pub(crate) const CLIENT_METHODS: [&str; 4] = ["addr", "client", "clone", "connect"];
 
-/// Reads `item` as a block; nothing if it can be none at all.
+/// Reads `item` as a block. Returns `None` if no code can be generated for it.
 pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Block<'a>> {
     let ident = header(item, errors)?;
     let mut block = Block {
@@ -25,7 +25,7 @@ pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Block
         broken: Vec::new(),
     };
     let state = item.self_ty.to_token_stream();
-    // Of a trait's block nothing is used; the rest goes on as if it were the type's.
+    // The operations of a trait's block are all invalid. They are still checked for further errors.
     let in_place = item.trait_.is_none();
     let mut marked = false;
     for item in &item.items {
@@ -37,7 +37,7 @@ pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Block
         let is_same =
             |other: &Operation<'_>| other.method() == name && !exclude_one_another(function, other);
         if block.operations.iter().any(is_same) {
-            // The compiler says so, and better.
+            // The compiler reports two methods with the same name, and its message is better.
             continue;
         }
         let before = errors.count();
@@ -68,7 +68,8 @@ pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Block
     Some(block)
 }
 
-/// Checks what stands before the brace and returns the state's name, if there can be code for it.
+/// Checks the block's header and returns the state's name. Returns `None` if no code can be
+/// generated for the block.
 fn header<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<&'a Ident> {
     if let Some((path, _)) = &item.trait_ {
         let help = "move the commands and queries to a block `impl ..` of the type itself";
@@ -144,14 +145,15 @@ fn operation<'a>(
         read: mark.read,
         since: mark.since.clone(),
         trusted: mark.trusted,
+        transactional: mark.transactional,
     })
 }
 
-/// Returns the names of the message, in the source and on the wire.
+/// Returns the name of the message's type and the name on the wire.
 fn names(function: &ImplItemFn, mark: &Mark<'_>, errors: &mut Errors) -> Option<(Ident, String)> {
     let method = &function.sig.ident;
     let plain = method.unraw().to_string();
-    if TAKEN.contains(&&*plain) {
+    if CLIENT_METHODS.contains(&&*plain) {
         let attribute = format!("`#[{}(name = \"{plain}\")]`", mark.kind.noun());
         let help = format!("rename the method; {attribute} keeps the name on the wire");
         errors.at_with_help(method, &format!("every client has a method `{plain}` already"), &help);
@@ -167,7 +169,7 @@ fn names(function: &ImplItemFn, mark: &Mark<'_>, errors: &mut Errors) -> Option<
     Some((message?, name))
 }
 
-/// Checks that no other operation has the name of this one.
+/// Checks that no other operation has the same name or message as this one.
 fn is_unique(operation: &Operation<'_>, others: &[Operation<'_>], errors: &mut Errors) -> bool {
     let before = errors.count();
     let method = operation.method();
@@ -192,7 +194,8 @@ fn is_unique(operation: &Operation<'_>, others: &[Operation<'_>], errors: &mut E
     errors.count() == before
 }
 
-/// Returns whether the two may share a name, as only one of them is ever compiled.
+/// Returns whether two methods may have the same name. If both have a `#[cfg]`, at most one is
+/// assumed to be compiled.
 fn exclude_one_another(function: &ImplItemFn, other: &Operation<'_>) -> bool {
     !ast::cfgs(function).is_empty() && !other.cfgs().is_empty()
 }

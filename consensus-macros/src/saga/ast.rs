@@ -1,45 +1,45 @@
-//! What an impl block says: a saga, its steps, and what each is given.
+//! The parsed form of a `#[saga]` block: the saga, its steps and their arguments.
 
 use proc_macro2::TokenStream;
 use syn::{Ident, ImplItemFn, ReturnType, Type};
 
-/// A block in which everything is well-formed.
+/// A saga, as read from its impl block.
 pub(crate) struct Saga<'a> {
-    /// The saga's type as the block names it.
+    /// The saga's type, as written in the block.
     pub(crate) ty: &'a Type,
-    /// The last part of that name.
+    /// The last segment of the type's path.
     pub(crate) ident: &'a Ident,
     /// The steps, in order.
     pub(crate) steps: Vec<Step<'a>>,
 }
 
-/// A step.
+/// A step of a saga.
 pub(crate) struct Step<'a> {
-    /// The method.
+    /// The step's method.
     pub(crate) function: &'a ImplItemFn,
-    /// Its name in the graph.
+    /// The step's name in the graph.
     pub(crate) name: String,
-    /// What is done about it when the saga cannot go on.
+    /// What happens to the step when the saga fails.
     pub(crate) class: Class<'a>,
-    /// The places of the steps that it waits for, in order.
+    /// The indices of the steps that this step waits for, in ascending order.
     pub(crate) after: Vec<usize>,
     /// How long an attempt may take.
     pub(crate) timeout_ms: u64,
-    /// How often it is tried.
+    /// The number of attempts and the pauses between them.
     pub(crate) retry: Retry,
-    /// What the method is given, in order.
+    /// The arguments of the method, in order.
     pub(crate) inputs: Vec<Input<'a>>,
 }
 
-/// What is done about a step when the saga cannot go on.
+/// What happens to a step when the saga fails.
 pub(crate) enum Class<'a> {
     /// `no_effect`
     NoEffect,
     /// `undo = release`
     Compensatable {
-        /// The method that undoes it.
+        /// The method that undoes the step.
         undo: &'a ImplItemFn,
-        /// What that is given, in order.
+        /// The arguments of that method, in order.
         inputs: Vec<Input<'a>>,
     },
     /// `pivot`
@@ -48,30 +48,30 @@ pub(crate) enum Class<'a> {
     Retriable,
 }
 
-/// `retry(max = 5, backoff = "100ms..10s")`; what it does not say is the default.
+/// `retry(max = 5, backoff = "100ms..10s")`. Parts that are not given have their defaults.
 #[derive(Default)]
 pub(crate) struct Retry {
-    /// How many attempts there are.
+    /// The maximum number of attempts.
     pub(crate) max: Option<u32>,
     /// The first and the longest pause, in milliseconds.
     pub(crate) backoff_ms: Option<(u64, u64)>,
 }
 
-/// What a method is given besides the input of its saga.
+/// An argument of a method, other than `&self`, which is the input of the saga.
 #[derive(Clone, Copy)]
 pub(crate) enum Input<'a> {
     /// `cx: &SagaCx`
     Cx,
-    /// `reserve: &Hold`; where `reserve` itself is undone `reserve: Option<&Hold>`.
+    /// `reserve: &Hold`. In the method that undoes `reserve`: `reserve: Option<&Hold>`.
     Output {
-        /// The place of the step that brought it.
+        /// The index of the step that returns this output.
         step: usize,
         /// The parameter's type.
         ty: &'a Type,
     },
 }
 
-/// Returns what a method is declared to return, if it is declared to return something.
+/// Returns the declared return type of a method, if it has one.
 pub(crate) fn returned(function: &ImplItemFn) -> Option<&Type> {
     match &function.sig.output {
         ReturnType::Default => None,
@@ -79,8 +79,8 @@ pub(crate) fn returned(function: &ImplItemFn) -> Option<&Type> {
     }
 }
 
-/// Returns the `Hold` of `Outcome<Hold, StockError>`, if it is written like that.
-pub(crate) fn brought(function: &ImplItemFn) -> Option<TokenStream> {
+/// Returns the `Hold` of `Outcome<Hold, StockError>`, if the return type has this form.
+pub(crate) fn output_type(function: &ImplItemFn) -> Option<TokenStream> {
     let Type::Path(path) = returned(function)? else { return None };
     let last = path.path.segments.last()?;
     let syn::PathArguments::AngleBracketed(arguments) = &last.arguments else { return None };

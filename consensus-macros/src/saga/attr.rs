@@ -6,29 +6,29 @@ use syn::{Attribute, Ident, ImplItem, ImplItemFn, ItemImpl, LitStr, Meta, Path};
 use super::ast::Retry;
 use crate::{crate_path, duration, error::Errors, names, options::Entry};
 
-/// How long an attempt may take unless the step says so.
+/// The default timeout of an attempt.
 const TIMEOUT_MS: u64 = 5_000;
 
 /// The options of `#[saga(..)]`.
 pub(crate) struct Options {
     /// The saga's name, if it is not the type's.
     pub(crate) name: Option<String>,
-    /// Which version of the saga it is.
+    /// The version of the saga.
     pub(crate) version: u32,
-    /// Within which time the saga must be decided.
+    /// The time after which an undecided saga is undone.
     pub(crate) deadline_ms: Option<u64>,
-    /// The method that says what the saga holds.
+    /// The method that returns the keys which the saga locks.
     pub(crate) holds: Option<Ident>,
-    /// The file that the steps are compared with.
+    /// The lock file that the steps are compared with.
     pub(crate) lock: Option<LitStr>,
-    /// Where the facade is.
+    /// The path of `consensus_actors`, if the attribute gives one.
     pub(crate) krate: Option<Path>,
 }
 
 impl Options {
     const KNOWN: [&str; 6] = ["name", "version", "deadline", "holds", "lock", "crate"];
 
-    /// Parses what stands in the attribute's parentheses.
+    /// Parses the options in the attribute's parentheses.
     pub(crate) fn parse(tokens: TokenStream, errors: &mut Errors) -> Self {
         let mut options = Self {
             name: None,
@@ -55,22 +55,22 @@ impl Options {
 
 /// `#[step(..)]` on a method.
 pub(crate) struct Mark {
-    /// What it says becomes of the step, each with the word that says it.
-    pub(crate) classes: Vec<(Ident, Named)>,
+    /// The classes given for the step, each with the word that names it. A valid step has one.
+    pub(crate) classes: Vec<(Ident, GivenClass)>,
     /// Its name in the graph, if it is not the method's.
     pub(crate) name: Option<String>,
-    /// The steps that it waits for.
+    /// The steps that this step waits for.
     pub(crate) after: Vec<Ident>,
     /// How long an attempt may take.
     pub(crate) timeout_ms: u64,
-    /// How often it is tried.
+    /// The number of attempts and the pauses between them.
     pub(crate) retry: Retry,
 }
 
-/// What becomes of a step when the saga cannot go on, as its mark says.
+/// The class of a step, as its `#[step(..)]` gives it.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Named {
-    /// `undo = release`; nothing if the name has been complained about.
+pub(crate) enum GivenClass {
+    /// `undo = release`; `None` if the name was invalid and has been reported.
     Undo(Option<Ident>),
     /// `no_effect`
     NoEffect,
@@ -84,7 +84,7 @@ impl Mark {
     const KNOWN: [&str; 8] =
         ["undo", "no_effect", "pivot", "retriable", "after", "timeout", "retry", "name"];
 
-    /// Parses the mark of a method, if it has one.
+    /// Parses the `#[step]` attribute of a method, if it has one.
     pub(crate) fn of(function: &ImplItemFn, errors: &mut Errors) -> Option<Self> {
         let mut marks = function.attrs.iter().filter(|attribute| is_mark(attribute));
         let attribute = marks.next()?;
@@ -108,13 +108,13 @@ impl Mark {
         for entry in Entry::parse_all(tokens, errors) {
             let flag = match &*entry.key.to_string() {
                 "undo" => {
-                    let undo = Named::Undo(errors.take(entry.word()));
+                    let undo = GivenClass::Undo(errors.take(entry.word()));
                     self.classes.push((entry.key.clone(), undo));
                     continue;
                 }
-                "no_effect" => Named::NoEffect,
-                "pivot" => Named::Pivot,
-                "retriable" => Named::Retriable,
+                "no_effect" => GivenClass::NoEffect,
+                "pivot" => GivenClass::Pivot,
+                "retriable" => GivenClass::Retriable,
                 "after" => {
                     self.after = after(&entry, errors);
                     continue;
@@ -146,7 +146,7 @@ pub(crate) fn is_mark(attribute: &Attribute) -> bool {
     crate_path::own_name(attribute).as_deref() == Some("step")
 }
 
-/// Returns the block without our attributes.
+/// Returns the block without the attributes of this macro.
 pub(crate) fn stripped(block: &ItemImpl) -> ItemImpl {
     let mut block = block.clone();
     for item in &mut block.items {
@@ -157,7 +157,7 @@ pub(crate) fn stripped(block: &ItemImpl) -> ItemImpl {
     block
 }
 
-/// Reads a name that stands in logs.
+/// Reads the name of a saga or a step. Logs contain these names.
 fn name(entry: &Entry, errors: &mut Errors) -> Option<String> {
     let name = errors.take(entry.string())?;
     if let Some(problem) = names::wire_problem(&name.value()) {
@@ -173,14 +173,14 @@ fn number(entry: &Entry, errors: &mut Errors) -> Option<u32> {
     errors.take(number.base10_parse())
 }
 
-/// Reads a time that is not zero.
+/// Reads a duration greater than zero.
 fn milliseconds(entry: &Entry, errors: &mut Errors) -> Option<u64> {
     let text = errors.take(entry.string())?;
     let time = duration::milliseconds(&text.value());
     match time {
         None => errors.at(&text, duration::FORM),
         Some(0) => {
-            let message = format!("with `{} = \"{}\"` there is no time", entry.key, text.value());
+            let message = format!("`{}` must be longer than zero", entry.key);
             errors.at_with_help(&text, &message, "write 1ms or more, or leave it out");
         }
         Some(_) => {}

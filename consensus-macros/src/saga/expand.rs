@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{crate_path, names, tokens};
 
-/// Returns what makes the type a saga.
+/// Returns the implementation of `SagaDefinition`, and the test of the lock file if there is one.
 pub(crate) fn saga(saga: &Saga<'_>, options: &Options) -> TokenStream {
     let private = crate_path::private(options.krate.as_ref());
     let graph = graph(saga, options, &private);
@@ -45,11 +45,11 @@ pub(crate) fn saga(saga: &Saga<'_>, options: &Options) -> TokenStream {
     quote!(#definition #lock)
 }
 
-/// Returns what stands in for the definition of a saga that is in error, so that where it is used
-/// only its own errors are seen.
-pub(crate) fn stand_in(saga: &Saga<'_>, options: &Options) -> TokenStream {
+/// Returns a placeholder definition for an invalid saga, so that code which uses the saga causes no
+/// further errors.
+pub(crate) fn placeholder(saga: &Saga<'_>, options: &Options) -> TokenStream {
     let private = crate_path::private(options.krate.as_ref());
-    let output = saga.steps.last().and_then(|step| ast::brought(step.function));
+    let output = saga.steps.last().and_then(|step| ast::output_type(step.function));
     let output = output.unwrap_or_else(|| quote!(()));
     let body = || quote!(::core::unreachable!());
     definition(saga, &private, &output, [body(), body(), body()], None)
@@ -101,17 +101,17 @@ fn definition(
     }
 }
 
-/// Returns the method that says what the saga holds.
+/// Returns the method that returns the saga's lock keys.
 fn holds(saga: &Saga<'_>, method: &Ident, private: &TokenStream) -> TokenStream {
     let ty = saga.ty;
     quote_spanned! {located(method.span())=>
-        fn holds(&self) -> #private::saga::Holds {
+        fn holds(&self) -> #private::saga::LockKeys {
             <#ty>::#method(self)
         }
     }
 }
 
-/// Returns the type of what a step brings.
+/// Returns the type of a step's output.
 fn output(step: &Step<'_>, private: &TokenStream) -> TokenStream {
     let Some(returned) = ast::returned(step.function) else { return quote!(()) };
     let span = located(returned.span());
@@ -167,7 +167,7 @@ fn id(at: usize, private: &TokenStream) -> TokenStream {
     quote!(#private::saga::StepId(#at))
 }
 
-/// Returns the arm that carries a step out.
+/// Returns the match arm that runs a step.
 fn action(saga: &Saga<'_>, at: usize, step: &Step<'_>, private: &TokenStream) -> TokenStream {
     let method = &step.function.sig.ident;
     let (ty, place) = (saga.ty, at as u16);
@@ -187,7 +187,7 @@ fn action(saga: &Saga<'_>, at: usize, step: &Step<'_>, private: &TokenStream) ->
     }
 }
 
-/// Returns the arm that undoes a step, if it can be.
+/// Returns the match arm that undoes a step, if the step can be undone.
 fn undo(saga: &Saga<'_>, at: usize, step: &Step<'_>, private: &TokenStream) -> Option<TokenStream> {
     let Class::Compensatable { undo, inputs: wanted } = &step.class else { return None };
     let method = &undo.sig.ident;
@@ -212,7 +212,7 @@ fn spanned_call(ty: &Type, method: &Ident, arguments: &[TokenStream]) -> TokenSt
     quote_spanned!(located(method.span())=> <#ty>::#method(self #(, #arguments)*).await)
 }
 
-/// Returns how the outputs are read that a method is given, and all that it is given.
+/// Returns the code that decodes the outputs which a method takes, and all arguments of the method.
 fn inputs(
     saga: &Saga<'_>,
     at: usize,
@@ -245,8 +245,8 @@ fn inputs(
     (outputs, arguments)
 }
 
-/// Returns an output as an argument, at the place of the parameter's type: if the types differ,
-/// that is where the mistake is.
+/// Returns an output as an argument, with the span of the parameter's type. If the types differ,
+/// the compiler reports the error there.
 fn argument(variable: &Ident, written: &Type, own: bool) -> TokenStream {
     let first = located(written.span());
     let last = located(tokens::end(written));

@@ -28,16 +28,17 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> TokenStream {
     let stripped = attr::stripped(&item);
     let code = match saga {
         Some(saga) if errors.count() == 0 => expand::saga(&saga, &options),
-        Some(saga) => expand::stand_in(&saga, &options),
+        Some(saga) => expand::placeholder(&saga, &options),
         None => TokenStream::new(),
     };
-    // Nothing calls the methods of a saga that is in error; that is no second mistake.
+    // The generated code of an invalid saga does not call its methods. This avoids further
+    // warnings.
     let allowed = (errors.count() > 0).then(|| quote!(#[allow(dead_code)]));
     let errors = errors.into_tokens();
     quote!(#allowed #stripped #code #errors)
 }
 
-/// Returns what was not even an impl block, unchanged, and the error.
+/// Returns `tokens` unchanged, followed by the error that they are not an impl block.
 fn no_block(tokens: TokenStream, error: Error) -> TokenStream {
     let message = match syn::parse2::<Item>(tokens.clone()) {
         Ok(_) => "`#[saga]` goes on the impl block with the steps: `impl PlaceOrder { .. }`",

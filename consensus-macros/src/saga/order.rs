@@ -1,23 +1,24 @@
-//! Which steps make a saga, by what they say of themselves and by the order in which they stand.
+//! Checks of the steps' classes, names and order.
 
 use syn::{Ident, ImplItemFn, ext::IdentExt};
 
 use super::{
     ast::{Input, Step},
-    attr::Named,
+    attr::GivenClass,
     valid::Marked,
 };
 use crate::{error::Errors, names};
 
-/// Checks that each step says one thing of itself, which can be said at its place.
-pub(crate) fn classes(marked: &[Marked<'_>], errors: &mut Errors) {
+/// Checks that each step has exactly one class, and that the class is allowed at the step's
+/// position.
+pub(crate) fn check_classes(marked: &[Marked<'_>], errors: &mut Errors) {
     let mut pivot: Option<String> = None;
     for step in marked {
         let (method, ident) = (step.method(), &step.function.sig.ident);
         let (word, class) = match step.mark.classes.as_slice() {
             [] => {
                 let message =
-                    format!("step `{method}` does not say what becomes of it when the saga fails");
+                    format!("step `{method}` does not say how the saga handles its failure");
                 let help = "write `#[step(undo = ..)]` with the method that undoes it, `no_effect` \
                     if it changes nothing, `pivot` if nothing is undone once it is done, \
                     `retriable` if it comes after the pivot";
@@ -27,47 +28,48 @@ pub(crate) fn classes(marked: &[Marked<'_>], errors: &mut Errors) {
             [one] => one,
             [(first, a), (second, b), ..] => {
                 let message = match (a, b) {
-                    (Named::Undo(_), Named::Pivot) | (Named::Pivot, Named::Undo(_)) => {
-                        "a pivot is never undone: once it is done the saga is carried to its end"
-                            .to_owned()
+                    (GivenClass::Undo(_), GivenClass::Pivot)
+                    | (GivenClass::Pivot, GivenClass::Undo(_)) => {
+                        "a pivot is never undone: after it, the saga always completes".to_owned()
                     }
-                    _ => format!("a step is one of the two: `{first}` or `{second}`"),
+                    _ => format!("a step cannot be both `{first}` and `{second}`"),
                 };
                 errors.at_with_help(second, &message, &format!("remove `{first}` or `{second}`"));
-                if [a, b].contains(&&Named::Pivot) {
+                if [a, b].contains(&&GivenClass::Pivot) {
                     pivot = pivot.or(Some(method));
                 }
                 continue;
             }
         };
         match (class, &pivot) {
-            (Named::Pivot, None) => pivot = Some(method),
-            (Named::Pivot, Some(first)) => {
-                let message = format!("a saga has one pivot, and `{first}` is it");
+            (GivenClass::Pivot, None) => pivot = Some(method),
+            (GivenClass::Pivot, Some(first)) => {
+                let message = format!("a saga has at most one pivot, and `{first}` is one already");
                 let help = "mark what comes after it `retriable`, and what comes before it \
                     `undo = ..` or `no_effect`";
                 errors.at_with_help(word, &message, help);
             }
-            (Named::Retriable, None) => {
-                let message = format!("no pivot stands before the retriable step `{method}`");
+            (GivenClass::Retriable, None) => {
+                let message = format!("there is no pivot before the retriable step `{method}`");
                 let help = "mark the step that decides `pivot`, or give this one an `undo`";
                 errors.at_with_help(word, &message, help);
             }
-            (Named::Undo(_) | Named::NoEffect, Some(pivot)) => {
+            (GivenClass::Undo(_) | GivenClass::NoEffect, Some(pivot)) => {
                 let message = format!(
-                    "step `{method}` stands behind the pivot `{pivot}`, where nothing fails \
-                        for good and nothing is undone"
+                    "step `{method}` comes after the pivot `{pivot}`, where steps are retried and \
+                        never undone"
                 );
                 let help = format!("mark it `retriable`, or move it before `{pivot}`");
                 errors.at_with_help(word, &message, &help);
             }
-            (Named::Retriable, Some(_)) | (Named::Undo(_) | Named::NoEffect, None) => {}
+            (GivenClass::Retriable, Some(_))
+            | (GivenClass::Undo(_) | GivenClass::NoEffect, None) => {}
         }
     }
 }
 
-/// Checks that no two steps have one name.
-pub(crate) fn names(marked: &[Marked<'_>], errors: &mut Errors) {
+/// Checks that no two steps have the same name.
+pub(crate) fn check_names(marked: &[Marked<'_>], errors: &mut Errors) {
     for (at, step) in marked.iter().enumerate() {
         let name = step.name();
         if marked.iter().take(at).any(|other| other.name() == name) {
@@ -79,8 +81,9 @@ pub(crate) fn names(marked: &[Marked<'_>], errors: &mut Errors) {
     }
 }
 
-/// Returns the place of the step called `name`, which the one at `at` is to wait for.
-pub(crate) fn earlier(
+/// Returns the index of the step called `name`, which the step at index `at` waits for. Reports an
+/// error if no earlier step has this name.
+pub(crate) fn find_earlier_step(
     marked: &[Marked<'_>],
     at: usize,
     name: &Ident,
@@ -94,18 +97,17 @@ pub(crate) fn earlier(
             errors.at(name, format_args!("step `{waiting}` cannot wait for itself"));
         }
         Some(_) => {
-            let message = format!("step `{wanted}` stands behind `{waiting}`, which waits for it");
-            let help =
-                format!("move `{wanted}` up: steps stand in an order in which they could run");
+            let message = format!("step `{waiting}` waits for `{wanted}`, which comes after it");
+            let help = format!("move `{wanted}` before `{waiting}`");
             errors.at_with_help(name, &message, &help);
         }
-        None => errors.at(name, absent(marked, at, &wanted)),
+        None => errors.at(name, missing_step_message(marked, at, &wanted)),
     }
     None
 }
 
-/// Returns what to say of a name that is no step's.
-fn absent(marked: &[Marked<'_>], at: usize, wanted: &str) -> String {
+/// Returns the error message for a name that no step has.
+fn missing_step_message(marked: &[Marked<'_>], at: usize, wanted: &str) -> String {
     let steps: Vec<String> = marked.iter().take(at).map(Marked::method).collect();
     let steps: Vec<&str> = steps.iter().map(String::as_str).collect();
     let meant = names::closest(wanted, &steps);
@@ -116,20 +118,22 @@ fn absent(marked: &[Marked<'_>], at: usize, wanted: &str) -> String {
         false => format!("steps before it: {}", steps.join(", ")),
     };
     format!(
-        "no step `{wanted}` stands before `{waiting}`{meant}   ({there})\n\
-         help: a parameter is named like the step whose output it is; the input is `self`"
+        "there is no step `{wanted}` before `{waiting}`{meant}   ({there})\n\
+         help: a parameter takes the output of the step with its name; the input of the saga is \
+         `self`"
     )
 }
 
-/// Checks that the step at a place waits for all steps whose outputs its compensation is given.
-pub(crate) fn reaches(
+/// Checks that the step at index `at` waits, directly or through other steps, for all steps whose
+/// outputs its compensation takes.
+pub(crate) fn check_undo_inputs(
     undo: &ImplItemFn,
     inputs: &[Input<'_>],
     (marked, at): (&[Marked<'_>], usize),
     (before, after): (&[Step<'_>], &[usize]),
     errors: &mut Errors,
 ) {
-    // What cannot be told because a step before is in error has been complained about.
+    // An earlier step is invalid and has been reported. The dependencies are incomplete without it.
     if before.len() != at {
         return;
     }
@@ -149,10 +153,10 @@ pub(crate) fn reaches(
         if *step != at && !reached.contains(step) {
             let (step, undone, undo) = (name(*step), name(at), &undo.sig.ident);
             let message = format!(
-                "`{undo}` undoes `{undone}`, which does not wait for `{step}`: nobody knows \
-                    whether that has an output by then"
+                "`{undo}` takes the output of `{step}`, but the step that it undoes, `{undone}`, \
+                    does not wait for `{step}`"
             );
-            let help = format!("have `{undone}` wait for it: `after({step})`");
+            let help = format!("make `{undone}` wait for it: `after({step})`");
             errors.at_with_help(ty, &message, &help);
         }
     }

@@ -1,4 +1,4 @@
-//! The shape of a method: its modifiers, its receiver, its parameters, and what it returns.
+//! Checks of a method's signature: modifiers, receiver, parameters and return type.
 
 use proc_macro2::Span;
 use syn::{
@@ -13,18 +13,18 @@ use super::{
 };
 use crate::{error::Errors, tokens};
 
-/// Checks all of a step's signature but its parameters.
-pub(crate) fn step(function: &ImplItemFn, errors: &mut Errors) {
-    modifiers(function, "step", errors);
+/// Checks the signature of a step, except for its parameters.
+pub(crate) fn check_step(function: &ImplItemFn, errors: &mut Errors) {
+    check_modifiers(function, "step", errors);
     match ast::returned(function) {
         None => {
-            let help =
-                "write `-> Outcome<T, E>`, with `Outcome<(), E>` for a step that brings nothing";
-            errors.at_with_help(&function.sig.ident, "a step returns what came of it", help);
+            let help = "write `-> Outcome<T, E>`, or `-> Outcome<(), E>` for a step without output";
+            errors.at_with_help(&function.sig.ident, "a step must return its outcome", help);
         }
         Some(ty) if is_result(ty) => {
             let message = "a `Result` does not say whether an error means that nothing was changed";
-            let help = "return `Outcome<T, E>`; `Outcome::from(result)` takes errors for refusals";
+            let help =
+                "return `Outcome<T, E>`; `Outcome::from(result)` turns errors into rejections";
             errors.at_with_help(ty, message, help);
         }
         Some(_) => {}
@@ -41,7 +41,7 @@ fn is_result(ty: &Type) -> bool {
         if path.path.segments.last().is_some_and(|last| last.ident == "Result"))
 }
 
-fn modifiers(function: &ImplItemFn, what: &str, errors: &mut Errors) {
+fn check_modifiers(function: &ImplItemFn, what: &str, errors: &mut Errors) {
     let signature = &function.sig;
     if signature.asyncness.is_none() {
         let help = format!("write `async fn {}`", signature.ident);
@@ -49,14 +49,14 @@ fn modifiers(function: &ImplItemFn, what: &str, errors: &mut Errors) {
     }
     for parameter in &signature.generics.params {
         if !matches!(parameter, GenericParam::Lifetime(_)) {
-            let message = format!("a {what} has no type parameters: nobody could choose them");
+            let message = format!("a {what} cannot have type parameters");
             errors.at_with_help(parameter, &message, "name the type");
         }
     }
     match signature.inputs.first() {
         Some(FnArg::Receiver(Receiver { kind: ReceiverKind::Reference(_, _, None), .. })) => {}
         Some(FnArg::Receiver(receiver)) => {
-            let message = "the input of a saga does not change, and others need it too";
+            let message = "a saga cannot change its input, which all steps share";
             errors.at_with_help(receiver, message, "take `&self`");
         }
         Some(FnArg::Typed(_)) | None => {
@@ -66,8 +66,8 @@ fn modifiers(function: &ImplItemFn, what: &str, errors: &mut Errors) {
     }
 }
 
-/// Reads the parameters of the step at place `at`.
-pub(crate) fn inputs<'a>(
+/// Reads the parameters of the step at index `at`.
+pub(crate) fn read_inputs<'a>(
     function: &'a ImplItemFn,
     marked: &[Marked<'_>],
     at: usize,
@@ -80,22 +80,22 @@ pub(crate) fn inputs<'a>(
             continue;
         }
         let Some(name) = name(parameter, errors) else { continue };
-        let Some(step) = order::earlier(marked, at, &name, errors) else { continue };
+        let Some(step) = order::find_earlier_step(marked, at, &name, errors) else { continue };
         inputs.extend(output(parameter, step, errors));
     }
     inputs
 }
 
-/// Checks the signature of the method that undoes the step at place `at`, and reads its parameters.
-pub(crate) fn undo<'a>(
+/// Checks the signature of the method that undoes the step at index `at`, and reads its parameters.
+pub(crate) fn check_undo<'a>(
     function: &'a ImplItemFn,
     marked: &[Marked<'_>],
     at: usize,
     errors: &mut Errors,
 ) -> Vec<Input<'a>> {
-    modifiers(function, "compensation", errors);
+    check_modifiers(function, "compensation", errors);
     if ast::returned(function).is_none() {
-        let message = "a compensation returns what came of it";
+        let message = "a compensation must return its outcome";
         errors.at_with_help(&function.sig.ident, message, "write `-> Undo`");
     }
     let mut inputs = Vec::new();
@@ -107,7 +107,7 @@ pub(crate) fn undo<'a>(
         let Some(name) = name(parameter, errors) else { continue };
         let own = marked.get(at).map(Marked::method).unwrap_or_default();
         if name.unraw() != own {
-            let Some(step) = order::earlier(marked, at, &name, errors) else { continue };
+            let Some(step) = order::find_earlier_step(marked, at, &name, errors) else { continue };
             inputs.extend(output(parameter, step, errors));
             continue;
         }
@@ -116,18 +116,18 @@ pub(crate) fn undo<'a>(
     inputs
 }
 
-/// Returns the places of the steps whose outputs these are.
-pub(crate) fn steps(inputs: &[Input<'_>]) -> impl Iterator<Item = usize> {
+/// Returns the indices of the steps whose outputs are among `inputs`.
+pub(crate) fn steps_of_outputs(inputs: &[Input<'_>]) -> impl Iterator<Item = usize> {
     inputs.iter().filter_map(|input| match input {
         Input::Cx => None,
         Input::Output { step, .. } => Some(*step),
     })
 }
 
-/// Returns how to write the method that undoes a step.
+/// Returns a help text that shows the signature of the method that undoes a step.
 pub(crate) fn undo_form(name: &Ident, step: &Marked<'_>) -> String {
     let method = step.method();
-    let output = ast::brought(step.function).map_or_else(|| "..".to_owned(), tokens::text);
+    let output = ast::output_type(step.function).map_or_else(|| "..".to_owned(), tokens::text);
     format!("write `async fn {name}(&self, cx: &SagaCx, {method}: Option<&{output}>) -> Undo`")
 }
 
@@ -138,7 +138,7 @@ fn typed(function: &ImplItemFn) -> impl Iterator<Item = &PatType> {
     })
 }
 
-/// Returns whether `ty` is what a step knows of its saga, however it is passed.
+/// Returns whether `ty` is `SagaCx` or a reference to it.
 fn is_context(ty: &Type) -> bool {
     match ty {
         Type::Reference(reference) => is_context(&reference.elem),
@@ -151,7 +151,7 @@ fn context<'a>(parameter: &'a PatType, errors: &mut Errors) -> Option<Input<'a>>
     if is_shared(&parameter.ty) {
         return Some(Input::Cx);
     }
-    errors.at(&parameter.ty, "what a step knows of its saga comes by reference: `cx: &SagaCx`");
+    errors.at(&parameter.ty, "the context is passed by reference: `cx: &SagaCx`");
     None
 }
 
@@ -163,14 +163,15 @@ fn name(parameter: &PatType, errors: &mut Errors) -> Option<Ident> {
     match &*parameter.pat {
         Pat::Ident(pattern) if pattern.subpat.is_none() => Some(pattern.ident.clone()),
         pattern => {
-            let message = "a parameter is named like the step whose output it is";
+            let message = "a parameter needs the name of the step whose output it takes";
             errors.at_with_help(pattern, message, "write the step's name, as in `reserve: &Hold`");
             None
         }
     }
 }
 
-/// Reads a parameter that is what the step at place `step` brought, which is done by then.
+/// Reads a parameter that takes the output of the earlier step at index `step`. That step has
+/// completed by then, so the parameter is not an `Option`.
 fn output<'a>(parameter: &'a PatType, step: usize, errors: &mut Errors) -> Option<Input<'a>> {
     let ty = &*parameter.ty;
     if is_shared(ty) {
@@ -178,14 +179,15 @@ fn output<'a>(parameter: &'a PatType, step: usize, errors: &mut Errors) -> Optio
     }
     let of = tokens::text(bare(ty));
     let message = match inner(ty) {
-        Some(_) => "the step that brings it is done by then, so it is there",
-        None => "what a step brought comes by reference: others are given it too",
+        Some(_) => "the output of an earlier step is always known, so it is no `Option`",
+        None => "the output of a step is passed by reference",
     };
     errors.at_with_help(ty, message, &format!("write `&{of}`"));
     None
 }
 
-/// Reads a parameter that is what the step brought that is to be undone.
+/// Reads the parameter that takes the output of the step to be undone. It is an `Option`, because
+/// the output may be unknown.
 fn own_output<'a>(
     parameter: &'a PatType,
     step: usize,
@@ -197,10 +199,8 @@ fn own_output<'a>(
         return Some(Input::Output { step, ty });
     }
     let message = match inner(ty) {
-        Some(_) => "what a step brought comes by reference: others are given it too".to_owned(),
-        None => {
-            format!("nobody may know what `{name}` brought, nor whether it was carried out at all")
-        }
+        Some(_) => "the output of a step is passed by reference".to_owned(),
+        None => format!("the output of `{name}` may be unknown when the step is undone"),
     };
     let help = format!("write `{name}: Option<&{}>`", tokens::text(bare(ty)));
     errors.at_with_help(ty, &message, &help);
@@ -226,7 +226,7 @@ fn inner(ty: &Type) -> Option<&Type> {
     }
 }
 
-/// Returns the place of `span` with the hygiene of the macro's own names.
+/// Returns a span at the location of `span` whose names resolve like the macro's own.
 pub(crate) fn located(span: Span) -> Span {
     Span::call_site().located_at(span)
 }

@@ -1,24 +1,24 @@
-//! Which blocks are sagas; every complaint is pinned to what it is about.
+//! Checks of a `#[saga]` block. Each error points at the code that causes it.
 
 use syn::{FnArg, Ident, ImplItem, ImplItemFn, ItemImpl, Type, ext::IdentExt};
 
 use super::{
     ast::{Class, Saga, Step},
-    attr::{self, Mark, Named},
+    attr::{self, GivenClass, Mark},
     order, shape,
 };
 use crate::{error::Errors, names};
 
-/// A method that is marked as a step.
+/// A method marked `#[step]`.
 pub(crate) struct Marked<'a> {
     /// The method.
     pub(crate) function: &'a ImplItemFn,
-    /// Its mark.
+    /// The parsed attribute.
     pub(crate) mark: Mark,
 }
 
 impl Marked<'_> {
-    /// Returns the method's name as text, which is what others call the step by.
+    /// Returns the method's name as text. Other steps refer to this step by it.
     pub(crate) fn method(&self) -> String {
         self.function.sig.ident.unraw().to_string()
     }
@@ -29,13 +29,13 @@ impl Marked<'_> {
     }
 }
 
-/// Reads `item` as a saga; nothing if it can be none at all.
+/// Reads `item` as a saga. Returns `None` if no code can be generated for it.
 pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Saga<'a>> {
     let ident = header(item, errors)?;
     let mut marked: Vec<Marked<'a>> = Vec::new();
     for function in functions(item) {
         let Some(mark) = Mark::of(function, errors) else { continue };
-        // Of two methods of one name the compiler says so, and better.
+        // The compiler reports two methods with the same name, and its message is better.
         if !marked.iter().any(|other| other.function.sig.ident == function.sig.ident) {
             marked.push(Marked { function, mark });
         }
@@ -44,11 +44,11 @@ pub(crate) fn block<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<Saga<
         let help = "mark the methods that carry it out, in order: `#[step(undo = release)]`";
         errors.at_with_help(&item.self_ty, "this saga has no step", help);
     }
-    order::classes(&marked, errors);
-    order::names(&marked, errors);
+    order::check_classes(&marked, errors);
+    order::check_names(&marked, errors);
     let mut steps: Vec<Step<'a>> = Vec::new();
     for at in 0..marked.len() {
-        // All are looked at, so that every mistake is reported.
+        // Reads all steps even after an error, so that every mistake is reported.
         steps.extend(step(item, &marked, at, &steps, errors));
     }
     Some(Saga { ty: &item.self_ty, ident, steps })
@@ -61,7 +61,8 @@ fn functions(item: &ItemImpl) -> impl Iterator<Item = &ImplItemFn> {
     })
 }
 
-/// Checks what stands before the brace and returns the saga's name, if there can be code for it.
+/// Checks the block's header and returns the saga's name. Returns `None` if no code can be
+/// generated for the block.
 fn header<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<&'a Ident> {
     if let Some((path, _)) = &item.trait_ {
         let help = "move the steps to a block `impl ..` of the type itself";
@@ -75,7 +76,7 @@ fn header<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<&'a Ident> {
     }
     if !item.generics.params.is_empty() {
         let help = "write a saga for the type you use";
-        let message = "a generic saga is many types, and its name stands for one";
+        let message = "a saga cannot be generic: its name stands for a single type";
         errors.at_with_help(&item.generics, message, help);
         return None;
     }
@@ -92,7 +93,7 @@ fn header<'a>(item: &'a ItemImpl, errors: &mut Errors) -> Option<&'a Ident> {
     ident
 }
 
-/// Reads the step at place `at`; nothing if it does not say what it is.
+/// Reads the step at index `at`. Returns `None` if its class is missing or invalid.
 fn step<'a>(
     item: &'a ItemImpl,
     marked: &[Marked<'a>],
@@ -101,23 +102,23 @@ fn step<'a>(
     errors: &mut Errors,
 ) -> Option<Step<'a>> {
     let Marked { function, mark } = marked.get(at)?;
-    shape::step(function, errors);
+    shape::check_step(function, errors);
     let mut after: Vec<usize> = Vec::new();
     for name in &mark.after {
-        after.extend(order::earlier(marked, at, name, errors));
+        after.extend(order::find_earlier_step(marked, at, name, errors));
     }
-    let inputs = shape::inputs(function, marked, at, errors);
-    after.extend(shape::steps(&inputs));
+    let inputs = shape::read_inputs(function, marked, at, errors);
+    after.extend(shape::steps_of_outputs(&inputs));
     after.sort_unstable();
     after.dedup();
     let class = match mark.classes.first()?.1.clone() {
-        Named::NoEffect => Class::NoEffect,
-        Named::Pivot => Class::Pivot,
-        Named::Retriable => Class::Retriable,
-        Named::Undo(name) => {
+        GivenClass::NoEffect => Class::NoEffect,
+        GivenClass::Pivot => Class::Pivot,
+        GivenClass::Retriable => Class::Retriable,
+        GivenClass::Undo(name) => {
             let undo = undo(item, marked, at, &name?, errors)?;
-            let inputs = shape::undo(undo, marked, at, errors);
-            order::reaches(undo, &inputs, (marked, at), (before, &after), errors);
+            let inputs = shape::check_undo(undo, marked, at, errors);
+            order::check_undo_inputs(undo, &inputs, (marked, at), (before, &after), errors);
             Class::Compensatable { undo, inputs }
         }
     };
@@ -135,7 +136,7 @@ fn undo<'a>(
     errors: &mut Errors,
 ) -> Option<&'a ImplItemFn> {
     if marked.iter().any(|other| other.function.sig.ident == *name) {
-        let help = "name the method that undoes it, which is not marked";
+        let help = "name the method that undoes the step; it has no `#[step]`";
         errors.at_with_help(name, &format!("`{name}` is a step itself"), help);
         return None;
     }
@@ -143,18 +144,19 @@ fn undo<'a>(
     named(item, name, &form, errors)
 }
 
-/// Checks that there is the method which says what the saga holds.
+/// Checks that the method that returns the saga's lock keys exists and has the right signature.
 pub(crate) fn holds(item: &ItemImpl, name: &Ident, errors: &mut Errors) {
-    let form = format!("write `fn {name}(&self) -> Holds {{ .. }}`");
+    let form = format!("write `fn {name}(&self) -> LockKeys {{ .. }}`");
     let Some(function) = named(item, name, &form, errors) else { return };
     let signature = &function.sig;
     let is_of_self = matches!(signature.inputs.first(), Some(FnArg::Receiver(_)));
     if signature.asyncness.is_some() || signature.inputs.len() != 1 || !is_of_self {
-        errors.at_with_help(&signature.ident, "what a saga holds is said by its input", &form);
+        let message = "the method that returns the keys takes only `&self`, and is not `async`";
+        errors.at_with_help(&signature.ident, message, &form);
     }
 }
 
-/// Returns the method of this name, which is no step.
+/// Returns the method with this name. Reports an error if there is none.
 fn named<'a>(
     item: &'a ItemImpl,
     name: &Ident,

@@ -13,22 +13,22 @@ use crate::{
 /// The options on a test.
 #[derive(Default)]
 pub(crate) struct Options {
-    /// Options that are numbers, by the name of what they set.
+    /// The options with a number, each with its name.
     pub(crate) numbers: Vec<(Ident, LitInt)>,
-    /// The protocols, if they are not the state's.
+    /// The protocols, if they are given. Otherwise the state's protocol is used.
     pub(crate) protocols: Vec<Ident>,
-    /// The faults, if they are not all.
+    /// The faults, if they are given. Otherwise all faults are used.
     pub(crate) faults: Option<Vec<Ident>>,
     /// A named set of faults.
     pub(crate) profile: Option<Ident>,
-    /// Where the facade is.
+    /// The path of `consensus_actors`, if the attribute gives one.
     pub(crate) krate: Option<Path>,
 }
 
 const KNOWN: [&str; 9] =
     ["seeds", "nodes", "ops", "clients", "seconds", "protocols", "faults", "profile", "crate"];
 const PROFILES: [&str; 6] = ["calm", "network", "crash", "disk", "clock", "all"];
-/// `consensus-actors` says what they stand for.
+/// `Sim` in `consensus-actors` documents these faults.
 const FAULTS: [&str; 27] = [
     "crash",
     "pause",
@@ -60,7 +60,7 @@ const FAULTS: [&str; 27] = [
 ];
 
 impl Options {
-    /// Parses what stands in the attribute's parentheses.
+    /// Parses the options in the attribute's parentheses.
     pub(crate) fn parse(tokens: TokenStream, errors: &mut Errors) -> Self {
         let mut options = Self::default();
         for entry in Entry::parse_all(tokens, errors) {
@@ -76,7 +76,7 @@ impl Options {
                 _ => errors.push(entry.unknown(&KNOWN)),
             }
             if let (Some(_), Some(profile)) = (&options.faults, &options.profile) {
-                let message = "`faults(..)` and `profile(..)` both say which faults there are";
+                let message = "`faults(..)` and `profile(..)` cannot be combined";
                 errors.at_with_help(profile, message, "keep one of them");
                 options.profile = None;
             }
@@ -85,7 +85,8 @@ impl Options {
     }
 }
 
-/// Returns the words of a list such as `faults(crash, drop)`, each without anything behind it.
+/// Returns the words of a list such as `faults(crash, drop)`. A word may still have a value, which
+/// the caller must refuse.
 fn words(entry: &Entry, errors: &mut Errors) -> Vec<Entry> {
     let words = errors.take(entry.list()).into_iter();
     words.flat_map(|list| Entry::parse_all(list, errors)).collect()
@@ -108,7 +109,7 @@ fn faults(entry: &Entry, errors: &mut Errors) -> Vec<Ident> {
         if !FAULTS.contains(&&*name) {
             errors.at(&word.key, options::unknown("fault", &word.key, &FAULTS));
         } else if word.flag().is_err() {
-            let message = format!("`{name}` takes no amount: each run draws its own");
+            let message = format!("`{name}` takes no value: each run chooses one at random");
             errors.at_with_help(word.to_token_stream(), &message, &format!("write `{name}`"));
         } else {
             faults.push(word.key);

@@ -1,4 +1,4 @@
-//! The tests that simulations become.
+//! The tests generated for simulations.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote, quote_spanned};
@@ -7,13 +7,13 @@ use syn::{Ident, ext::IdentExt};
 use super::{attr::Options, valid::Test};
 use crate::{crate_path, names};
 
-/// Returns the test that a function becomes.
+/// Returns the test generated for a function.
 pub(crate) fn test(test: &Test, options: &Options) -> TokenStream {
     let Test { attributes, name, pattern, simulation, body } = test;
     let private = crate_path::private(options.krate.as_ref());
     let title = name.unraw().to_string();
     let options = calls(options, &private);
-    // Without a body everything is made up from types, and nothing uses the argument.
+    // With an empty body, operations are generated from their types, and the argument is unused.
     let unused = body.stmts.is_empty().then(|| quote!(#[allow(unused_variables)]));
     quote_spanned! {name.span()=>
         #(#attributes)*
@@ -29,7 +29,7 @@ pub(crate) fn test(test: &Test, options: &Options) -> TokenStream {
     }
 }
 
-/// Returns what options do to a simulation.
+/// Returns the method calls that apply the options to a simulation.
 fn calls(options: &Options, private: &TokenStream) -> TokenStream {
     let Options { numbers, protocols, faults, profile, krate: _ } = options;
     let numbers = numbers.iter().map(|(name, number)| quote!(.#name(#number)));
@@ -45,8 +45,8 @@ fn calls(options: &Options, private: &TokenStream) -> TokenStream {
     quote!(#(#numbers)* #protocols #faults #profile)
 }
 
-/// Returns the test of a state that asks for one.
-pub(crate) fn of_a_state(state: &Ident, private: &TokenStream) -> TokenStream {
+/// Returns the test for a state with the option `simulate`.
+pub(crate) fn test_of_state(state: &Ident, private: &TokenStream) -> TokenStream {
     let snake = names::snake_case(&state.unraw().to_string());
     let module = format_ident!("{snake}_simulation");
     let name = format_ident!("{snake}_is_linearizable");

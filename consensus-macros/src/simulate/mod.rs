@@ -9,7 +9,7 @@ mod attr;
 mod expand;
 mod valid;
 
-pub(crate) use expand::of_a_state;
+pub(crate) use expand::test_of_state;
 
 /// Expands the attribute with `options` on `item`.
 pub(crate) fn expand(options: TokenStream, item: TokenStream) -> TokenStream {
@@ -24,7 +24,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> TokenStream {
             None
         }
     };
-    // A test that is in error is no test, and nothing else depends on it.
+    // An invalid test is left out. No other code depends on it.
     match test {
         Some(test) if errors.count() == 0 => expand::test(&test, &options),
         Some(_) | None => errors.into_tokens(),

@@ -1,24 +1,24 @@
-//! Which functions can be simulations.
+//! Checks of a function marked `#[simulate]`.
 
 use syn::{Attribute, Block, FnArg, Ident, ItemFn, Pat, PathArguments, ReturnType, Type};
 
 use crate::error::Errors;
 
-/// A function that makes a simulation.
+/// A function marked `#[simulate]`.
 pub(crate) struct Test {
     /// Its attributes.
     pub(crate) attributes: Vec<Attribute>,
-    /// Its name, which is the test's.
+    /// The function's name, which is also the test's.
     pub(crate) name: Ident,
-    /// What it calls the simulation.
+    /// The pattern of the function's parameter.
     pub(crate) pattern: Pat,
     /// The type `Sim<..>`.
     pub(crate) simulation: Type,
-    /// What it does with it.
+    /// The function's body.
     pub(crate) body: Block,
 }
 
-/// Checks a function; `None` if it is in error.
+/// Checks a function. Returns `None` if it is invalid.
 pub(crate) fn test(function: ItemFn, errors: &mut Errors) -> Option<Test> {
     let before = errors.count();
     let ItemFn { attrs: attributes, sig, block, .. } = function;
@@ -29,11 +29,11 @@ pub(crate) fn test(function: ItemFn, errors: &mut Errors) -> Option<Test> {
         errors.at_with_help(test, message, "remove `#[test]`");
     }
     if let Some(asyncness) = &sig.asyncness {
-        let message = "a simulation is not `async`: time is virtual in it, and nothing waits";
+        let message = "a simulation is not `async`, because it runs in virtual time";
         errors.at_with_help(asyncness, message, &form);
     }
     if !sig.generics.params.is_empty() {
-        let message = "a simulation is of one type: a test has no type parameters";
+        let message = "a simulation cannot have type parameters: a test is not generic";
         errors.at_with_help(&sig.generics, message, &form);
     }
     if let ReturnType::Type(_, returned) = &sig.output {

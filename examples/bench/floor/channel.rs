@@ -1,25 +1,25 @@
-//! A request over a channel to another task, and its answer over a channel of its own.
+//! A request through a channel to another task, and its answer through a oneshot channel.
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::asked;
-use crate::{cluster::Scene, report::Row};
+use super::measure_requests;
+use crate::{cluster::Setup, report::Row};
 
 struct Ask {
     number: u64,
     answer: oneshot::Sender<u64>,
 }
 
-/// Two tasks on one thread, then on two.
-pub(crate) fn rows(scene: &Scene<'_>) -> [Row; 2] {
-    [("floor-mpsc", false), ("floor-mpsc-threads", true)].map(|place| {
+/// Measures two tasks on one thread, and then on two threads.
+pub(crate) fn rows(setup: &Setup<'_>) -> [Row; 2] {
+    [("floor-mpsc", false), ("floor-mpsc-threads", true)].map(|mode| {
         let begin = |arbiter: actix_rt::ArbiterHandle| {
-            // Unbounded is the cheaper kind.
+            // Unbounded channels are faster than bounded ones.
             let (asks, waiting) = mpsc::unbounded_channel();
             arbiter.spawn(answer(waiting));
             asks
         };
-        asked(scene, place, begin, ask)
+        measure_requests(setup, mode, begin, ask)
     })
 }
 

@@ -1,5 +1,5 @@
-//! What a durable command waits for whatever the protocol: a block on a majority's disks, and the
-//! way there and back.
+//! The minimum latency of a durable command, independent of the protocol: writing a block on a
+//! majority's disks, and a network round trip.
 
 use std::{
     env,
@@ -18,30 +18,32 @@ use serde_json::{Value, json};
 
 use super::PROTOCOL;
 use crate::{
-    cluster::Scene,
+    cluster::Setup,
     load::Load,
     report::{Row, Span, say},
 };
 
-/// How many processes write at once, each to a file of its own, as the nodes of a cluster do.
+/// The number of processes that write at the same time, each to its own file, like the nodes of a
+/// cluster.
 const PROCESSES: usize = 3;
 
-/// The lengths of the blocks that are written; the shortest counts as the floor.
+/// The sizes of the written blocks. The smallest one is used for the minimum latency.
 const BLOCKS: [usize; 2] = [512, 4096];
 
-/// How long each file is, of zeros that were written, so that a sync has no metadata to write.
+/// The size of each file. It is filled with zeros in advance, so that a sync has no metadata to
+/// write.
 const FILE_BYTES: usize = 16 << 20;
 
-/// What goes over the loopback and back, about as long as an entry and its headers.
+/// The size of a packet over loopback. It is about that of an entry with its headers.
 const PACKET_BYTES: usize = 128;
 
-/// The parts, then their sum: the least that a durable command can take.
-pub(crate) fn rows(scene: &Scene<'_>) -> Result<Vec<Row>> {
+/// Returns the measured parts, followed by their sum: the minimum latency of a durable command.
+pub(crate) fn rows(setup: &Setup<'_>) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for block in BLOCKS {
-        rows.push(syncs(scene, block)?);
+        rows.push(syncs(setup, block)?);
     }
-    rows.push(round_trips(scene.span)?);
+    rows.push(round_trips(setup.span)?);
     let parts = [rows.first(), rows.last()];
     let sum = |part: fn(&Row) -> f64| parts.into_iter().flatten().map(part).sum::<f64>();
     let (p50_us, p99_us) = (sum(|row| row.p50_us), sum(|row| row.p99_us));
@@ -58,20 +60,21 @@ fn row(mode: String, clients: usize) -> Row {
     Row { protocol: PROTOCOL.to_owned(), mode, clients, ops_per_s: 0.0, p50_us: 0.0, p99_us: 0.0 }
 }
 
-/// Has the processes write, and takes of each figure the one in the middle; operations are of all.
-fn syncs(scene: &Scene<'_>, block: usize) -> Result<Row> {
-    fs::create_dir_all(scene.data)?;
+/// Runs the writing processes. Returns the medians of their latencies, and the sum of their
+/// operations.
+fn syncs(setup: &Setup<'_>, block: usize) -> Result<Row> {
+    fs::create_dir_all(setup.data)?;
     let mut writers = Vec::new();
     for _ in 0..PROCESSES {
-        writers.push(Writer::spawn(scene, block)?);
+        writers.push(Writer::spawn(setup, block)?);
     }
-    let mut said = Vec::new();
+    let mut results = Vec::new();
     for writer in &mut writers {
-        said.push(writer.ended()?);
+        results.push(writer.results()?);
     }
     let figures = |name: &str| {
         let mut figures: Vec<f64> =
-            said.iter().filter_map(|said| said.get(name)?.as_f64()).collect();
+            results.iter().filter_map(|result| result.get(name)?.as_f64()).collect();
         figures.sort_unstable_by(f64::total_cmp);
         figures
     };
@@ -84,29 +87,29 @@ fn syncs(scene: &Scene<'_>, block: usize) -> Result<Row> {
     })
 }
 
-/// A process that writes blocks; it ends with this.
+/// A process that writes blocks. It is killed when this is dropped.
 struct Writer(Child);
 
 impl Writer {
-    fn spawn(scene: &Scene<'_>, block: usize) -> Result<Self> {
+    fn spawn(setup: &Setup<'_>, block: usize) -> Result<Self> {
         let mut command = Command::new(env::current_exe()?);
         let seconds = |duration: std::time::Duration| duration.as_secs_f64().to_string();
         command.args(["--floor-block", &block.to_string()]);
-        command.args(["--seconds", &seconds(scene.span.measured)]);
-        command.args(["--warm-up", &seconds(scene.span.warm_up)]);
-        command.arg("--data").arg(scene.data).stdin(Stdio::null()).stdout(Stdio::piped());
+        command.args(["--seconds", &seconds(setup.span.measured)]);
+        command.args(["--warm-up", &seconds(setup.span.warm_up)]);
+        command.arg("--data").arg(setup.data).stdin(Stdio::null()).stdout(Stdio::piped());
         Ok(Self(command.spawn()?))
     }
 
-    /// Waits for its end; returns what it has measured.
-    fn ended(&mut self) -> Result<Value> {
-        let mut said = String::new();
+    /// Waits until the process has ended, and returns its results.
+    fn results(&mut self) -> Result<Value> {
+        let mut output = String::new();
         self.0
             .stdout
             .take()
             .into_iter()
-            .try_for_each(|mut out| out.read_to_string(&mut said).map(drop))?;
-        Ok(serde_json::from_str(&said).map_err(io::Error::other)?)
+            .try_for_each(|mut out| out.read_to_string(&mut output).map(drop))?;
+        Ok(serde_json::from_str(&output).map_err(io::Error::other)?)
     }
 }
 
@@ -117,8 +120,7 @@ impl Drop for Writer {
     }
 }
 
-/// Writes blocks, each of which it makes durable, and says how long they took: what a [`Writer`]
-/// runs.
+/// Writes blocks, syncs each, and prints the results. A [`Writer`] process runs this.
 pub(crate) fn write_blocks(block: usize, data: &Path, span: Span) -> Result {
     let path = data.join(format!("floor-{}", std::process::id()));
     let file = File::options().create(true).truncate(true).write(true).open(&path)?;
@@ -135,7 +137,7 @@ pub(crate) fn write_blocks(block: usize, data: &Path, span: Span) -> Result {
     Ok(())
 }
 
-/// Sends packets over the loopback to another thread, which sends them back.
+/// Measures packets sent over loopback to another thread, which sends them back.
 fn round_trips(span: Span) -> Result<Row> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut near = TcpStream::connect(listener.local_addr()?)?;
@@ -155,7 +157,7 @@ fn round_trips(span: Span) -> Result<Row> {
     Ok(row)
 }
 
-/// Measures what blocks, done again and again by one client.
+/// Measures a blocking function, which one client calls repeatedly.
 fn measure(mode: &str, span: Span, mut once: impl FnMut(u64) -> io::Result<()>) -> Row {
     let load = Load::begin(span.warm_up, span.measured);
     let client = Arc::clone(&load).client(0, |number| std::future::ready(once(number)));

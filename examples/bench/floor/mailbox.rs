@@ -2,8 +2,8 @@
 
 use actix::{Actor, Addr, Context, Handler, MailboxError, Message};
 
-use super::asked;
-use crate::{cluster::Scene, report::Row};
+use super::measure_requests;
+use crate::{cluster::Setup, report::Row};
 
 struct Ask(u64);
 
@@ -17,7 +17,7 @@ impl Actor for Echo {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        // Senders beyond the capacity would wait in a queue of their own.
+        // If the mailbox is full, senders wait in another queue. This capacity avoids it.
         ctx.set_mailbox_capacity(1_024);
     }
 }
@@ -30,11 +30,11 @@ impl Handler<Ask> for Echo {
     }
 }
 
-/// An actor on the arbiter of those who send, then on another.
-pub(crate) fn rows(scene: &Scene<'_>) -> [Row; 2] {
-    [("floor-actix", false), ("floor-actix-arbiters", true)].map(|place| {
+/// Measures an actor on the arbiter of its callers, and then on another arbiter.
+pub(crate) fn rows(setup: &Setup<'_>) -> [Row; 2] {
+    [("floor-actix", false), ("floor-actix-arbiters", true)].map(|mode| {
         let begin = |arbiter| Echo::start_in_arbiter(&arbiter, |_| Echo);
-        asked(scene, place, begin, ask)
+        measure_requests(setup, mode, begin, ask)
     })
 }
 

@@ -1,5 +1,5 @@
-//! What no framework on this machine gets below: the disk, the network, and the ways from one task
-//! to another.
+//! Lower limits for any framework on this machine: the latencies of the disk, the network, and
+//! messages between tasks.
 
 pub(crate) mod channel;
 pub(crate) mod disk;
@@ -10,18 +10,18 @@ use std::sync::Arc;
 use actix_rt::{Arbiter, ArbiterHandle, System};
 
 use crate::{
-    cluster::{Scene, drive},
+    cluster::{Setup, run_clients},
     load::Load,
     report::Row,
 };
 
-/// Whom a floor's rows are of.
+/// The protocol's name in the rows of this module.
 const PROTOCOL: &str = "none";
 
-/// The thread that answers, and the one that asks.
+/// The arbiters of the server and the clients.
 struct Threads {
     answering: Arbiter,
-    /// `None` where both are one.
+    /// `None` if both use the same arbiter.
     asking: Option<Arbiter>,
 }
 
@@ -30,7 +30,7 @@ impl Threads {
         Self { answering: Arbiter::new(), asking: two.then(Arbiter::new) }
     }
 
-    /// Who answers lives there.
+    /// Returns the arbiter of the server.
     fn answering(&self) -> ArbiterHandle {
         self.answering.handle()
     }
@@ -49,9 +49,9 @@ impl Drop for Threads {
     }
 }
 
-/// Measures closed-loop clients that ask what `begin` starts on the thread that answers.
-fn asked<C, F, A, E>(
-    scene: &Scene<'_>,
+/// Measures closed-loop clients that send requests to a server. `begin` starts the server.
+fn measure_requests<C, F, A, E>(
+    setup: &Setup<'_>,
     (mode, two): (&str, bool),
     begin: impl FnOnce(ArbiterHandle) -> C,
     ask: F,
@@ -65,11 +65,11 @@ where
     let _system = System::new();
     let threads = Threads::start(two);
     let server = begin(threads.answering());
-    let load = Load::begin(scene.span.warm_up, scene.span.measured);
-    let tally = drive(scene.clients, |number| {
+    let load = Load::begin(setup.span.warm_up, setup.span.measured);
+    let tally = run_clients(setup.clients, |number| {
         let server = server.clone();
         let call = move |operation| ask(server.clone(), operation);
         (threads.asking(), Arc::clone(&load).client(number, call))
     });
-    Row { protocol: PROTOCOL.to_owned(), ..scene.row(mode, &load, &tally) }
+    Row { protocol: PROTOCOL.to_owned(), ..setup.row(mode, &load, &tally) }
 }

@@ -1,4 +1,4 @@
-//! Groups that nobody calls: what they take of memory, and of the processors.
+//! The memory and processor time that idle groups use.
 
 use std::{
     thread,
@@ -10,30 +10,30 @@ use serde_json::json;
 
 use super::process::{processor_share, resident_bytes};
 use crate::{
-    cast::Cast,
-    cluster::{Members, NODES, Scene},
+    cluster::{Members, NODES, Setup},
+    hosted_groups::HostedGroups,
     map::{Map, MapClient},
     report::{Report, rounded, say},
 };
 
-/// How many groups there are.
+/// The number of groups.
 pub(crate) const GROUPS: u64 = 1_000;
 
-/// What a member says once each group has answered.
+/// The line that a member prints once each group has answered.
 const SERVED: &str = "served";
 
-/// For how long their use of the processors is measured.
+/// The time over which the processor use is measured.
 const SPAN: Duration = Duration::from_secs(20);
 
-/// How long they may take to come to rest; then they are measured as they are.
+/// The maximum time to wait until the processes are idle. After that, they are measured anyway.
 const REST_MAX: Duration = Duration::from_secs(60);
 
-/// Measures three processes with the groups, and without.
-pub(crate) fn measure(scene: &Scene<'_>, report: &mut Report) -> Result {
-    let none = idle(scene, Cast::Nothing)?;
-    let all = idle(scene, Cast::Idle)?;
+/// Measures three processes with the groups, and three without.
+pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
+    let none = idle(setup, HostedGroups::Nothing)?;
+    let all = idle(setup, HostedGroups::Idle)?;
     let group_bytes = all.resident.saturating_sub(none.resident) / GROUPS;
-    report.fact(json!({
+    report.add_figures(json!({
         "mode": "idle-groups",
         "groups": GROUPS,
         "resident_mib": all.resident >> 20,
@@ -47,35 +47,35 @@ pub(crate) fn measure(scene: &Scene<'_>, report: &mut Report) -> Result {
     Ok(())
 }
 
-/// How much a node uses that does nothing; of several, the one that uses most.
+/// The resources that an idle node uses. With several nodes, these are the highest values.
 struct Idle {
     resident: u64,
     share: f64,
-    /// How long it took from the start until each group had answered.
+    /// The time from the start until each group had answered.
     served: Duration,
-    /// How long it took from when all was served until nothing more was done.
+    /// The time from then until the processor use was constant.
     rested: Duration,
 }
 
-fn idle(scene: &Scene<'_>, cast: Cast) -> Result<Idle> {
+fn idle(setup: &Setup<'_>, groups: HostedGroups) -> Result<Idle> {
     let started = Instant::now();
-    let mut members = Members::start(scene, (NODES, cast), 1..=NODES)?;
+    let mut members = Members::start(setup, (NODES, groups), 1..=NODES)?;
     for id in 1..=NODES {
-        members.words(id).await_word(SERVED);
+        members.output(id).await_line(SERVED);
     }
     let processes: Vec<u32> = members.processes().map(|(_, process)| process).collect();
     let (served, began) = (started.elapsed(), Instant::now());
     let mut before = f64::MAX;
     loop {
-        let share = most(shares(&processes, Duration::from_secs(1))?);
-        // At rest is who does as little as a moment ago.
+        let share = maximum(shares(&processes, Duration::from_secs(1))?);
+        // The nodes are idle once the processor use stays the same.
         if share > before * 0.9 && share < before * 1.1 || began.elapsed() > REST_MAX {
             break;
         }
         before = share;
     }
     let rested = began.elapsed();
-    let share = most(shares(&processes, SPAN)?);
+    let share = maximum(shares(&processes, SPAN)?);
     let mut resident = 0;
     for process in &processes {
         resident = resident.max(resident_bytes(*process)?);
@@ -83,7 +83,7 @@ fn idle(scene: &Scene<'_>, cast: Cast) -> Result<Idle> {
     Ok(Idle { resident, share, served, rested })
 }
 
-/// Returns the share of a processor that each process uses meanwhile.
+/// Returns the share of a processor that each process uses during `span`.
 fn shares(processes: &[u32], span: Duration) -> Result<Vec<f64>> {
     let each = processes.iter().map(|process| {
         let process = *process;
@@ -94,11 +94,12 @@ fn shares(processes: &[u32], span: Duration) -> Result<Vec<f64>> {
     Ok(ended.collect::<std::io::Result<_>>()?)
 }
 
-fn most(shares: Vec<f64>) -> f64 {
+fn maximum(shares: Vec<f64>) -> f64 {
     shares.into_iter().fold(0.0, f64::max)
 }
 
-/// Hosts so many groups, has each answer once, and says so: what a member runs.
+/// Hosts this number of groups, sends a query to each, and prints [`SERVED`]. A member process runs
+/// this.
 pub(crate) async fn host(node: &Node, groups: u64) -> Result {
     let mut clients: Vec<MapClient> = Vec::new();
     for group in 0..groups {

@@ -1,4 +1,4 @@
-//! What a command costs as the log grows: it should cost what the first ones did.
+//! Measures how the cost of a command depends on the length of the log. It should stay the same.
 
 use std::{
     any::Any,
@@ -15,75 +15,80 @@ use serde_json::json;
 
 use super::process::{own_processor_time, resident_bytes};
 use crate::{
-    cluster::{Led, Scene, client_of_leader, gather},
+    cluster::{LeaderCluster, Setup, client_of_leader, gather},
     load,
     map::{Map, MapClient},
     report::{Report, rounded},
 };
 
-/// Where in the log it is measured first.
+/// The position in the log of the first measurement.
 const FIRST: u64 = 1_000;
 
-/// And where later.
+/// The positions of the later measurements.
 const LATER: [u64; 2] = [100_000, 10_000_000];
 
-/// Over how many commands it is measured: a multiple of those between two snapshots, so that each
-/// window bears as many.
+/// The number of commands in a measurement. It is a multiple of the snapshot interval, so that each
+/// measurement contains the same number of snapshots.
 const WINDOW: u64 = 50_000;
 
-/// How often it is measured at each position, by turns with the first; what is in the middle
-/// counts.
+/// The number of measurements at each position, in turn with measurements at the first position.
+/// The median is reported.
 const ROUNDS: usize = 7;
 
-/// How many keys there are: so few that the state is as large at the first position as at the last.
+/// The number of keys. It is small, so that the state has the same size at all positions.
 const FEW_KEYS: u64 = 100;
 
-/// Which cluster it is, and how long the way to a position may be: where it ends is measured
-/// instead.
-type Place = (&'static str, Duration);
+/// The cluster's name, and the maximum time to reach a position. After that time, the current
+/// position is measured instead.
+type ClusterKind = (&'static str, Duration);
 
-const MEMORY: Place = ("memory", Duration::from_secs(300));
-const DISK: Place = ("disk", Duration::from_secs(60));
+const MEMORY: ClusterKind = ("memory", Duration::from_secs(300));
+const DISK: ClusterKind = ("disk", Duration::from_secs(60));
 
-/// Measures a cluster in memory, then one of three processes.
-pub(crate) fn measure(scene: &Scene<'_>, report: &mut Report) -> Result {
-    positions(MEMORY, report, || {
+/// Measures a cluster in memory, and then one of three processes.
+pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
+    measure_positions(MEMORY, report, || {
         let cluster = MemoryCluster::start(3)?;
         let runtime = actix_rt::System::new();
         let clients: Vec<MapClient> = runtime.block_on(cluster.host::<Map>("map"))?;
         let client = runtime.block_on(client_of_leader(&clients))?;
         let arbiter = cluster.nodes()[0].arbiter();
-        Ok(Course::begin(scene, (client, arbiter), (cluster, runtime)))
+        Ok(GrowingLog::begin(setup, (client, arbiter), (cluster, runtime)))
     })?;
-    positions(DISK, report, || {
-        let led = Led::maps(scene)?;
-        let place = (led.hosted[0].clone(), led.arbiter());
-        Ok(Course::begin(scene, place, led))
+    measure_positions(DISK, report, || {
+        let cluster = LeaderCluster::maps(setup)?;
+        let leader = (cluster.hosted[0].clone(), cluster.arbiter());
+        Ok(GrowingLog::begin(setup, leader, cluster))
     })
 }
 
-fn positions(place: Place, report: &mut Report, begin: impl Fn() -> Result<Course>) -> Result {
+fn measure_positions(
+    (cluster, limit): ClusterKind,
+    report: &mut Report,
+    begin: impl Fn() -> Result<GrowingLog>,
+) -> Result {
     let at_first = || {
-        let mut course = begin()?;
-        course.advance_to(FIRST, place.1);
-        Ok::<_, Error>((course.cost(), course))
+        let mut log = begin()?;
+        log.advance_to(FIRST, limit);
+        Ok::<_, Error>((log.cost(), log))
     };
-    let mut course = at_first()?.1;
+    let mut log = at_first()?.1;
     for position in LATER {
-        course.advance_to(position, place.1);
-        let position = course.position;
+        log.advance_to(position, limit);
+        let position = log.position;
         let resident = resident_bytes(std::process::id())?;
-        // By turns with a young log, so that both bear what else the machine does.
+        // Measures a cluster with a short log in turn with this one, so that other load on the
+        // machine affects both.
         let (mut first, mut later) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
             first.push(at_first()?.0);
-            later.push(course.cost());
+            later.push(log.cost());
         }
         let ratio = ratio(&first, &later);
         let (first, later) = (Cost::middle(first), Cost::middle(later));
-        report.fact(json!({
+        report.add_figures(json!({
             "mode": "growth-log",
-            "cluster": place.0,
+            "cluster": cluster,
             "position": position,
             "cpu_us": rounded(later.cpu_us),
             "cpu_us_at_first": rounded(first.cpu_us),
@@ -97,7 +102,7 @@ fn positions(place: Place, report: &mut Report, begin: impl Fn() -> Result<Cours
     Ok(())
 }
 
-/// Returns by how much more the later commands cost: what is in the middle of all rounds.
+/// Returns the median ratio of the later costs to the first ones.
 fn ratio(first: &[Cost], later: &[Cost]) -> f64 {
     let ratios = first.iter().zip(later).map(|(first, later)| later.cpu_us / first.cpu_us);
     middle(ratios.collect(), f64::total_cmp)
@@ -108,10 +113,11 @@ fn middle<T: Copy>(mut all: Vec<T>, order: impl FnMut(&T, &T) -> std::cmp::Order
     all[all.len() / 2]
 }
 
-/// What a command costs.
+/// The cost of a command.
 #[derive(Clone, Copy)]
 struct Cost {
-    /// The time that the leader's process has a processor for it; with what else lives there.
+    /// The processor time of the leader's process per command. It includes the clients, which run
+    /// in the same process.
     cpu_us: f64,
     ops_per_s: f64,
 }
@@ -122,8 +128,8 @@ impl Cost {
     }
 }
 
-/// A cluster, and how far its log has come.
-struct Course {
+/// A cluster, and the current length of its log.
+struct GrowingLog {
     client: MapClient,
     arbiter: ArbiterHandle,
     clients: usize,
@@ -131,17 +137,17 @@ struct Course {
     _cluster: Box<dyn Any>,
 }
 
-impl Course {
+impl GrowingLog {
     fn begin(
-        scene: &Scene<'_>,
+        setup: &Setup<'_>,
         (client, arbiter): (MapClient, ArbiterHandle),
         cluster: impl Any,
     ) -> Self {
         let _cluster = Box::new(cluster);
-        Self { client, arbiter, clients: scene.clients, position: 0, _cluster }
+        Self { client, arbiter, clients: setup.clients, position: 0, _cluster }
     }
 
-    /// Goes on until the log has so many commands, or for as long as it may take.
+    /// Puts values until the log has `position` commands, or the time limit is reached.
     fn advance_to(&mut self, position: u64, limit: Duration) {
         let began = Instant::now();
         while self.position < position && began.elapsed() < limit {
@@ -149,7 +155,7 @@ impl Course {
         }
     }
 
-    /// Goes on by a window, and tells what that cost this process: the leader's.
+    /// Puts [`WINDOW`] values, and returns their cost for this process, which is the leader's.
     fn cost(&mut self) -> Cost {
         let (began, before) = (Instant::now(), own_processor_time());
         self.put(WINDOW);
@@ -158,7 +164,7 @@ impl Course {
         Cost { cpu_us: used.as_secs_f64() * 1e6 / window, ops_per_s: window / took.as_secs_f64() }
     }
 
-    /// Has the clients put so many values.
+    /// Lets the clients put `count` values in total.
     fn put(&mut self, count: u64) {
         let value = "v".repeat(load::VALUE_BYTES);
         let upto = self.position + count;

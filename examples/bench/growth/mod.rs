@@ -1,4 +1,4 @@
-//! What becomes of the costs as things grow: the log, the number of groups, the state.
+//! Measures how costs grow with the log, the number of groups, and the state.
 
 pub(crate) mod idle;
 pub(crate) mod log;

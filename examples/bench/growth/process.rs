@@ -1,4 +1,4 @@
-//! What processes use, as the system counts it.
+//! The resources used by processes, as counted by the operating system.
 
 use std::{
     fs, io,
@@ -7,14 +7,14 @@ use std::{
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Returns how long this process has had a processor, with the threads that have ended.
+/// Returns the processor time of this process, including threads that have ended.
 pub(super) fn own_processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     let (seconds, nanos) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
     Duration::new(seconds.unwrap_or_default(), nanos.unwrap_or_default())
 }
 
-/// Returns how long the threads of another process have had a processor.
+/// Returns the processor time of another process, without threads that have ended.
 ///
 /// # Errors
 /// If there is no such process.
@@ -28,7 +28,7 @@ pub(super) fn processor_time(process: u32) -> io::Result<Duration> {
     Ok(Duration::from_nanos(nanos))
 }
 
-/// Returns how many bytes of a process's memory are in the machine's.
+/// Returns the resident memory of a process, in bytes.
 ///
 /// # Errors
 /// If there is no such process.
@@ -40,7 +40,7 @@ pub(super) fn resident_bytes(process: u32) -> io::Result<u64> {
     Ok(kibibytes.ok_or(io::ErrorKind::InvalidData)? << 10)
 }
 
-/// Returns the share of a processor that a process uses while `span` passes.
+/// Returns the share of a processor that a process uses during `span`.
 ///
 /// # Errors
 /// If the process ends.

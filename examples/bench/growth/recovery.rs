@@ -1,4 +1,4 @@
-//! How long a node takes from its start until it answers, with a long log and no snapshot.
+//! Measures the time from a node's start to its first answer, with a long log and no snapshot.
 
 use std::{
     sync::{
@@ -13,23 +13,23 @@ use consensus_actors::{Result, prelude::*};
 use serde_json::json;
 
 use crate::{
-    cast::Cast,
-    cluster::{Led, Members, Scene, gather},
+    cluster::{LeaderCluster, Members, Setup, gather},
+    hosted_groups::HostedGroups,
     load,
     report::{Report, rounded, say},
 };
 
-/// How many entries the log has; with few, it is the elections that are measured.
+/// The numbers of entries in the log. With the small one, the time is mostly that of the election.
 const ENTRIES: [u64; 2] = [1_000, 1_000_000];
 
-/// What the group is called.
+/// The group's name.
 pub(crate) const NAME: &str = "log";
 
-/// What a member says when it has read what it left behind, and when its first query is answered.
+/// The lines that a member prints: when it has read its data, and when its first query is answered.
 const HOSTED: &str = "hosted";
 const SERVED: &str = "served";
 
-/// How long members are given to end what clients have no part in.
+/// The time for members to finish background work after the last client's call.
 const SETTLING: Duration = Duration::from_secs(2);
 
 /// A map whose replicas take no snapshots.
@@ -54,59 +54,60 @@ impl Log {
     }
 }
 
-/// Measures a single node, three that start at once, and one of three while the others serve.
-pub(crate) fn measure(scene: &Scene<'_>, report: &mut Report) -> Result {
+/// Measures a single node, three nodes that start at the same time, and one node of three that
+/// starts while the others are running.
+pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
     for entries in ENTRIES {
         for nodes in [1, 3] {
-            let mut members = filled(scene, (nodes, entries))?;
+            let mut members = fill(setup, (nodes, entries))?;
             for id in 2..=nodes {
                 members.kill(id);
             }
-            tell(report, entries, &restart(&mut members, 1..=nodes)?);
+            report_times(report, entries, &restart(&mut members, 1..=nodes)?);
             if nodes > 1 {
                 members.kill(nodes);
-                tell(report, entries, &restart(&mut members, nodes..=nodes)?);
+                report_times(report, entries, &restart(&mut members, nodes..=nodes)?);
             }
         }
     }
     Ok(())
 }
 
-/// How long it took.
-struct Took {
+/// The times of a restart.
+struct RestartTimes {
     nodes: u64,
     restarted: usize,
-    /// Until the slowest had read its log.
+    /// The time until all started nodes had read their logs.
     hosted: Duration,
-    /// Until the first query of all was answered.
+    /// The time until the first query was answered.
     served: Duration,
-    /// Until each had answered one.
+    /// The time until each started node had answered a query.
     all_served: Duration,
 }
 
-fn tell(report: &mut Report, entries: u64, took: &Took) {
-    report.fact(json!({
+fn report_times(report: &mut Report, entries: u64, times: &RestartTimes) {
+    report.add_figures(json!({
         "mode": "recovery",
-        "nodes": took.nodes,
-        "restarted": took.restarted,
+        "nodes": times.nodes,
+        "restarted": times.restarted,
         "entries": entries,
-        "hosted_s": rounded(took.hosted.as_secs_f64()),
-        "first_served_s": rounded(took.served.as_secs_f64()),
-        "all_served_s": rounded(took.all_served.as_secs_f64()),
+        "hosted_s": rounded(times.hosted.as_secs_f64()),
+        "first_served_s": rounded(times.served.as_secs_f64()),
+        "all_served_s": rounded(times.all_served.as_secs_f64()),
     }));
 }
 
-/// Makes a cluster whose log has the entries, and ends this process's part in it.
-fn filled(scene: &Scene<'_>, (nodes, entries): (u64, u64)) -> Result<Members> {
-    let led = Led::start(scene, (nodes, Cast::Log), async |node| {
+/// Creates a cluster with this number of entries in its log. Then ends the member in this process.
+fn fill(setup: &Setup<'_>, (nodes, entries): (u64, u64)) -> Result<Members> {
+    let cluster = LeaderCluster::start(setup, (nodes, HostedGroups::Log), async |node| {
         let client = node.host::<Log>(NAME).await?;
         client.client().transfer(Some(1)).deadline("20s").await?;
         Ok(client)
     })?;
     let next = Arc::new(AtomicU64::new(0));
     let value = "v".repeat(load::VALUE_BYTES);
-    gather(scene.clients, |_| {
-        let (client, value, next) = (led.hosted.clone(), value.clone(), Arc::clone(&next));
+    gather(setup.clients, |_| {
+        let (client, value, next) = (cluster.hosted.clone(), value.clone(), Arc::clone(&next));
         let puts = async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
@@ -117,23 +118,23 @@ fn filled(scene: &Scene<'_>, (nodes, entries): (u64, u64)) -> Result<Members> {
                 put.await.expect("the cluster serves while it is filled");
             }
         };
-        (led.arbiter(), puts)
+        (cluster.arbiter(), puts)
     });
     thread::sleep(SETTLING);
-    Ok(led.into_members())
+    Ok(cluster.into_members())
 }
 
-/// Starts members, and waits until they answer.
-fn restart(members: &mut Members, ids: std::ops::RangeInclusive<u64>) -> Result<Took> {
+/// Starts members, and waits until each answers a query.
+fn restart(members: &mut Members, ids: std::ops::RangeInclusive<u64>) -> Result<RestartTimes> {
     let began = Instant::now();
     let mut each = Vec::new();
     for id in ids {
         members.spawn(id)?;
-        let mut words = members.words(id);
+        let mut output = members.output(id);
         each.push(thread::spawn(move || {
-            words.await_word(HOSTED);
+            output.await_line(HOSTED);
             let hosted = began.elapsed();
-            words.await_word(SERVED);
+            output.await_line(SERVED);
             (hosted, began.elapsed())
         }));
     }
@@ -141,7 +142,7 @@ fn restart(members: &mut Members, ids: std::ops::RangeInclusive<u64>) -> Result<
     let times = each.into_iter().map(|thread| thread.join().expect("a member answers"));
     let (hosted, served): (Vec<_>, Vec<_>) = times.unzip();
     let longest = |times: &[Duration]| times.iter().max().copied().unwrap_or_default();
-    Ok(Took {
+    Ok(RestartTimes {
         nodes: members.addresses().len() as u64,
         restarted,
         hosted: longest(&hosted),
@@ -150,7 +151,8 @@ fn restart(members: &mut Members, ids: std::ops::RangeInclusive<u64>) -> Result<
     })
 }
 
-/// Asks until there is an answer, and says so: what a member does once it hosts the log.
+/// Sends a query and prints when it is answered. A member process runs this after it has hosted the
+/// log.
 pub(crate) async fn serve(client: LogClient) -> Result {
     say(HOSTED);
     client.count().linearizable().deadline("120s").await?;

@@ -1,4 +1,4 @@
-//! A snapshot of a gigabyte while clients write: for how long it holds them up.
+//! Measures how long a snapshot of a gigabyte delays clients that write.
 
 use std::{
     collections::BTreeMap,
@@ -14,21 +14,21 @@ use consensus_actors::{Error, Result, prelude::*};
 use serde_json::json;
 
 use crate::{
-    cast::Cast,
-    cluster::{Led, Member, NODES, Scene},
+    cluster::{LeaderCluster, Member, NODES, Setup},
+    hosted_groups::HostedGroups,
     report::{Report, rounded},
 };
 
-/// How many items there are, of a kibibyte each.
+/// The number of items, of 1 KiB each.
 const ITEMS: u64 = 1_000_000;
 
-/// How many of them a command brings.
+/// The number of items that one command adds.
 const FILL: u64 = 10_000;
 
-/// What the group is called.
+/// The group's name.
 pub(crate) const NAME: &str = "shelf";
 
-/// A state that is copied for a snapshot, item by item.
+/// A state that a snapshot copies completely.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(protocol = raft, snapshot(every = 1_000_000_000, bytes = "1024GiB"))]
 pub(crate) struct Copied {
@@ -37,7 +37,7 @@ pub(crate) struct Copied {
 
 #[replicated]
 impl Copied {
-    /// Puts `count` items at `from` and after it.
+    /// Puts `count` items at the positions from `from` on.
     #[command]
     fn fill(&mut self, from: u64, count: u64) {
         self.items.extend((from..from + count).map(|at| (at, item(at))));
@@ -50,10 +50,11 @@ impl Copied {
     }
 }
 
-/// How many items share a board.
+/// The number of items on a board.
 const BOARD: u64 = 100;
 
-/// A state of boards that its copies share; the one that is written to is copied then.
+/// A state that shares its items with its snapshots. The items are grouped in boards. A write
+/// copies only its board.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(protocol = raft, snapshot(every = 1_000_000_000, bytes = "1024GiB"))]
 pub(crate) struct Shared {
@@ -62,7 +63,7 @@ pub(crate) struct Shared {
 
 #[replicated]
 impl Shared {
-    /// Puts `count` items at `from` and after it.
+    /// Puts `count` items at the positions from `from` on.
     #[command]
     fn fill(&mut self, from: u64, count: u64) {
         for at in from..from + count {
@@ -81,9 +82,9 @@ fn item(at: u64) -> String {
     format!("{at:01024}")
 }
 
-/// The two are called alike.
-trait Shelf: Clone + Send + 'static {
-    const CAST: Cast;
+/// The common interface of the two states' clients.
+trait LargeStateClient: Clone + Send + 'static {
+    const HOSTED_GROUPS: HostedGroups;
 
     async fn host(node: Node) -> Result<Self>;
 
@@ -92,10 +93,10 @@ trait Shelf: Clone + Send + 'static {
     fn put(&self, at: u64) -> impl Future<Output = Result> + Send;
 }
 
-macro_rules! shelves {
+macro_rules! large_state_clients {
     ($($client:ty: $state:ident),+ $(,)?) => {
-        $(impl Shelf for $client {
-            const CAST: Cast = Cast::$state;
+        $(impl LargeStateClient for $client {
+            const HOSTED_GROUPS: HostedGroups = HostedGroups::$state;
 
             async fn host(node: Node) -> Result<Self> {
                 let client = node.host::<$state>(NAME).own_thread().await?;
@@ -114,83 +115,83 @@ macro_rules! shelves {
     };
 }
 
-shelves!(CopiedClient: Copied, SharedClient: Shared);
+large_state_clients!(CopiedClient: Copied, SharedClient: Shared);
 
 /// Measures both kinds of state.
-pub(crate) fn measure(scene: &Scene<'_>, report: &mut Report) -> Result {
-    shelf::<CopiedClient>(scene, report)?;
-    shelf::<SharedClient>(scene, report)
+pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
+    measure_state::<CopiedClient>(setup, report)?;
+    measure_state::<SharedClient>(setup, report)
 }
 
-fn shelf<S: Shelf>(scene: &Scene<'_>, report: &mut Report) -> Result {
-    let led = Led::start(scene, (NODES, S::CAST), S::host)?;
-    led.runtime.block_on(async {
+fn measure_state<S: LargeStateClient>(setup: &Setup<'_>, report: &mut Report) -> Result {
+    let cluster = LeaderCluster::start(setup, (NODES, S::HOSTED_GROUPS), S::host)?;
+    cluster.runtime.block_on(async {
         for from in (0..ITEMS).step_by(FILL as usize) {
-            led.hosted.fill(from).await?;
+            cluster.hosted.fill(from).await?;
         }
         Ok::<_, Error>(())
     })?;
-    let watch = Arc::new(Watch::default());
-    for number in 0..scene.clients as u64 {
-        led.arbiter().spawn(Arc::clone(&watch).client(led.hosted.clone(), number));
+    let statistics = Arc::new(Statistics::default());
+    for number in 0..setup.clients as u64 {
+        cluster.arbiter().spawn(Arc::clone(&statistics).client(cluster.hosted.clone(), number));
     }
-    thread::sleep(scene.span.warm_up);
-    let told = led.members.told.clone();
+    thread::sleep(setup.span.warm_up);
+    let options = cluster.members.options.clone();
     let took = |ids: &[u64]| {
-        watch.begin();
+        statistics.begin();
         let began = Instant::now();
         match ids.is_empty() {
-            true => thread::sleep(scene.span.measured),
-            false => save(&told, ids)?,
+            true => thread::sleep(setup.span.measured),
+            false => take_snapshots(&options, ids)?,
         }
         Ok::<_, Error>(began.elapsed())
     };
     for ids in [&[][..], &[1], &[1, 2, 3]] {
         let took = took(ids)?;
-        let (operations, longest) = watch.read();
-        report.fact(json!({
+        let (operations, longest) = statistics.read();
+        report.add_figures(json!({
             "mode": "snapshot-gb",
-            "state": S::CAST.name(),
-            "clients": scene.clients,
+            "state": S::HOSTED_GROUPS.name(),
+            "clients": setup.clients,
             "snapshots": ids.len(),
             "seconds": rounded(took.as_secs_f64()),
             "ops_per_s": (operations as f64 / took.as_secs_f64()).round(),
             "longest_ms": rounded(longest.as_secs_f64() * 1e3),
         }));
     }
-    watch.end();
+    statistics.end();
     Ok(())
 }
 
-/// Has nodes take a snapshot, all at once; returns when they have.
-fn save(told: &Member, ids: &[u64]) -> Result {
-    let asked = ids.iter().map(|id| {
-        let url = format!("http://{}/v1/groups/{NAME}/snapshots", told.http_address(*id));
+/// Takes a snapshot on several nodes at the same time, and waits until all are done.
+fn take_snapshots(options: &Member, ids: &[u64]) -> Result {
+    let requests = ids.iter().map(|id| {
+        let url = format!("http://{}/v1/groups/{NAME}/snapshots", options.http_address(*id));
         thread::spawn(move || ureq::post(&url).send_empty().map(drop))
     });
-    let asked: Vec<_> = asked.collect();
-    for answer in asked {
-        let answer = answer.join().expect("nothing here panics");
+    let requests: Vec<_> = requests.collect();
+    for request in requests {
+        let answer = request.join().expect("nothing here panics");
         answer.map_err(std::io::Error::other)?;
     }
     Ok(())
 }
 
-/// What clients see meanwhile.
+/// Statistics of the clients' calls.
 #[derive(Default)]
-struct Watch {
+struct Statistics {
     operations: AtomicU64,
     longest_nanos: AtomicU64,
     ended: AtomicBool,
 }
 
-impl Watch {
-    /// Runs a client that puts one item after the other until the watch ends.
-    async fn client(self: Arc<Self>, shelf: impl Shelf, number: u64) {
+impl Statistics {
+    /// Runs a client that puts one item after the other until the measurement ends.
+    async fn client(self: Arc<Self>, state: impl LargeStateClient, number: u64) {
         let mut at = number.wrapping_mul(7_919);
         while !self.ended.load(Ordering::Relaxed) {
             let began = Instant::now();
-            shelf.put(at % ITEMS).await.expect("the cluster serves while it is measured");
+            state.put(at % ITEMS).await.expect("the cluster serves while it is measured");
             at = at.wrapping_add(0x9e37_79b9);
             let took = began.elapsed().as_nanos() as u64;
             self.operations.fetch_add(1, Ordering::Relaxed);
@@ -198,13 +199,13 @@ impl Watch {
         }
     }
 
-    /// Forgets what was.
+    /// Resets the statistics.
     fn begin(&self) {
         self.operations.store(0, Ordering::Relaxed);
         self.longest_nanos.store(0, Ordering::Relaxed);
     }
 
-    /// Returns how many calls ended, and how long the longest took.
+    /// Returns the number of completed calls, and the longest latency.
     fn read(&self) -> (u64, Duration) {
         let longest = Duration::from_nanos(self.longest_nanos.load(Ordering::Relaxed));
         (self.operations.load(Ordering::Relaxed), longest)

@@ -1,4 +1,4 @@
-//! What stands for the database in a build without the feature `postgres`: there can be none.
+//! Replaces the database in a build without the feature `postgres`. No values of these types exist.
 
 use std::path::Path;
 
@@ -10,22 +10,22 @@ use consensus_actors::{
 use super::Parcel;
 use crate::{book::Book, stock::Goods};
 
-/// A database that cannot be named.
+/// A database. This build cannot use one.
 #[derive(Clone, Debug)]
 pub(crate) enum Database {}
 
 impl Database {
-    /// Refuses to read how a database is reached.
-    pub(crate) fn named(_: &str) -> Result<Self, &'static str> {
+    /// Returns an error that explains how to build the program with PostgreSQL.
+    pub(crate) fn parse(_: &str) -> Result<Self, &'static str> {
         Err("this program was built without PostgreSQL; build it with \
              `cargo run --release -p examples --features postgres --example orders -- ..`")
     }
 
-    pub(crate) fn of_data(self, _: &Path) -> Result<Self> {
+    pub(crate) fn for_data(self, _: &Path) -> Result<Self> {
         match self {}
     }
 
-    pub(crate) fn in_schema(self, _: String) -> Self {
+    pub(crate) fn with_schema(self, _: String) -> Self {
         match self {}
     }
 
@@ -41,12 +41,12 @@ impl Database {
         match *self {}
     }
 
-    pub(crate) async fn discard(&self) -> Result {
+    pub(crate) async fn drop_schema(&self) -> Result {
         match *self {}
     }
 }
 
-/// Parcels that are nowhere.
+/// The parcels in a database. This build cannot use one.
 pub(super) enum Parcels {}
 
 impl Parcels {
@@ -72,10 +72,11 @@ impl Parcels {
 mod tests {
     use super::*;
 
-    // Goal: who names a database to a program that can reach none is told how to build one.
+    // Goal: `--postgres` in a build without the feature is refused with the command for a build
+    // with it.
     #[test]
-    fn a_database_is_refused_with_what_to_do() {
-        let told = Database::named("host=localhost").expect_err("there is none");
-        assert!(told.contains("--features postgres"), "{told}");
+    fn database_is_refused_with_the_right_build_command() {
+        let error = Database::parse("host=localhost").expect_err("there is none");
+        assert!(error.contains("--features postgres"), "{error}");
     }
 }

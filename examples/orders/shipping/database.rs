@@ -1,4 +1,4 @@
-//! Which PostgreSQL database shipping works in, and which schema of it.
+//! The PostgreSQL database and schema that shipping uses.
 
 use std::{
     fmt,
@@ -17,16 +17,16 @@ use consensus_actors::{
 };
 use tokio::time::timeout;
 
-/// The schema of a process that is told no other.
+/// The default schema.
 const SCHEMA: &str = "orders_shipping";
 
-/// The file that says which schema belongs to the data beside it.
+/// The file with the name of the schema that belongs to a data directory.
 const SCHEMA_FILE: &str = "shipping-schema";
 
-/// How long a start, and an end, wait for the database.
+/// The maximum time to wait for the database when the shop starts or ends.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A schema of a database, and how that is reached.
+/// A schema of a database, and how to connect to it.
 #[derive(Clone)]
 pub(crate) struct Database {
     text: String,
@@ -34,7 +34,7 @@ pub(crate) struct Database {
     schema: String,
 }
 
-/// What is reached with a password does not show it.
+/// Leaves out the configuration, because it may contain a password.
 impl fmt::Debug for Database {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Database").field("schema", &self.schema).finish_non_exhaustive()
@@ -42,19 +42,19 @@ impl fmt::Debug for Database {
 }
 
 impl Database {
-    /// Reads how it is reached: `host=localhost user=postgres`, or a URL.
-    pub(crate) fn named(text: &str) -> Result<Self, String> {
+    /// Parses a connection string, `host=localhost user=postgres` or a URL.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let config: Config = text.parse().map_err(|error| {
             format!("{error}; write \"host=localhost user=postgres\", or a URL, postgres://..")
         })?;
         if config.get_hosts().is_empty() && config.get_hostaddrs().is_empty() {
-            return Err("no host is named; write \"host=localhost user=postgres\"".to_owned());
+            return Err("the host is missing; write \"host=localhost user=postgres\"".to_owned());
         }
         Ok(Self { text: text.to_owned(), config, schema: SCHEMA.to_owned() })
     }
 
-    /// Returns it with the schema that belongs to this data: new data has one of its own.
-    pub(crate) fn of_data(self, data: &Path) -> Result<Self> {
+    /// Uses the schema that belongs to this data directory. A new data directory gets a new schema.
+    pub(crate) fn for_data(self, data: &Path) -> Result<Self> {
         let file = data.join(SCHEMA_FILE);
         let schema = match std::fs::read_to_string(&file) {
             Ok(schema) => schema,
@@ -68,14 +68,14 @@ impl Database {
             }
             Err(error) => return Err(error.into()),
         };
-        Ok(self.in_schema(schema))
+        Ok(self.with_schema(schema))
     }
 
-    pub(crate) fn in_schema(self, schema: String) -> Self {
+    pub(crate) fn with_schema(self, schema: String) -> Self {
         Self { schema, ..self }
     }
 
-    /// Returns how it is reached, as it was named.
+    /// Returns the connection string.
     pub(crate) fn config(&self) -> &str {
         &self.text
     }
@@ -84,7 +84,7 @@ impl Database {
         &self.schema
     }
 
-    /// Returns the schema as it stands in a statement.
+    /// Returns the schema's name quoted for SQL.
     pub(super) fn quoted(&self) -> String {
         format!("\"{}\"", self.schema.replace('"', "\"\""))
     }
@@ -93,7 +93,7 @@ impl Database {
         Barrier::in_schema(&self.schema)
     }
 
-    /// Connects.
+    /// Connects to the database.
     pub(super) async fn connect(&self) -> Result<Client, Error> {
         let mut config = self.config.clone();
         config.application_name(&self.schema);
@@ -106,11 +106,12 @@ impl Database {
         Ok(client)
     }
 
-    /// Creates what is missing of the schema and its tables.
+    /// Creates the schema and its tables if they do not exist.
     pub(super) async fn prepare(&self, client: &Client) -> Result<(), Error> {
         self.barrier().create(client).await?;
         let schema = self.quoted();
-        // A parcel has a row, not an order: what is sent twice is there twice.
+        // The table has a row for each parcel, not for each order. If an order is sent twice, there
+        // are two rows.
         let tables = format!(
             "CREATE TABLE IF NOT EXISTS {schema}.parcels (
     number bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
@@ -126,22 +127,23 @@ CREATE TABLE IF NOT EXISTS {schema}.asked (
         client.batch_execute(&tables).await.map_err(Error::Database)
     }
 
-    /// Looks whether the database can be reached, and creates what is missing there.
+    /// Checks the connection to the database, and creates the schema and its tables if they do not
+    /// exist.
     ///
     /// # Errors
-    /// When it cannot be reached, or refuses.
+    /// If the database cannot be reached, or refuses.
     pub(crate) async fn create(&self) -> Result {
         let done = async { self.prepare(&self.connect().await?).await };
-        in_time(done).await
+        with_timeout(done).await
     }
 
-    /// Deletes the schema with all that is in it.
+    /// Deletes the schema with everything in it.
     ///
     /// # Errors
-    /// When the database cannot be reached, or refuses.
-    pub(crate) async fn discard(&self) -> Result {
+    /// If the database cannot be reached, or refuses.
+    pub(crate) async fn drop_schema(&self) -> Result {
         let statement = format!("DROP SCHEMA IF EXISTS {} CASCADE", self.quoted());
-        in_time(async {
+        with_timeout(async {
             let client = self.connect().await?;
             client.batch_execute(&statement).await.map_err(Error::Database)
         })
@@ -149,11 +151,11 @@ CREATE TABLE IF NOT EXISTS {schema}.asked (
     }
 }
 
-async fn in_time(work: impl Future<Output = Result<(), Error>>) -> Result {
+async fn with_timeout(work: impl Future<Output = Result<(), Error>>) -> Result {
     match timeout(PATIENCE, work).await {
         Ok(done) => done.map_err(NodeError::application),
         Err(_) => {
-            let message = format!("the database of --postgres does not answer within {PATIENCE:?}");
+            let message = format!("the database of --postgres did not answer within {PATIENCE:?}");
             Err(NodeError::application(message))
         }
     }
@@ -163,28 +165,28 @@ async fn in_time(work: impl Future<Output = Result<(), Error>>) -> Result {
 mod tests {
     use super::*;
 
-    // Goal: what does not say how a database is reached is refused with an example of what does.
+    // Goal: an invalid connection string is refused with an example of a valid one.
     #[test]
-    fn what_names_no_database_is_refused() {
+    fn invalid_connection_strings_are_refused() {
         for text in ["", "user=postgres", "localhost", "host=", "host=a port=b"] {
-            let told = Database::named(text).map(drop);
-            let told = told.err().unwrap_or_else(|| panic!("{text:?} is taken"));
-            assert!(told.contains("host=localhost user=postgres"), "{text:?}: {told}");
+            let error = Database::parse(text).map(drop);
+            let error = error.err().unwrap_or_else(|| panic!("{text:?} is taken"));
+            assert!(error.contains("host=localhost user=postgres"), "{text:?}: {error}");
         }
     }
 
-    // Goal: data that is kept finds the parcels that belong to it, and new data finds none.
+    // Goal: an existing data directory keeps its schema, and a new one gets a new schema.
     #[test]
     fn data_has_a_schema_of_its_own() {
         let folder = tempfile::tempdir().unwrap();
         let schema = |name: &str| {
-            let database = Database::named("host=localhost user=postgres").unwrap();
-            database.of_data(&folder.path().join(name)).unwrap().schema().to_owned()
+            let database = Database::parse("host=localhost user=postgres").unwrap();
+            database.for_data(&folder.path().join(name)).unwrap().schema().to_owned()
         };
         let first = schema("first");
         assert_eq!(schema("first"), first);
         assert_ne!(first, SCHEMA);
-        // Names carry the millisecond.
+        // The schema's name contains the time in milliseconds.
         std::thread::sleep(Duration::from_millis(2));
         assert_ne!(schema("second"), first);
     }

@@ -20,20 +20,20 @@ use crate::{book::Book, serve::Routes, stock::Goods};
 
 pub(crate) use self::postgres::Database;
 
-/// What was sent for an order.
+/// The parcels sent for an order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Deterministic)]
 pub(crate) struct Parcel {
-    /// What the customer calls it by.
+    /// The parcel's number, which the customer receives.
     pub(crate) number: String,
     pub(crate) sku: String,
-    /// How often something was sent; once, if all is well.
+    /// How many parcels were sent. The correct number is 1.
     pub(crate) parcels: u32,
-    /// How many units were sent in all.
+    /// The total number of units sent.
     pub(crate) units: u64,
 }
 
-/// Says where the service keeps its book, for whoever starts it.
-pub(crate) fn store_of(database: Option<&Database>) -> String {
+/// Returns a text that says where the service keeps its book.
+pub(crate) fn describe_store(database: Option<&Database>) -> String {
     match database {
         Some(database) => {
             format!("shipping keeps its parcels in PostgreSQL, schema {}", database.schema())
@@ -42,17 +42,18 @@ pub(crate) fn store_of(database: Option<&Database>) -> String {
     }
 }
 
-/// Where the service keeps its book. Whatever it is must keep, with the parcel and in the same
-/// transaction, that the request was answered, and how.
+/// The store of the service's book. It must record the parcel and the answer to the request in the
+/// same transaction.
 enum Store {
-    /// In a replicated actor.
+    /// A replicated actor.
     Replicated(replicated::ParcelsClient),
-    /// In tables of a database.
+    /// Tables of a database.
     Postgres(Box<postgres::Parcels>),
 }
 
 impl Store {
-    /// Sends the goods of an order, once for a saga, and returns the number of the parcel.
+    /// Sends the goods of an order and returns the parcel's number. Sends them only once for each
+    /// saga.
     async fn ship(
         &self,
         of: Request,
@@ -65,7 +66,7 @@ impl Store {
         }
     }
 
-    /// Returns the book: how often it was asked to send something, and what was sent.
+    /// Returns the book: the number of requests, and the parcels sent.
     async fn book(&self) -> actix_web::Result<Book<Parcel>> {
         match self {
             Self::Replicated(parcels) => Ok(replicated::book(parcels).await?),
@@ -76,7 +77,8 @@ impl Store {
 
 /// Hosts the service on a node.
 pub(crate) async fn host(node: &Node, database: Option<Database>) -> Result<Routes> {
-    // A node is ready once it hosts something: where there is a database, the actor stays empty.
+    // A node is only ready if it hosts a group. If there is a database, the replicated actor stays
+    // empty.
     let replicated = node.host::<replicated::Parcels>("shipping").await?;
     let store = match database {
         Some(database) => Store::Postgres(Box::new(postgres::Parcels::new(database))),

@@ -1,5 +1,5 @@
-//! Parcels in a PostgreSQL database: a parcel, and that the request for it was answered, are one
-//! transaction.
+//! Parcels in a PostgreSQL database. A parcel and the record that its request was answered are
+//! written in one transaction.
 
 use std::{
     future::Future,
@@ -24,57 +24,58 @@ use super::Parcel;
 pub(crate) use super::database::Database;
 use crate::{book::Book, serve::Refusal, stock::Goods};
 
-/// How many connections there are at most, and so how many requests work in the database at once;
-/// the others wait for their turn.
+/// The maximum number of connections, and so of requests that use the database at the same time.
+/// Other requests wait.
 const CONNECTIONS_MAX: usize = 8;
 
-/// How long a request to send something may take, with all that it waits for: whoever asks does not
-/// wait longer.
+/// The maximum time for a request to send a parcel, including all waiting. The caller does not wait
+/// longer.
 const SHIP_WITHIN: Duration = Duration::from_millis(1_400);
 
-/// How long it waits for a lock, so that it can say what it waited for.
+/// The maximum time to wait for a lock. It is shorter than [`SHIP_WITHIN`], so that the error says
+/// what the request waited for.
 const LOCK_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How long a request for the whole book may take.
+/// The maximum time to read the whole book.
 const BOOK_WITHIN: Duration = Duration::from_secs(8);
 
-/// What was sent.
+/// The parcels that were sent.
 pub(super) struct Parcels {
     database: Database,
     barrier: Barrier,
-    /// Whether the tables are known to be there.
+    /// Set once the tables exist.
     prepared: OnceCell<()>,
-    turns: Semaphore,
-    /// Connections that nobody uses at the moment.
+    permits: Semaphore,
+    /// Connections that are not in use.
     idle: Mutex<Vec<Client>>,
-    note: String,
-    send: String,
-    read: String,
-    asked: String,
+    count_request: String,
+    insert_parcel: String,
+    select_parcels: String,
+    sum_requests: String,
 }
 
 impl Parcels {
-    /// Makes one that connects when it is asked for something.
+    /// Creates the store. It connects to the database on the first request.
     pub(super) fn new(database: Database) -> Self {
         let schema = database.quoted();
         Self {
             barrier: database.barrier().patience(LOCK_PATIENCE),
             prepared: OnceCell::new(),
-            turns: Semaphore::new(CONNECTIONS_MAX),
+            permits: Semaphore::new(CONNECTIONS_MAX),
             idle: Mutex::default(),
-            note: format!(
+            count_request: format!(
                 "INSERT INTO {schema}.asked AS known (order_id, times) VALUES ($1, 1) \
                  ON CONFLICT (order_id) DO UPDATE SET times = known.times + 1"
             ),
-            send: format!(
+            insert_parcel: format!(
                 "INSERT INTO {schema}.parcels (order_id, sku, units) VALUES ($1, $2, $3) \
                  RETURNING number"
             ),
-            read: format!(
+            select_parcels: format!(
                 "SELECT order_id, max(number), max(sku), count(*), sum(units)::bigint \
                  FROM {schema}.parcels GROUP BY order_id"
             ),
-            asked: format!("SELECT coalesce(sum(times), 0)::bigint FROM {schema}.asked"),
+            sum_requests: format!("SELECT coalesce(sum(times), 0)::bigint FROM {schema}.asked"),
             database,
         }
     }
@@ -86,32 +87,34 @@ impl Parcels {
         order: String,
         goods: Goods,
     ) -> actix_web::Result<Guarded<String>> {
-        let shipped = self.connected(async |client| {
-            // By itself, since what is asked for again has no transaction that changes anything.
-            let noted = client.execute_typed(&self.note, &[(&order, Type::TEXT)]).await;
-            noted.map_err(Error::Database)?;
+        let shipped = self.with_connection(async |client| {
+            // This is a separate transaction, because a repeated request is counted too, but
+            // changes nothing else.
+            let counted = client.execute_typed(&self.count_request, &[(&order, Type::TEXT)]).await;
+            counted.map_err(Error::Database)?;
             let units = i64::from(goods.quantity);
             let values = [
                 (&order as _, Type::TEXT),
                 (&goods.sku as _, Type::TEXT),
                 (&units as _, Type::INT8),
             ];
-            let send = self.barrier.act(client, of, async |transaction| {
-                let row = transaction.query_typed_one(&self.send, &values).await?;
+            let insert = self.barrier.act(client, of, async |transaction| {
+                let row = transaction.query_typed_one(&self.insert_parcel, &values).await?;
                 Ok(format!("parcel-{}", row.try_get::<_, i64>(0)?))
             });
-            send.await
+            insert.await
         });
-        answered(SHIP_WITHIN, shipped).await
+        with_timeout(SHIP_WITHIN, shipped).await
     }
 
     /// Reads the whole book.
     pub(super) async fn book(&self) -> actix_web::Result<Book<Parcel>> {
-        let read = self.connected(async |client| {
+        let book = self.with_connection(async |client| {
             let read = async {
-                let asked = client.query_typed_one(&self.asked, &[]).await?.try_get::<_, i64>(0)?;
-                let mut book = Book { asked: asked.unsigned_abs(), ..Book::default() };
-                for row in client.query_typed(&self.read, &[]).await? {
+                let asked = client.query_typed_one(&self.sum_requests, &[]).await?;
+                let asked = asked.try_get::<_, i64>(0)?.unsigned_abs();
+                let mut book = Book { asked, ..Book::default() };
+                for row in client.query_typed(&self.select_parcels, &[]).await? {
                     let (number, parcels): (i64, i64) = (row.try_get(1)?, row.try_get(3)?);
                     let parcel = Parcel {
                         number: format!("parcel-{number}"),
@@ -125,16 +128,16 @@ impl Parcels {
             };
             read.await.map_err(Error::Database)
         });
-        answered(BOOK_WITHIN, read).await
+        with_timeout(BOOK_WITHIN, book).await
     }
 
-    /// Works with a connection that nobody else uses meanwhile. One that is lost, or that somebody
-    /// left in the middle of something, is not used again.
-    async fn connected<T>(
+    /// Calls `work` with a connection that no other request uses at the same time. Lost connections
+    /// are not used again, nor are those whose request was cancelled.
+    async fn with_connection<T>(
         &self,
         work: impl AsyncFnOnce(&mut Client) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let _turn = self.turns.acquire().await;
+        let _permit = self.permits.acquire().await;
         let mut client = match self.idle() {
             Some(client) => client,
             None => self.database.connect().await?,
@@ -147,7 +150,7 @@ impl Parcels {
         done
     }
 
-    /// Returns a connection that nobody uses, if there is one; those that are lost go.
+    /// Returns an unused connection, if there is one. Removes those that are lost.
     fn idle(&self) -> Option<Client> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|client| !client.is_closed());
@@ -155,15 +158,16 @@ impl Parcels {
     }
 }
 
-/// Waits for what the database says. Whoever is told that it says nothing asks again.
-async fn answered<T>(
+/// Waits for the result of a query. After a timeout it returns an error that asks the caller to
+/// retry.
+async fn with_timeout<T>(
     within: Duration,
     work: impl Future<Output = Result<T, Error>>,
 ) -> actix_web::Result<T> {
     match timeout(within, work).await {
         Ok(done) => Ok(done?),
         Err(_) => {
-            let message = format!("the database does not answer within {within:?}; ask again");
+            let message = format!("the database did not answer within {within:?}; try again");
             tracing::warn!("{message}");
             Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, message).into())
         }

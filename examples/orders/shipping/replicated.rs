@@ -1,4 +1,4 @@
-//! Parcels in a replicated actor, here of one node.
+//! Parcels in a replicated actor. In this example it has only one node.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use crate::{
     stock::Goods,
 };
 
-/// What was sent.
+/// The parcels that were sent.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 pub(super) struct Parcels {
     parcels: BTreeMap<String, Parcel>,
@@ -42,13 +42,13 @@ impl Parcels {
         })
     }
 
-    /// Returns how often it was asked for something.
+    /// Returns the number of requests to send something.
     #[query]
     fn asked(&self) -> u64 {
         self.asked
     }
 
-    /// Returns a page of the book, behind an order.
+    /// Returns a page of the book, starting after the order `after`.
     #[query]
     fn page(&self, after: String, limit: u32) -> Vec<(String, Parcel)> {
         book::page(&self.parcels, &after, limit)

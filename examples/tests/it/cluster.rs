@@ -5,7 +5,6 @@ use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::Duration,
 };
 
@@ -14,49 +13,31 @@ use tempfile::TempDir;
 
 use crate::{
     http::{self, Http},
+    machine_lock::MachineLock,
     process::{
-        Process, Signal, copy, counter_command, eventually, free_address, signal, with_open_files,
+        Process, Signal, bank_command, copy, counter_command, eventually, free_address, signal,
+        with_open_files,
     },
 };
 
-/// How long a cluster may take to do what it does in a second on a machine with nothing else to do.
+/// The maximum time for a cluster to do something that takes a second on an idle machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The variable of the environment in which a test that is to be a node finds its flags, as JSON.
+/// The environment variable with the flags of a node, as JSON. If it is set, the test runs as a
+/// node.
 pub(crate) const NODE: &str = "CONSENSUS_TEST_NODE";
 
-/// The variable of the environment that names the protocol under which all tests run.
+/// The environment variable with the protocol that all tests use.
 const PROTOCOL: &str = "TEST_PROTOCOL";
 
-/// Tests that load the machine run alone, all others beside each other.
-static MACHINE: RwLock<()> = RwLock::new(());
-
-/// A place on the machine, given back when this is dropped.
-#[derive(Debug)]
-#[expect(dead_code, reason = "guards are held, not read")]
-pub(crate) enum Place {
-    Beside(RwLockReadGuard<'static, ()>),
-    Alone(RwLockWriteGuard<'static, ()>),
-}
-
-impl Place {
-    /// Waits until no other test runs.
-    pub(crate) fn alone() -> Self {
-        Self::Alone(MACHINE.write().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Waits until no test runs that wants to be alone.
-    pub(crate) fn beside() -> Self {
-        Self::Beside(MACHINE.read().unwrap_or_else(PoisonError::into_inner))
-    }
-}
-
-/// Which program the nodes run.
+/// The program of the nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Program {
     /// `counter serve`.
     Counter,
-    /// A test of this binary, which finds its flags in [`NODE`] and then is a node.
+    /// `bank serve`. The nodes may move money by themselves.
+    Bank { moves_money: bool },
+    /// A test of this binary. It runs as a node if [`NODE`] is set.
     Test(&'static str),
 }
 
@@ -66,27 +47,27 @@ pub(crate) struct Cluster {
     program: Program,
     /// The protocol of all groups.
     protocol: String,
-    /// Whether nodes have their roles elsewhere in each life.
-    wanders: bool,
-    /// The protocol of decisions.
+    /// Whether the placement of a node's roles changes with each start.
+    changes_placement: bool,
+    /// The protocol for decisions.
     decisions: &'static str,
     nodes: Vec<Node>,
     dir: TempDir,
-    _place: Place,
+    _lock: MachineLock,
 }
 
 #[derive(Debug)]
 struct Node {
     http: SocketAddr,
     peer: SocketAddr,
-    /// Whether it joins a cluster that others have founded.
+    /// Whether the node joins an existing cluster.
     joins: bool,
-    /// How often it was started.
-    lives: u64,
+    /// How often the node was started.
+    starts: u64,
     process: Option<Process>,
 }
 
-/// What a node says of the only group.
+/// The status of the only group, as a node reports it.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Status {
     pub(crate) role: String,
@@ -99,45 +80,45 @@ pub(crate) struct Status {
 
 impl Node {
     fn new(joins: bool) -> Self {
-        Self { http: free_address(), peer: free_address(), joins, lives: 0, process: None }
+        Self { http: free_address(), peer: free_address(), joins, starts: 0, process: None }
     }
 }
 
 impl Cluster {
-    /// Starts nodes of the counter beside what other tests do, and waits until each is ready.
+    /// Starts nodes of the counter while other tests run, and waits until all are ready.
     pub(crate) fn start(nodes: u64) -> Self {
         let mut cluster = Self::prepare(nodes);
         cluster.start_all();
         cluster
     }
 
-    /// Starts nodes of the counter when no other test runs, and waits until each is ready.
+    /// Starts nodes of the counter when no other test runs, and waits until all are ready.
     pub(crate) fn start_alone(nodes: u64) -> Self {
-        let mut cluster = Self::new(nodes, Program::Counter, Place::alone());
+        let mut cluster = Self::new(nodes, Program::Counter, MachineLock::exclusive());
         cluster.start_all();
         cluster
     }
 
-    /// Starts nodes of the counter under a protocol when no other test runs, and waits until each
-    /// is ready.
+    /// Starts nodes of the counter under a protocol when no other test runs, and waits until all
+    /// are ready.
     pub(crate) fn start_alone_under(nodes: u64, protocol: &str) -> Self {
-        let mut cluster = Self::new(nodes, Program::Counter, Place::alone());
+        let mut cluster = Self::new(nodes, Program::Counter, MachineLock::exclusive());
         cluster.protocol = protocol.to_owned();
         cluster.start_all();
         cluster
     }
 
-    /// Starts nodes of the counter under Multi-Paxos when no other test runs, whose roles have
-    /// other places in each of their lives, and waits until each is ready.
-    pub(crate) fn start_alone_wandering(nodes: u64) -> Self {
-        let mut cluster = Self::new(nodes, Program::Counter, Place::alone());
+    /// Starts nodes of the counter under Multi-Paxos when no other test runs, and waits until all
+    /// are ready. The placement of the nodes' roles changes with each start.
+    pub(crate) fn start_alone_changing_placement(nodes: u64) -> Self {
+        let mut cluster = Self::new(nodes, Program::Counter, MachineLock::exclusive());
         cluster.protocol = "multi_paxos".to_owned();
-        cluster.wanders = true;
+        cluster.changes_placement = true;
         cluster.start_all();
         cluster
     }
 
-    /// Starts nodes of the counter under a protocol, and waits until each is ready.
+    /// Starts nodes of the counter under a protocol, and waits until all are ready.
     pub(crate) fn start_under(nodes: u64, protocol: &str) -> Self {
         let mut cluster = Self::prepare(nodes);
         cluster.protocol = protocol.to_owned();
@@ -145,8 +126,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts nodes of the counter that make decisions by a protocol, and waits until each is
-    /// ready.
+    /// Starts nodes of the counter with a protocol for decisions, and waits until all are ready.
     pub(crate) fn start_deciding_by(nodes: u64, decisions: &'static str) -> Self {
         let mut cluster = Self::prepare(nodes);
         cluster.decisions = decisions;
@@ -154,31 +134,45 @@ impl Cluster {
         cluster
     }
 
-    /// Makes a cluster of the counter of which no node runs yet.
+    /// Starts nodes of the bank, which move money, when no other test runs.
+    pub(crate) fn start_bank(nodes: u64) -> Self {
+        let program = Program::Bank { moves_money: true };
+        let mut cluster = Self::new(nodes, program, MachineLock::exclusive());
+        cluster.start_all();
+        cluster
+    }
+
+    /// Starts all nodes of the bank again. They move no money.
+    pub(crate) fn start_idle_bank(&mut self) {
+        self.program = Program::Bank { moves_money: false };
+        self.start_all();
+    }
+
+    /// Creates a cluster of the counter without starting its nodes.
     pub(crate) fn prepare(nodes: u64) -> Self {
         Self::prepare_program(nodes, Program::Counter)
     }
 
-    /// Makes a cluster of which no node runs yet.
+    /// Creates a cluster without starting its nodes.
     pub(crate) fn prepare_program(nodes: u64, program: Program) -> Self {
-        Self::new(nodes, program, Place::beside())
+        Self::new(nodes, program, MachineLock::shared())
     }
 
-    fn new(nodes: u64, program: Program, place: Place) -> Self {
+    fn new(nodes: u64, program: Program, lock: MachineLock) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let nodes = (0..nodes).map(|_| Node::new(false)).collect();
         let protocol = env::var(PROTOCOL).unwrap_or_else(|_| "raft".to_owned());
-        let (wanders, decisions) = (false, "paxos");
-        Self { program, protocol, wanders, decisions, nodes, dir, _place: place }
+        let (changes_placement, decisions) = (false, "paxos");
+        Self { program, protocol, changes_placement, decisions, nodes, dir, _lock: lock }
     }
 
-    /// Makes one more node, which does not run yet and is to join; returns its id.
+    /// Adds a node that will join the cluster, without starting it. Returns its id.
     pub(crate) fn spare(&mut self) -> u64 {
         self.nodes.push(Node::new(true));
         self.nodes.len() as u64
     }
 
-    /// Gives a node another peer port for its next life.
+    /// Sets the peer port that a node uses from its next start on.
     pub(crate) fn move_to(&mut self, id: u64, peer: SocketAddr) {
         self.node_mut(id).peer = peer;
     }
@@ -196,17 +190,17 @@ impl Cluster {
         &mut self.nodes[id as usize - 1]
     }
 
-    /// Returns where a node serves HTTP.
+    /// Returns the HTTP address of a node.
     pub(crate) fn http(&self, id: u64) -> SocketAddr {
         self.node(id).http
     }
 
-    /// Returns where a node listens to its peers.
+    /// Returns the peer address of a node.
     pub(crate) fn peer(&self, id: u64) -> SocketAddr {
         self.node(id).peer
     }
 
-    /// Returns where all nodes serve HTTP.
+    /// Returns the HTTP addresses of all nodes.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|node| node.http).collect()
     }
@@ -218,7 +212,7 @@ impl Cluster {
         founders.map(peer).collect::<Vec<_>>().join(",")
     }
 
-    /// Returns where the founders listen to their peers, as `--join` takes it.
+    /// Returns the founders' peer addresses, in the format of `--join`.
     pub(crate) fn join(&self) -> String {
         let founders = self.nodes.iter().filter(|node| !node.joins);
         founders.map(|node| node.peer.to_string()).collect::<Vec<_>>().join(",")
@@ -229,24 +223,24 @@ impl Cluster {
         self.dir.path().join(format!("node-{id}"))
     }
 
-    /// Returns the directory in which everything of the cluster lies.
+    /// Returns the directory with all data and logs of the cluster.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Returns the flags of a node's `serve`, in pairs.
+    /// Returns the flags for `serve` on a node, as pairs of name and value.
     pub(crate) fn flags(&self, id: u64) -> Vec<(&'static str, String)> {
         let mut flags = if self.node(id).joins {
             vec![("--join", self.join()), ("--listen", self.peer(id).to_string())]
         } else {
             vec![("--peers", self.peers())]
         };
-        flags.extend(self.flags_of_a_later_start(id));
+        flags.extend(self.restart_flags(id));
         flags
     }
 
-    /// Returns the flags of a node that knows its peers from its data directory.
-    pub(crate) fn flags_of_a_later_start(&self, id: u64) -> Vec<(&'static str, String)> {
+    /// Returns the flags for a node that reads its peers from its data directory.
+    pub(crate) fn restart_flags(&self, id: u64) -> Vec<(&'static str, String)> {
         let mut flags = vec![
             ("--id", id.to_string()),
             ("--http", self.http(id).to_string()),
@@ -257,20 +251,20 @@ impl Cluster {
             ("--election-timeout", "300ms".to_owned()),
             ("--heartbeat", "60ms".to_owned()),
         ];
-        if self.wanders {
+        if self.changes_placement {
             let places = ["apart", "acceptor", "together", "threads", "learner"];
-            let place = places[(id + self.node(id).lives) as usize % places.len()];
+            let place = places[(id + self.node(id).starts) as usize % places.len()];
             flags.push(("--placement", place.to_owned()));
         }
         flags
     }
 
-    /// Returns the process of a node that runs.
+    /// Returns the process of a running node.
     pub(crate) fn process(&mut self, id: u64) -> &mut Process {
-        self.node_mut(id).process.as_mut().expect("the node runs")
+        self.node_mut(id).process.as_mut().expect("the node is running")
     }
 
-    /// Returns everything that a node has logged, over all its lives.
+    /// Returns everything that a node has logged since its first start.
     pub(crate) fn log(&self, id: u64) -> String {
         let path = self.dir.path().join(format!("logs/node-{id}.log"));
         fs::read_to_string(path).unwrap_or_default()
@@ -290,10 +284,15 @@ impl Cluster {
         self.start_node_with(id, &[]);
     }
 
-    /// Starts a node with flags that differ from those of the cluster.
+    /// Starts a node. `changed` replaces some of the cluster's flags.
     pub(crate) fn start_node_with(&mut self, id: u64, changed: &[(&'static str, &str)]) {
         let command = match self.program {
             Program::Counter => serve(self.flags(id), changed),
+            Program::Bank { moves_money } => {
+                let mut command = serve_by(bank_command(), self.flags(id), changed);
+                command.env("TRANSFERS", if moves_money { "1" } else { "0" });
+                command
+            }
             Program::Test(name) => {
                 let mut flags = self.flags(id);
                 flags.extend(changed.iter().map(|(flag, value)| (*flag, (*value).to_owned())));
@@ -305,53 +304,53 @@ impl Cluster {
         self.run(id, command);
     }
 
-    /// Starts a node of the counter that may have so many files open.
+    /// Starts a node of the counter with a limit on its open files.
     pub(crate) fn start_node_with_files(&mut self, id: u64, files: u32) {
         let command = serve(self.flags(id), &[]);
         self.run(id, with_open_files(&command, files));
     }
 
-    /// Starts a node of the counter again that finds its peers, and its own ports for them, in its
-    /// data directory.
+    /// Starts a node of the counter again. It reads its peers and its own peer port from its data
+    /// directory.
     pub(crate) fn start_node_again(&mut self, id: u64) {
-        self.run(id, serve(self.flags_of_a_later_start(id), &[]));
+        self.run(id, serve(self.restart_flags(id), &[]));
     }
 
-    /// Starts a node of the counter that logs much to a standard error that is closed.
-    pub(crate) fn start_node_unheard(&mut self, id: u64) {
+    /// Starts a node of the counter with verbose logging and a closed standard error.
+    pub(crate) fn start_node_with_closed_stderr(&mut self, id: u64) {
         let mut command = serve(self.flags(id), &[("--log", "debug")]);
         let logs = self.dir.path().join("logs");
-        let process = Process::start_unheard(&mut command, &logs, &format!("node-{id}"));
-        self.take(id, process);
+        let process = Process::start_with_closed_stderr(&mut command, &logs, &format!("node-{id}"));
+        self.set_process(id, process);
     }
 
     fn run(&mut self, id: u64, mut command: Command) {
         let logs = self.dir.path().join("logs");
         let process = Process::start(&mut command, &logs, &format!("node-{id}"));
-        self.take(id, process);
+        self.set_process(id, process);
     }
 
-    fn take(&mut self, id: u64, process: Process) {
-        self.node_mut(id).lives += 1;
+    fn set_process(&mut self, id: u64, process: Process) {
+        self.node_mut(id).starts += 1;
         let former = self.node_mut(id).process.replace(process);
         assert!(former.is_none_or(|mut former| former.ended().is_some()), "node {id} ran already");
     }
 
-    /// Starts all nodes and waits until each is ready.
+    /// Starts all nodes and waits until all are ready.
     pub(crate) fn start_all(&mut self) {
         self.ids().for_each(|id| self.start_node(id));
         self.await_ready();
     }
 
-    /// Starts another process of a node, on a copy of its data directory and on ports of its own;
-    /// returns it with where it serves HTTP.
+    /// Starts a second process of a node, on a copy of its data directory and on other ports.
+    /// Returns the process and its HTTP address.
     pub(crate) fn start_copy(&self, id: u64) -> (Process, SocketAddr) {
         let (data, http, peer) = (self.dir.path().join("copy"), free_address(), free_address());
         copy(&self.data(id), &data);
         let (data, http_text, peer) =
             (data.display().to_string(), http.to_string(), peer.to_string());
         let elsewhere = [("--data", &*data), ("--http", &*http_text), ("--listen", &*peer)];
-        let mut command = serve(self.flags_of_a_later_start(id), &elsewhere);
+        let mut command = serve(self.restart_flags(id), &elsewhere);
         (Process::start(&mut command, &self.dir.path().join("logs"), "copy"), http)
     }
 
@@ -360,13 +359,13 @@ impl Cluster {
         self.process(id).kill();
     }
 
-    /// Kills all nodes with SIGKILL, before any can see that another is gone.
+    /// Kills all nodes with SIGKILL, before any of them can react to the end of another.
     pub(crate) fn kill_all(&mut self) {
         self.ids().for_each(|id| signal(self.process(id).pid(), Signal::Stop));
         self.ids().for_each(|id| self.kill(id));
     }
 
-    /// Waits until every running node says that it is ready.
+    /// Waits until all running nodes report that they are ready.
     pub(crate) fn await_ready(&mut self) {
         for id in self.ids() {
             let running = self.node_mut(id).process.as_mut().is_some_and(|p| p.ended().is_none());
@@ -379,7 +378,7 @@ impl Cluster {
         }
     }
 
-    /// Returns what a node says of its group, if it answers.
+    /// Returns the status of the group on a node, if the node answers.
     pub(crate) fn status(&self, id: u64) -> Option<Status> {
         let http = Http::with_patience(Duration::from_secs(2));
         let answer = http.get(self.http(id), "/v1/status", &[]).ok()?;
@@ -395,7 +394,7 @@ impl Cluster {
         })
     }
 
-    /// Returns the statuses of those of `ids` that answer.
+    /// Returns the statuses of the nodes in `ids` that answer.
     fn statuses(&self, ids: &[u64]) -> Vec<(u64, Status)> {
         ids.iter().filter_map(|id| Some((*id, self.status(*id)?))).collect()
     }
@@ -406,8 +405,8 @@ impl Cluster {
         self.leader_of(&ids)
     }
 
-    /// Returns the leader that a majority of all nodes follows, as these nodes say; the others may
-    /// be down.
+    /// Returns the leader that a majority of all nodes follows, according to the nodes in `ids`.
+    /// The other nodes may be down.
     pub(crate) fn leader_of(&self, ids: &[u64]) -> u64 {
         eventually("a majority follows a leader", PATIENCE, || {
             let statuses = self.statuses(ids);
@@ -419,7 +418,8 @@ impl Cluster {
         })
     }
 
-    /// Waits until all nodes hold and have applied the same, so that any may be elected.
+    /// Waits until all nodes have the same log and have applied all of it, so that any of them can
+    /// be elected.
     pub(crate) fn settle(&self) {
         let ids: Vec<u64> = self.ids().collect();
         eventually("all nodes have applied the same", PATIENCE, || {
@@ -433,8 +433,8 @@ impl Cluster {
         });
     }
 
-    /// Returns the counter's value in each node's own state: each is restarted as the one that is
-    /// to lead, since queries are answered from the state of the leader.
+    /// Returns the counter's value in the state of each node. Queries are answered from the
+    /// leader's state, so each node is made the leader in turn by restarts.
     pub(crate) fn values_one_by_one(&mut self) -> Vec<i64> {
         let mut values = Vec::new();
         for id in self.ids() {
@@ -453,10 +453,17 @@ impl Cluster {
     }
 }
 
-/// Makes the command of a node with these flags, some of them changed.
+/// Returns the command for a node with these flags. `changed` replaces some of them.
 pub(crate) fn serve(flags: Vec<(&'static str, String)>, changed: &[(&str, &str)]) -> Command {
-    let mut command = counter_command();
-    // The pipe ends with this process, however it ends, and the node with it.
+    serve_by(counter_command(), flags, changed)
+}
+
+fn serve_by(
+    mut command: Command,
+    flags: Vec<(&'static str, String)>,
+    changed: &[(&str, &str)],
+) -> Command {
+    // The node ends when this pipe is closed, which happens however the test process ends.
     command.args(["serve", "--end-with-stdin"]).stdin(Stdio::piped());
     for (name, value) in &flags {
         let new = changed.iter().find(|(changed, _)| *changed == *name);

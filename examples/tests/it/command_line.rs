@@ -1,4 +1,4 @@
-//! `counter status` and `counter call`, for people and for scripts.
+//! Tests of `counter status` and `counter call`, with output for people and for scripts.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use crate::{
     cluster::{Cluster, PATIENCE},
     http,
-    process::{Done, counter_command, eventually, free_address, run},
+    process::{CommandOutput, counter_command, eventually, free_address, run},
 };
 
 /// Runs `counter` against a node.
-fn counter(node: SocketAddr, arguments: &[&str]) -> Done {
+fn counter(node: SocketAddr, arguments: &[&str]) -> CommandOutput {
     run(command(node).args(arguments))
 }
 
@@ -26,7 +26,7 @@ fn command(node: SocketAddr) -> Command {
     command
 }
 
-/// Runs `counter` against a node, and checks that it ends with success; returns what it printed.
+/// Runs `counter` against a node. The command must succeed. Returns its output.
 #[track_caller]
 fn prints(node: SocketAddr, arguments: &[&str]) -> String {
     let done = counter(node, arguments);
@@ -34,7 +34,8 @@ fn prints(node: SocketAddr, arguments: &[&str]) -> String {
     done.out
 }
 
-/// Runs `counter` against a node, and checks that it fails so; returns its one line.
+/// Runs `counter` against a node. The command must fail with this exit code. Returns its error,
+/// which has one line.
 #[track_caller]
 fn fails(node: SocketAddr, arguments: &[&str], code: i32) -> String {
     let done = counter(node, arguments);
@@ -43,8 +44,8 @@ fn fails(node: SocketAddr, arguments: &[&str], code: i32) -> String {
     done.err
 }
 
-// Goal: commands and queries are called by name, on any node, and print what they reply.
-// Method: add and get, bare and as JSON, with the address as a flag and from the environment.
+// Goal: commands and queries can be called by name on any node, and their replies are printed.
+// Method: add and get, as text and as JSON, with the address from a flag and from the environment.
 #[test]
 fn call_prints_the_reply() {
     let cluster = Cluster::start(3);
@@ -60,7 +61,7 @@ fn call_prints_the_reply() {
     assert_eq!(prints(free_address(), &["call", "hits", "get", "--addr", &address]), "-3\n");
 }
 
-// Goal: a key makes a repeated call apply once.
+// Goal: a repeated call with the same key is applied once.
 // Method: the same call twice, and once with another argument.
 #[test]
 fn call_under_a_key_applies_once() {
@@ -75,8 +76,8 @@ fn call_under_a_key_applies_once() {
     assert_eq!(http::value(node), 2);
 }
 
-// Goal: a call that is refused exits with 1, and says why and what was meant.
-// Method: wrong names and arguments, bare and as JSON.
+// Goal: a refused call exits with 1, and prints the reason and the name that was probably meant.
+// Method: wrong names and arguments, with output as text and as JSON.
 #[test]
 fn a_refused_call_exits_with_one() {
     let cluster = Cluster::start(1);
@@ -102,8 +103,8 @@ fn a_refused_call_exits_with_one() {
     assert_eq!(http::value(node), 0, "nothing was applied");
 }
 
-// Goal: what is no command line exits with 2, and says how to write it.
-// Method: an argument without a value, a verb that is none, a flag that is none, too little.
+// Goal: an invalid command line exits with 2, and the error shows the correct format.
+// Method: an argument without a value, an unknown command, an unknown flag, and missing arguments.
 #[test]
 fn a_malformed_command_line_exits_with_two() {
     let cases = [
@@ -127,11 +128,11 @@ fn a_malformed_command_line_exits_with_two() {
     assert_eq!((version.code, version.out.starts_with("counter ")), (Some(0), true));
 }
 
-// Goal: the status is a table for people and JSON for programs, and its exit code says whether all
-// is well.
-// Method: ask every node of a cluster, then the last that is left.
+// Goal: the status is a table for people and JSON for programs. Its exit code shows whether
+// everything works.
+// Method: read the status on every node of a cluster, then on the last one that is left.
 #[test]
-fn status_shows_how_the_groups_stand() {
+fn status_prints_the_groups() {
     let mut cluster = Cluster::start(3);
     cluster.settle();
     let leader = cluster.leader();
@@ -161,8 +162,9 @@ fn status_shows_how_the_groups_stand() {
     assert!(done.out.contains("none"), "{done:?}");
 }
 
-// Goal: where no node answers, that is said, with how to name another, and nothing was applied.
-// Method: an address where nobody listens, one that is none, and one that answers something else.
+// Goal: if no node answers, the error says so, explains how to set another address, and reports
+// that nothing was applied.
+// Method: an unused address, an invalid one, and one of another kind of server.
 #[test]
 fn an_address_without_a_node_exits_with_one() {
     for arguments in [&["status"][..], &["call", "hits", "add", "by=1"], &["call", "hits", "get"]] {
@@ -173,17 +175,17 @@ fn an_address_without_a_node_exits_with_one() {
         }
         let strange = respond(|_| Some("hello, I am another server".to_owned()));
         let error = fails(strange, arguments, 1);
-        assert!(error.contains("no node") && error.contains("--addr"), "{error}");
+        assert!(error.contains("is not a node") && error.contains("--addr"), "{error}");
         let done = run(counter_command().args(arguments).args(["--addr", "not an address"]));
         assert_eq!(done.code, Some(1), "{done:?}");
         assert!(done.err.contains("--addr") && done.err.lines().count() == 1, "{done:?}");
     }
 }
 
-// Goal: where nobody knows whether a command was applied, the exit code is 3, so that no script
-// repeats it blindly.
-// Method: a node that says so; a node that dies when it has the command, and one that dies in its
-// answer.
+// Goal: if the outcome of a command is unknown, the exit code is 3, so that scripts do not repeat
+// the command by mistake.
+// Method: a node that reports an unknown outcome, one that dies after receiving the command, and
+// one that dies while it answers.
 #[test]
 fn an_unknown_outcome_exits_with_three() {
     const INTERFACE: &str = r#"{"name":"hits","commands":[{"name":"add"}],"queries":[]}"#;
@@ -201,8 +203,8 @@ fn an_unknown_outcome_exits_with_three() {
     assert!(fails(torn, &call, 3).contains("CX190"));
 }
 
-/// Serves HTTP on a port until the test ends: one answer a request, or none but the end of the
-/// connection.
+/// Serves HTTP on a port until the test ends. Each request gets an answer, or its connection is
+/// closed.
 fn respond(answer: impl Fn(&str) -> Option<String> + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = listener.local_addr().expect("a bound socket");
@@ -225,11 +227,10 @@ fn respond(answer: impl Fn(&str) -> Option<String> + Send + 'static) -> SocketAd
     address
 }
 
-// Goal: a proxy that is set for the world outside does not stand between a node and its command
-// line.
-// Method: set the usual variables to an address where nobody listens.
+// Goal: the command line does not use a configured HTTP proxy to reach a node.
+// Method: set the usual variables to an unused address.
 #[test]
-fn a_proxy_is_not_asked_for_a_node() {
+fn a_configured_proxy_is_not_used() {
     let cluster = Cluster::start(1);
     let mut command = command(cluster.http(1));
     let proxy = format!("http://{}", free_address());

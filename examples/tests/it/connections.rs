@@ -1,4 +1,4 @@
-//! Clients that keep more connections open than a node can have files.
+//! Clients with more open connections than a node can have open files.
 
 use std::{
     io::{Read, Write},
@@ -14,7 +14,8 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Asks something by a connection that stays open; returns the status line and what follows.
+/// Sends a request over a connection that stays open. Returns the status line and the rest of the
+/// response.
 fn ask(stream: &mut TcpStream, path: &str) -> Option<String> {
     let request = format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n");
     stream.write_all(request.as_bytes()).ok()?;
@@ -29,9 +30,9 @@ fn connect(address: SocketAddr) -> TcpStream {
     stream
 }
 
-// Goal: clients that keep too many connections are refused, some with a sentence, and the node goes
-// on for those that it has; when they are gone, others find places.
-// Method: a node that may have 128 files open, and 120 clients that each ask once.
+// Goal: if clients open too many connections, new ones are refused, some with an error message. The
+// node continues to serve the existing ones, and accepts new ones after others are closed.
+// Method: a node with a limit of 128 open files, and 120 clients that each send a request.
 #[test]
 fn too_many_connections_are_refused() {
     let mut cluster = Cluster::prepare(1);
@@ -47,7 +48,7 @@ fn too_many_connections_are_refused() {
         match ask(&mut client, "/v1/groups") {
             Some(answer) if answer.contains("200 OK") => served += 1,
             Some(answer) => refusals.push(answer),
-            // It waits to be let in.
+            // The connection waits to be accepted.
             None => break,
         }
         clients.push(client);

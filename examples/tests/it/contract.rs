@@ -1,4 +1,4 @@
-//! What the HTTP interface promises, on whichever node is asked.
+//! The guarantees of the HTTP interface, which hold on every node.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -10,9 +10,9 @@ use crate::{
     process::eventually,
 };
 
-// Goal: any node takes commands and answers queries, and a query sees what was answered before it,
-// wherever.
-// Method: add on one node and read on the next, round robin.
+// Goal: any node accepts commands and queries. A query sees all commands that were answered before
+// it, on any node.
+// Method: add on one node and read on the next, in turn.
 #[test]
 fn a_query_sees_every_add_that_was_answered() {
     let cluster = Cluster::start(3);
@@ -25,20 +25,21 @@ fn a_query_sees_every_add_that_was_answered() {
     }
 }
 
-// Goal: bytes that are no text are refused wherever they stand in a URL: two names would become
-// one.
+// Goal: invalid UTF-8 is refused anywhere in a URL. Otherwise two different names could be read as
+// the same.
 #[test]
-fn a_url_that_is_no_text_is_refused() {
+fn invalid_utf8_in_a_url_is_refused() {
     let cluster = Cluster::start(1);
     for path in ["/v1/groups/hits/queries/get?key=%FF", "/v1/groups/h%C3ts", "/v1/decisions/%80"] {
         http::get(cluster.http(1), path).refused(400, "CX150");
     }
 }
 
-// Goal: every node tells how it and its groups stand, and exactly one says that it leads.
-// Method: read the status of each node once all have applied the same.
+// Goal: every node reports its status and that of its groups, and exactly one reports that it is
+// the leader.
+// Method: read the status of each node once all have applied the same entries.
 #[test]
-fn the_status_tells_how_every_group_stands() {
+fn status_reports_every_group() {
     let cluster = Cluster::start(3);
     http::add(cluster.http(1), 1);
     let statuses = eventually("all nodes agree on one leader", PATIENCE, || {
@@ -66,8 +67,8 @@ fn the_status_tells_how_every_group_stands() {
     }
 }
 
-// Goal: a node lives before it is ready, and is ready once there is a leader.
-// Method: start one of three, then the second; later kill one of both.
+// Goal: a node is live before it is ready, and becomes ready once there is a leader.
+// Method: start one of three nodes, then a second. Later kill one of them.
 #[test]
 fn a_node_is_ready_once_a_majority_is_up() {
     let mut cluster = Cluster::prepare(3);
@@ -87,11 +88,11 @@ fn a_node_is_ready_once_a_majority_is_up() {
     assert_eq!(http::add(first, 1), 1);
 }
 
-// Goal: a client that comes while a node starts is told to come again, and never that its group
-// does not exist.
-// Method: ask from the first moment on that the node answers, over several starts.
+// Goal: while a node starts, clients are asked to retry. They never receive the error that the
+// group does not exist.
+// Method: send requests from the first moment at which the node answers, over several starts.
 #[test]
-fn a_starting_node_calls_no_group_unknown() {
+fn a_starting_node_reports_no_unknown_group() {
     let mut cluster = Cluster::start(1);
     let node = cluster.http(1);
     for _ in 0..5 {
@@ -108,11 +109,11 @@ fn a_starting_node_calls_no_group_unknown() {
     }
 }
 
-// Goal: a name that is not known is answered with 404 and the name that was meant.
-// Method: misspell the group, the command and the query; take one for the other; ask for another
-// path.
+// Goal: an unknown name is answered with 404 and the name that was probably meant.
+// Method: misspell the group, the command and the query; use a command as a query and the reverse;
+// request an unknown path.
 #[test]
-fn an_unknown_name_is_answered_with_the_one_that_was_meant() {
+fn an_unknown_name_is_refused_with_a_suggestion() {
     let cluster = Cluster::start(3);
     for node in cluster.addresses() {
         let add = |path: &str| http::post(node, path, r#"{"by":1}"#);
@@ -137,19 +138,19 @@ fn an_unknown_name_is_answered_with_the_one_that_was_meant() {
     assert_eq!(http::value(cluster.http(1)), 0, "nothing was applied");
 }
 
-// Goal: arguments that do not fit are refused with what the command takes.
-// Method: malformed JSON, other JSON than an object, a wrong type, a missing and an unknown
-// argument, on each node.
+// Goal: invalid arguments are refused, and the error shows the arguments of the command.
+// Method: malformed JSON, JSON that is not an object, a wrong type, a missing argument and an
+// unknown one, on each node.
 #[test]
-fn unfit_arguments_are_refused() {
+fn invalid_arguments_are_refused() {
     let cluster = Cluster::start(3);
     let cases = [
-        ("{\"by\":1", "CX153", "no JSON"),
-        ("by=1", "CX153", "no JSON"),
-        ("{\"by\":1} {}", "CX153", "no JSON"),
-        ("[1]", "CX153", "no object"),
-        ("1", "CX153", "no object"),
-        ("null", "CX153", "no object"),
+        ("{\"by\":1", "CX153", "not JSON"),
+        ("by=1", "CX153", "not JSON"),
+        ("{\"by\":1} {}", "CX153", "not JSON"),
+        ("[1]", "CX153", "not a JSON object"),
+        ("1", "CX153", "not a JSON object"),
+        ("null", "CX153", "not a JSON object"),
         (r#"{"by":"one"}"#, "CX150", "by: i64"),
         (r#"{"by":1.5}"#, "CX150", "by: i64"),
         (r#"{"by":9223372036854775808}"#, "CX150", "by: i64"),
@@ -167,11 +168,11 @@ fn unfit_arguments_are_refused() {
     assert_eq!(http::value(cluster.http(1)), 0, "nothing was applied");
 }
 
-// Goal: arguments may stand in the URL, are read as the type that is wanted, and are refused as
-// those of a body are.
-// Method: commands without a body, and queries, with arguments that fit and that do not.
+// Goal: arguments can be in the URL. They are converted to the type of the parameter, and invalid
+// ones are refused like those in a body.
+// Method: commands without a body, and queries, with valid and invalid arguments.
 #[test]
-fn arguments_may_stand_in_the_url() {
+fn arguments_can_be_in_the_url() {
     let cluster = Cluster::start(3);
     for (number, node) in cluster.addresses().into_iter().enumerate() {
         let post = |arguments: &str| http::post(node, &format!("{ADD}{arguments}"), "");
@@ -192,7 +193,7 @@ fn arguments_may_stand_in_the_url() {
     assert_eq!(http::value(cluster.http(3)), 15);
 }
 
-// Goal: a method that a path does not take is refused, with the one that it does.
+// Goal: a wrong HTTP method is refused, and the error names the right one.
 // Method: every method on a command, a query and the status.
 #[test]
 fn a_wrong_method_is_refused() {
@@ -209,8 +210,8 @@ fn a_wrong_method_is_refused() {
     }
 }
 
-// Goal: HEAD is answered wherever GET is: load balancers send it.
-// Method: send it to the pages that they ask, and to a query; a command refuses it.
+// Goal: HEAD works wherever GET does, because load balancers use it.
+// Method: send HEAD to the pages that load balancers request, and to a query. A command refuses it.
 #[test]
 fn head_is_answered_as_get_without_a_body() {
     let cluster = Cluster::start(1);
@@ -222,7 +223,7 @@ fn head_is_answered_as_get_without_a_body() {
     assert_eq!(http::value(cluster.http(1)), 0);
 }
 
-// Goal: a body beyond the bound is refused as any other error is, and the node goes on.
+// Goal: a body that is too large is refused with a normal error, and the node continues.
 // Method: a body of five million bytes, and one whose command would not fit into the log.
 #[test]
 fn a_body_that_is_too_large_is_refused() {
@@ -237,10 +238,10 @@ fn a_body_that_is_too_large_is_refused() {
     assert_eq!(http::add(node, 1), 1);
 }
 
-// Goal: a caller's deadline is read, and refused when it is none.
-// Method: the header with durations and with other text.
+// Goal: a caller's deadline is applied, and an invalid one is refused.
+// Method: the header with durations and with other texts.
 #[test]
-fn a_deadline_that_is_none_is_refused() {
+fn an_invalid_deadline_is_refused() {
     let cluster = Cluster::start(1);
     let (node, http) = (cluster.http(1), Http::new());
     let add = |deadline: &str| {
@@ -253,15 +254,15 @@ fn a_deadline_that_is_none_is_refused() {
     }
     assert_eq!(add("10s").number(), 1);
     assert_eq!(add("500ms").number(), 2);
-    // More than any clock holds is for ever, and no reason to fail.
+    // A value beyond the range of the clock means no deadline, and is not an error.
     assert_eq!(add("18446744073709551615s").number(), 3);
     assert_eq!(add("18446744073709551615ms").number(), 4);
 }
 
-// Goal: a node that runs normally logs next to nothing.
-// Method: count the lines of every node after a few hundred calls.
+// Goal: a node logs almost nothing during normal operation.
+// Method: count the lines of every node's log after a few hundred calls.
 #[test]
-fn normal_running_is_quiet() {
+fn normal_operation_logs_little() {
     let mut cluster = Cluster::start(3);
     let http = Http::with_patience(Duration::from_secs(10));
     for round in 0..100 {
@@ -275,17 +276,18 @@ fn normal_running_is_quiet() {
     let leader = cluster.leader();
     for id in cluster.ids() {
         let log = cluster.process(id).log();
-        // It started; it may have taken the lead, and with bad luck a second time.
+        // It may log its start, and that it became the leader, perhaps twice.
         assert!(log.lines().count() <= 3, "node {id}, leader {leader}:\n{log}");
         assert!(!log.contains("WARN") && !log.contains("ERROR"), "node {id}:\n{log}");
     }
 }
 
-// Goal: a node answers no web page from elsewhere, whether it names its origin or a host that was
-// made to point here.
-// Method: send a command with each header from elsewhere, which must change nothing, and from here.
+// Goal: a node refuses requests from web pages of other sites, identified by their origin or by a
+// foreign host name that resolves to this node.
+// Method: send a command with each header from another site, which must change nothing, and then
+// from this one.
 #[test]
-fn a_foreign_web_page_is_refused() {
+fn a_web_page_of_another_site_is_refused() {
     let cluster = Cluster::start(1);
     let node = cluster.http(1);
     let send = |header| Http::new().send("POST", node, ADD, &[header], r#"{"by":1}"#);

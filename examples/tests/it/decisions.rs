@@ -1,4 +1,4 @@
-//! Decisions over HTTP and from the command line, while nodes are killed.
+//! Decisions over HTTP and the command line, while nodes are killed.
 
 use std::{
     collections::BTreeMap,
@@ -14,12 +14,12 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, serve},
     http::{self, Http},
-    process::counter_command,
+    process::{counter_command, run as run_to_end},
 };
 
-/// Tests that hold under both protocols.
+/// Defines tests that run with both protocols.
 macro_rules! under_both {
     ($($test:ident),+ $(,)?) => {
         mod by_paxos {
@@ -38,21 +38,21 @@ macro_rules! under_both {
     };
 }
 
-under_both! { decisions_survive_kills, tools_decide }
+under_both! { decisions_survive_kills, command_line_and_http_agree }
 
 fn path(name: u64) -> String {
     format!("/v1/decisions/name-{name}")
 }
 
-/// Proposes under one name after the other, on one node after the other, until it is told to stop;
-/// returns what it was told.
+/// Proposes values under one name after another, on one node after another, until it is stopped.
+/// Returns the answers.
 fn propose(
     nodes: &[SocketAddr],
     client: u64,
     name: &AtomicU64,
     stop: &AtomicBool,
 ) -> Vec<(u64, Value)> {
-    let (http, mut told) = (Http::new(), Vec::new());
+    let (http, mut answers) = (Http::new(), Vec::new());
     for turn in client.. {
         if stop.load(Ordering::Relaxed) {
             break;
@@ -62,18 +62,20 @@ fn propose(
         let value = json!({ "client": client, "turn": turn }).to_string();
         let headers = [("Consensus-Deadline", "2s")];
         match http.send("PUT", node, &path(name), &headers, &value) {
-            Ok(answer) if answer.status == 200 => told.push((name, answer.json()["value"].clone())),
-            // It is down, or has no majority.
+            Ok(answer) if answer.status == 200 => {
+                answers.push((name, answer.json()["value"].clone()));
+            }
+            // The node is down, or has no majority.
             Ok(_) | Err(_) => thread::sleep(Duration::from_millis(20)),
         }
     }
-    told
+    answers
 }
 
-// Goal: each name has one value, whoever was told it and when, though nodes are killed all the
-// time; and all nodes tell the same after all were killed at once.
-// Method: three clients propose on all nodes under names that change ten times a second, while one
-// node after the other is killed and started again, ten times.
+// Goal: each name has a single value in all answers, although nodes are killed all the time. After
+// all nodes were killed at once, all return the same values.
+// Method: three clients propose on all nodes, with a new name ten times a second. Meanwhile the
+// nodes are killed and restarted one after another, ten times.
 fn decisions_survive_kills(protocol: &'static str) {
     let mut cluster = Cluster::start_deciding_by(3, protocol);
     let (name, stop) = (Arc::new(AtomicU64::new(1)), Arc::new(AtomicBool::new(false)));
@@ -113,9 +115,10 @@ fn decisions_survive_kills(protocol: &'static str) {
     }
 }
 
-// Goal: the command line and HTTP tell what is decided, and what is not is an error of its own.
-fn tools_decide(protocol: &'static str) {
-    let cluster = Cluster::start_deciding_by(3, protocol);
+// Goal: the command line and HTTP return decided values. A name without a decision has its own
+// error.
+fn command_line_and_http_agree(protocol: &'static str) {
+    let mut cluster = Cluster::start_deciding_by(3, protocol);
     let addr = cluster.http(2).to_string();
     let run = |arguments: &[&str]| {
         let mut command = counter_command();
@@ -141,4 +144,15 @@ fn tools_decide(protocol: &'static str) {
     let deleted =
         http.send("DELETE", cluster.http(1), "/v1/decisions/x", &[], "").expect("it answers");
     assert!(deleted.refused(405, "CX155").contains("GET or PUT"));
+
+    // A node with decisions does not start with the other protocol.
+    cluster.kill(1);
+    let other = if protocol == "paxos" { "fast_paxos" } else { "paxos" };
+    let refused = run_to_end(&mut serve(cluster.flags(1), &[("--decisions-protocol", other)]));
+    let advice = format!("set `decisions.protocol` to {protocol}");
+    assert_eq!(refused.err.lines().count(), 1, "{}", refused.err);
+    assert!(
+        refused.err.starts_with("error: CX405") && refused.err.contains(&advice),
+        "{refused:?}"
+    );
 }

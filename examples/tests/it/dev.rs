@@ -1,4 +1,4 @@
-//! `dev`: a cluster of child processes, and `counter` alone.
+//! Tests of `dev`, which runs a cluster of child processes, and of `counter` without arguments.
 
 use std::{
     net::SocketAddr,
@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-/// The ports that are used when none are named are used by one test at a time.
+/// The lock for the default ports. Only one test at a time may use them.
 static DEFAULT_PORTS: Mutex<()> = Mutex::new(());
 
 /// A running `counter dev`.
@@ -43,7 +43,7 @@ impl Dev {
         dev
     }
 
-    /// Starts three nodes on ports of their own.
+    /// Starts three nodes on free ports.
     fn start_three(flags: &[&str]) -> Self {
         let base = free_base();
         Self::start(3, base, &[&["--base-port", &base.to_string()], flags].concat())
@@ -59,7 +59,7 @@ impl Dev {
         });
     }
 
-    /// Returns the process id that was last printed for a node.
+    /// Returns the latest process id that was printed for a node.
     fn pid(&self, id: u16) -> u32 {
         let out = self.process.out();
         let mut lines = out.lines().rev().filter(|line| line.starts_with(&format!("node {id} ")));
@@ -67,7 +67,7 @@ impl Dev {
         pid.unwrap_or_else(|| panic!("no process of node {id} in:\n{out}"))
     }
 
-    /// Waits until a line with these words was printed.
+    /// Waits until a line with these words has been printed.
     fn await_line(&self, words: &[&str]) {
         eventually(&format!("a line with {words:?}"), PATIENCE, || {
             let out = self.process.out();
@@ -76,8 +76,8 @@ impl Dev {
         });
     }
 
-    /// Tells whether no node listens any more.
-    fn is_over(&self) -> bool {
+    /// Returns whether all nodes have stopped listening.
+    fn has_ended(&self) -> bool {
         let free = |port| is_free(loopback(port));
         (1..=self.nodes).all(|id| free(self.base + id) && free(self.base + 100 + id))
     }
@@ -85,23 +85,23 @@ impl Dev {
 
 impl Drop for Dev {
     fn drop(&mut self) {
-        // Its children end with it; a later test may want their ports.
+        // The child processes end too. A later test may need their ports.
         self.process.kill();
         let deadline = Instant::now() + PATIENCE;
-        while !self.is_over() && Instant::now() < deadline {
+        while !self.has_ended() && Instant::now() < deadline {
             std::thread::yield_now();
         }
     }
 }
 
-/// Makes a command of the counter that works, and keeps what it needs, in a directory.
+/// Returns a command that runs the counter in a directory, with all its data there.
 fn command_in(dir: &Path) -> Command {
     let mut command = counter_command();
     command.current_dir(dir).env("TMPDIR", dir).stdin(Stdio::null());
     command
 }
 
-/// Takes the ports that are used when none are named.
+/// Locks the default ports.
 fn default_ports() -> MutexGuard<'static, ()> {
     let guard = DEFAULT_PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     for port in [4701, 4702, 4703, 4801, 4802, 4803] {
@@ -113,10 +113,11 @@ fn default_ports() -> MutexGuard<'static, ()> {
     guard
 }
 
-// Goal: with no flags three nodes run on the documented ports, say so within seconds, and answer.
-// Method: `counter dev`; read what it prints, and add on each node.
+// Goal: without flags, three nodes run on the documented ports, print their addresses within
+// seconds, and answer.
+// Method: run `counter dev`, read its output, and add on each node.
 #[test]
-fn dev_runs_three_nodes_and_says_where() {
+fn dev_runs_three_nodes_and_prints_their_addresses() {
     let _ports = default_ports();
     let begun = Instant::now();
     let dev = Dev::start(3, 4700, &[]);
@@ -134,10 +135,10 @@ fn dev_runs_three_nodes_and_says_where() {
     assert_eq!(status.code, Some(0), "{status:?}");
 }
 
-// Goal: the number of nodes and their ports can be chosen.
-// Method: five nodes on another base; the data goes where it is told to.
+// Goal: the number of nodes, their ports and the data directory can be set.
+// Method: start five nodes with another base port and a data directory.
 #[test]
-fn dev_runs_as_many_nodes_as_it_is_told() {
+fn dev_runs_the_given_number_of_nodes() {
     let base = free_base();
     let port = base.to_string();
     let flags = ["--nodes", "5", "--base-port", &port, "--data", "kept"];
@@ -153,10 +154,10 @@ fn dev_runs_as_many_nodes_as_it_is_told() {
     assert!(!is_free(loopback(base + 105)), "the fifth node's peer port");
 }
 
-// Goal: `--data` keeps the data over runs.
+// Goal: `--data` keeps the data between runs.
 // Method: add, interrupt, start again on the same directory, read.
 #[test]
-fn dev_keeps_its_data_where_it_is_told() {
+fn dev_keeps_its_data_in_the_given_directory() {
     let (base, data) = (free_base(), tempfile::tempdir().expect("a temporary directory"));
     let (port, data) = (base.to_string(), data.path().display().to_string());
     let flags = ["--base-port", &*port, "--data", &*data];
@@ -169,15 +170,15 @@ fn dev_keeps_its_data_where_it_is_told() {
     assert_eq!(http::value(dev.http(2)), 5);
 }
 
-// Goal: Ctrl-C, and SIGTERM, end all nodes and leave nothing behind.
-// Method: send the signal to the parent only.
+// Goal: Ctrl-C and SIGTERM end all nodes and leave nothing behind.
+// Method: send the signal only to the parent process.
 #[test]
 fn a_signal_ends_dev_and_all_its_nodes() {
     for ending in [Signal::Interrupt, Signal::Terminate] {
         let mut dev = Dev::start_three(&[]);
         signal(dev.process.pid(), ending);
         assert_eq!(dev.process.wait(PATIENCE).code(), Some(0), "{ending:?}");
-        assert!(dev.is_over(), "{ending:?}: the nodes ended before their parent");
+        assert!(dev.has_ended(), "{ending:?}: the nodes ended before their parent");
         let left = std::fs::read_dir(dev.dir.path()).expect("a directory can be read");
         let left: Vec<_> = left.map(|entry| entry.expect("an entry").file_name()).collect();
         assert!(left.iter().all(|name| name == "dev.out" || name == "dev.log"), "{left:?}");
@@ -186,16 +187,17 @@ fn a_signal_ends_dev_and_all_its_nodes() {
     }
 }
 
-// Goal: the nodes do not outlive their parent, however it dies.
-// Method: SIGKILL the parent.
+// Goal: the nodes end with their parent process, even if it is killed.
+// Method: kill the parent with SIGKILL.
 #[test]
 fn the_death_of_dev_ends_all_its_nodes() {
     let mut dev = Dev::start_three(&[]);
     dev.process.kill();
-    eventually("all nodes have ended", PATIENCE, || dev.is_over().then_some(()));
+    eventually("all nodes have ended", PATIENCE, || dev.has_ended().then_some(()));
 }
 
-// Goal: the death of a node is reported, the others go on, and it comes back after two seconds.
+// Goal: if a node is killed, this is reported, the other nodes continue, and the node is restarted
+// after two seconds.
 // Method: kill each node in turn.
 #[test]
 fn a_node_that_dies_is_reported_and_comes_back() {
@@ -219,8 +221,8 @@ fn a_node_that_dies_is_reported_and_comes_back() {
     }
 }
 
-// Goal: with `--no-restart` a node that died stays down, and the others go on.
-// Method: kill one and watch for longer than it would take.
+// Goal: with `--no-restart`, a killed node stays down, and the other nodes continue.
+// Method: kill a node and watch for longer than a restart takes.
 #[test]
 fn a_node_stays_down_without_restart() {
     let dev = Dev::start_three(&["--no-restart"]);
@@ -231,8 +233,8 @@ fn a_node_stays_down_without_restart() {
     assert!(!dev.process.out().contains("is back"));
 }
 
-// Goal: a second cluster on the same ports is refused, says what to do, and disturbs nobody.
-// Method: start it where one runs, and where only the last port is taken.
+// Goal: a second cluster on the same ports is refused with advice, and does not disturb the first.
+// Method: start one while another runs, and one when only the last port is in use.
 #[test]
 fn a_second_dev_on_the_same_ports_is_refused() {
     let dev = Dev::start_three(&[]);
@@ -250,10 +252,10 @@ fn a_second_dev_on_the_same_ports_is_refused() {
     assert_eq!(http::add(dev.http(1), 1), 1);
 }
 
-// Goal: numbers of nodes and ports that cannot be are refused.
-// Method: none, too many, a base beyond the last port.
+// Goal: impossible numbers of nodes and ports are refused.
+// Method: no nodes, too many nodes, and a base port that is too high.
 #[test]
-fn dev_refuses_what_cannot_be() {
+fn dev_refuses_impossible_numbers() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     for flags in [["--nodes", "0"], ["--nodes", "10"], ["--base-port", "65500"], ["--nodes", "x"]] {
         let done = run(command_in(dir.path()).arg("dev").args(flags));
@@ -262,12 +264,11 @@ fn dev_refuses_what_cannot_be() {
     }
 }
 
-// Goal: `counter` alone needs no configuration: it serves, keeps its data, and `counter` is all
-// that its user types.
+// Goal: `counter` without arguments needs no configuration. It serves, and keeps its data.
 // Method: run it in an empty directory, call it from the command line without an address, kill it,
-// run it again.
+// and run it again.
 #[test]
-fn the_counter_alone_is_a_node() {
+fn counter_without_arguments_runs_a_node() {
     let _ports = default_ports();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (node, call) = (loopback(4701), |arguments: &[&str]| {

@@ -1,4 +1,4 @@
-//! How a node ends when it is asked to.
+//! How a node shuts down on a signal.
 
 use std::{
     thread,
@@ -11,11 +11,11 @@ use crate::{
     process::{Signal, signal},
 };
 
-/// How long a node allows itself to end.
+/// The maximum time that a node takes to shut down.
 const GRACE: Duration = Duration::from_secs(5);
 
-// Goal: SIGTERM and SIGINT end a node with exit code 0, soon, and cost nothing but an election.
-// Method: end the leader, under each signal, while connections to it are open; then start it again.
+// Goal: SIGTERM and SIGINT end a node quickly with exit code 0, and only cause an election.
+// Method: end the leader with each signal while connections to it are open, then start it again.
 #[test]
 fn a_signal_ends_a_node_with_success() {
     let mut cluster = Cluster::start(3);
@@ -38,9 +38,9 @@ fn a_signal_ends_a_node_with_success() {
     }
 }
 
-// Goal: a node ends within its grace when it is asked to, though a caller waits for what cannot
-// come, and the caller is told.
-// Method: kill the other two; end the last while a command with a long deadline waits.
+// Goal: a node shuts down within its time limit even if a call waits for a result that cannot come.
+// The caller receives an answer.
+// Method: kill two of three nodes. End the last one while a command with a long deadline waits.
 #[test]
 fn a_signal_ends_a_node_that_has_callers() {
     let mut cluster = Cluster::start(3);
@@ -57,14 +57,14 @@ fn a_signal_ends_a_node_that_has_callers() {
     assert_eq!(cluster.process(last).wait(PATIENCE).code(), Some(0));
     let took = begun.elapsed();
     assert!(took < GRACE + Duration::from_secs(5), "took {took:?}");
-    // Either way it knows that it does not know: the connection broke, or an answer says so.
+    // The caller may see a broken connection or an answer. Both mean that the outcome is unknown.
     if let Ok(answer) = caller.join().expect("the caller ends") {
         assert_eq!(answer.problem().outcome, "unknown", "{answer:?}");
     }
 }
 
-// Goal: a second signal ends a node at once, whatever waits.
-// Method: as above, and SIGTERM again when the first has been taken note of.
+// Goal: a second signal ends a node immediately, even if calls are waiting.
+// Method: as above, with another SIGTERM after the node has logged the first.
 #[test]
 fn a_second_signal_ends_a_node_at_once() {
     let mut cluster = Cluster::start(3);
@@ -86,11 +86,11 @@ fn a_second_signal_ends_a_node_at_once() {
     assert!(caller.join().expect("the caller ends").is_err(), "its connection broke");
 }
 
-// Goal: a standard error that is closed ends no node, however much there is to log.
+// Goal: a closed standard error does not end a node, even with verbose logging.
 #[test]
 fn a_closed_standard_error_ends_no_node() {
     let mut cluster = Cluster::prepare(1);
-    cluster.start_node_unheard(1);
+    cluster.start_node_with_closed_stderr(1);
     cluster.await_ready();
     for total in 1..=20 {
         assert_eq!(http::add(cluster.http(1), 1), total);

@@ -1,4 +1,4 @@
-//! Adds go on, and none is lost or applied twice, while nodes are killed.
+//! Adds continue while nodes are killed, and none is lost or applied twice.
 
 use std::{
     env, thread,
@@ -12,16 +12,16 @@ use crate::{
     process::eventually,
 };
 
-/// How many clients add.
+/// The number of clients.
 const CLIENTS: usize = 4;
 
-/// From one kill to the next.
+/// The time between two kills.
 const KILL_EVERY: Duration = Duration::from_secs(2);
 /// How long a killed node stays down.
 const DOWN: Duration = Duration::from_secs(1);
 
-// Goal: adds go on while the leader dies again and again, each is applied once, and none is lost
-// when all nodes die.
+// Goal: adds continue while leaders are killed repeatedly. Each is applied once, and none is lost
+// when all nodes are killed.
 // Method: three nodes, four clients; the leader is killed every two seconds.
 #[test]
 fn adds_survive_the_death_of_the_leader() {
@@ -34,15 +34,14 @@ fn adds_survive_the_death_of_the_leader_under_multi_paxos() {
     adds_survive(Cluster::start_alone_under(3, "multi_paxos"), 1);
 }
 
-// Goal: the same holds wherever nodes have Multi-Paxos's roles, which may change from one start to
-// the next.
+// Goal: the same holds if the placement of Multi-Paxos's roles changes between starts.
 #[test]
-fn adds_survive_the_death_of_the_leader_wherever_roles_are() {
-    adds_survive(Cluster::start_alone_wandering(3), 1);
+fn adds_survive_the_death_of_the_leader_with_changing_placement() {
+    adds_survive(Cluster::start_alone_changing_placement(3), 1);
 }
 
-// Goal: five nodes bear the death of two at a time.
-// Method: as above, with the leader and another node killed at once.
+// Goal: five nodes tolerate the loss of two at a time.
+// Method: as above, with the leader and another node killed at the same time.
 #[test]
 fn adds_survive_the_death_of_two_of_five() {
     adds_survive(Cluster::start_alone(5), 2);
@@ -61,9 +60,9 @@ fn adds_survive(mut cluster: Cluster, killed: usize) {
         let victims: Vec<u64> = [leader].into_iter().chain(others).collect();
         let due = begun + KILL_EVERY * kills;
         kills += 1;
-        pace(due);
+        sleep_until(due);
         victims.iter().for_each(|id| cluster.kill(*id));
-        pace(Instant::now() + DOWN);
+        sleep_until(Instant::now() + DOWN);
         victims.iter().for_each(|id| cluster.start_node(*id));
     }
     let history = load.finish();
@@ -83,22 +82,21 @@ fn adds_survive(mut cluster: Cluster, killed: usize) {
     assert_eq!(values, vec![history.sum(); nodes as usize], "the nodes' own states");
 }
 
-/// How long the leader is killed again and again; `FAILOVER_SECONDS` says otherwise.
+/// Returns how long the test kills leaders. `FAILOVER_SECONDS` can set it.
 fn duration() -> Duration {
     let seconds = env::var("FAILOVER_SECONDS").ok();
     let seconds = seconds.map(|text| text.parse().expect("FAILOVER_SECONDS is a number"));
     Duration::from_secs(seconds.unwrap_or(20))
 }
 
-/// Waits for the time of the next event of a test's plan; nothing is assumed to have happened by
-/// then.
-fn pace(until: Instant) {
+/// Waits until the time of the next kill or restart. The test does not assume that anything has
+/// happened by then.
+fn sleep_until(until: Instant) {
     thread::sleep(until.saturating_duration_since(Instant::now()));
 }
 
-// Goal: what was acknowledged is durable on a majority, even if all nodes die in the middle of
-// writing.
-// Method: clients write while all nodes are killed at once and started again, five times over.
+// Goal: acknowledged adds are durable on a majority, even if all nodes are killed while they write.
+// Method: kill and restart all nodes at the same time while clients write, five times.
 #[test]
 fn nothing_acknowledged_is_lost_when_all_nodes_die_at_once() {
     let mut cluster = Cluster::start_alone(3);

@@ -1,19 +1,19 @@
-//! Asking nodes over HTTP, as any program would.
+//! Requests to nodes over HTTP.
 
 use std::{net::SocketAddr, time::Duration};
 
 use serde_json::{Value, json};
 
-/// How long a node may take to answer: longer than it gives a call itself.
+/// The maximum time for an answer. It is longer than a node's own deadline for a call.
 const PATIENCE: Duration = Duration::from_secs(12);
 
-/// What a node answered.
+/// The response of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
     pub(crate) status: u16,
     /// The content type.
     pub(crate) kind: String,
-    /// The body as it came.
+    /// The body as text.
     pub(crate) text: String,
 }
 
@@ -42,7 +42,8 @@ impl Answer {
         self.reply().as_i64().unwrap_or_else(|| panic!("{self:?} is no number"))
     }
 
-    /// Checks that this is a problem of this status and code, not applied; returns its sentence.
+    /// Checks that this is a problem with this status and code, and the outcome `not_applied`.
+    /// Returns its message.
     #[track_caller]
     pub(crate) fn refused(&self, status: u16, code: &str) -> String {
         let problem = self.problem();
@@ -69,7 +70,7 @@ impl Answer {
     }
 }
 
-/// What an error says of itself.
+/// The JSON of an error.
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) code: String,
@@ -87,13 +88,13 @@ impl Http {
         Self::with_patience(PATIENCE)
     }
 
-    /// Makes a client that gives up a request after so long.
+    /// Creates a client with a timeout for its requests.
     pub(crate) fn with_patience(patience: Duration) -> Self {
         let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
         Self(config.timeout_global(Some(patience)).build().into())
     }
 
-    /// Gets a path.
+    /// Sends a GET request.
     pub(crate) fn get(
         &self,
         node: SocketAddr,
@@ -106,7 +107,7 @@ impl Http {
         Answer::read(request.call()?)
     }
 
-    /// Sends a body under any method.
+    /// Sends a request with any method and a body.
     pub(crate) fn send(
         &self,
         method: &str,
@@ -124,7 +125,7 @@ impl Http {
         Answer::read(self.0.run(request.build())?)
     }
 
-    /// Adds to the counter, under a key if there is one.
+    /// Adds to the counter, with a key if one is given.
     pub(crate) fn add(
         &self,
         node: SocketAddr,
@@ -141,7 +142,7 @@ pub(crate) const ADD: &str = "/v1/groups/hits/commands/add";
 /// The path of the counter's query.
 pub(crate) const GET: &str = "/v1/groups/hits/queries/get";
 
-/// Gets a path of a node, which must answer.
+/// Requests a path of a node, which must answer.
 #[track_caller]
 pub(crate) fn get(node: SocketAddr, path: &str) -> Answer {
     Http::new().get(node, path, &[]).unwrap_or_else(|error| panic!("{node}{path}: {error}"))
@@ -154,20 +155,20 @@ pub(crate) fn post(node: SocketAddr, path: &str, body: &str) -> Answer {
     answer.unwrap_or_else(|error| panic!("{node}{path}: {error}"))
 }
 
-/// Adds to the counter, once for a key; the node must answer.
+/// Adds to the counter with a key. The node must answer.
 #[track_caller]
 pub(crate) fn add_keyed(node: SocketAddr, by: i64, key: &str) -> Answer {
     let answer = Http::new().add(node, by, &[("Idempotency-Key", key)]);
     answer.unwrap_or_else(|error| panic!("{node}: {error}"))
 }
 
-/// Adds to the counter, which must succeed; returns the total.
+/// Adds to the counter and returns the total. The call must succeed.
 #[track_caller]
 pub(crate) fn add(node: SocketAddr, by: i64) -> i64 {
     post(node, ADD, &json!({ "by": by }).to_string()).number()
 }
 
-/// Reads the counter, which must succeed.
+/// Reads the counter. The call must succeed.
 #[track_caller]
 pub(crate) fn value(node: SocketAddr) -> i64 {
     get(node, GET).number()

@@ -1,4 +1,4 @@
-//! A node takes part with all of its disk and in one process, wherever it listens; otherwise it is
+//! A node may only run with its latest data and in one process, at any address. Otherwise it is
 //! refused.
 
 use std::{fs, net::SocketAddr};
@@ -9,7 +9,7 @@ use crate::{
     process::{copy, counter_command, eventually, free_address, run},
 };
 
-/// Waits until a node says that it is not ready, for a reason with these words.
+/// Waits until a node is not ready for a reason with these words.
 fn await_unready(node: SocketAddr, words: &str) {
     eventually(&format!("a node is not ready: {words}"), PATIENCE, || {
         let answer = Http::new().get(node, "/readyz", &[]).ok()?;
@@ -17,11 +17,11 @@ fn await_unready(node: SocketAddr, words: &str) {
     });
 }
 
-// Goal: two of three nodes that come back with older copies of their disks take no part: what the
-// third has alone is not lost. They stay refused, also where no peer is up that knows better, and
-// one that has its disk again serves.
-// Method: copy two disks between two lives, write more, kill all, and put the copies in their
-// places.
+// Goal: if two of three nodes restart with older copies of their data, they are refused, and
+// entries that only the third node has are not lost. They stay refused even if no peer with newer
+// data is running. A node that gets its latest data back serves again.
+// Method: copy the data of two nodes between two runs, write more, kill all nodes, and replace the
+// data with the copies.
 #[test]
 fn old_disks_are_refused() {
     let mut cluster = Cluster::start(3);
@@ -50,7 +50,10 @@ fn old_disks_are_refused() {
     }
     for id in [1, 2] {
         await_unready(cluster.http(id), "older copy of its disk");
-        cluster.await_log(id, &["ERROR", "takes part no more", &format!("`replace {id} NEW ADDR")]);
+        cluster.await_log(
+            id,
+            &["ERROR", "excluded from its cluster", &format!("`replace {id} NEW ADDR")],
+        );
         let answer = Http::new().get(cluster.http(id), GET, &[]).expect("it answers");
         answer.refused(503, "CX172");
         let status = http::get(cluster.http(id), "/v1/status").json();
@@ -72,8 +75,8 @@ fn old_disks_are_refused() {
     assert_eq!(http::value(cluster.http(3)), 11);
 }
 
-// Goal: a second process on a copy of a data directory takes no part while the first runs, and both
-// sides say so; the first is not disturbed, and may come back at once after it was killed.
+// Goal: a second process on a copy of a data directory is refused while the first one runs, and
+// both report it. The first process is not disturbed, and can restart at once after it was killed.
 #[test]
 fn a_copy_is_refused_while_the_node_runs() {
     let mut cluster = Cluster::start(3);
@@ -93,10 +96,10 @@ fn a_copy_is_refused_while_the_node_runs() {
     assert_eq!(http::value(cluster.http(2)), 2);
 }
 
-// Goal: members that have all moved at once find each other by the address of one of them; one that
-// is gone is said to be.
-// Method: two nodes join a third; all get other ports, and the two are told only where the third
-// is.
+// Goal: members that have all moved at the same time find each other through the address of one of
+// them. A member that cannot be found is reported.
+// Method: two nodes join a third. All get other ports, and the two only receive the address of the
+// third.
 #[test]
 fn members_that_have_all_moved_find_each_other() {
     let mut cluster = Cluster::start(1);

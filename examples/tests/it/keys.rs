@@ -1,4 +1,4 @@
-//! A command under an `Idempotency-Key` is applied once, whoever repeats it, wherever and whenever.
+//! A command with an `Idempotency-Key` is applied once, no matter where and when it is repeated.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-// Goal: a repeated POST applies once and is answered as the first was; without the key it applies
-// again.
-// Method: post the same on every node, twice.
+// Goal: a repeated POST with a key is applied once and gets the same answer. Without the key it is
+// applied again.
+// Method: post the same command on every node, twice.
 #[test]
 fn a_repeated_key_applies_once() {
     let cluster = Cluster::start(3);
@@ -27,11 +27,11 @@ fn a_repeated_key_applies_once() {
     assert_eq!(http::add(cluster.http(1), 5), 20, "no key, again");
 }
 
-// Goal: a key holds across the death of the leader that took it.
-// Method: post on one node, kill the leader, repeat at once on the others, and on the former leader
-// when it is back.
+// Goal: a key is still known after the leader that received it was killed.
+// Method: post on one node, kill the leader, repeat at once on the other nodes, and on the former
+// leader after its restart.
 #[test]
-fn a_key_outlives_the_leader() {
+fn a_key_is_known_after_the_leader_was_killed() {
     let mut cluster = Cluster::start(3);
     let former = cluster.leader();
     assert_eq!(http::add_keyed(cluster.http(former), 7, "k").number(), 7);
@@ -45,10 +45,10 @@ fn a_key_outlives_the_leader() {
     assert_eq!(http::value(cluster.http(former)), 7);
 }
 
-// Goal: a key holds across the death of all nodes.
-// Method: post, kill all, start all, repeat on each.
+// Goal: a key is still known after all nodes were killed.
+// Method: post, kill all nodes, start all, repeat on each.
 #[test]
-fn a_key_outlives_all_nodes() {
+fn a_key_is_known_after_all_nodes_were_killed() {
     let mut cluster = Cluster::start(3);
     assert_eq!(http::add_keyed(cluster.http(2), 7, "k").number(), 7);
     assert_eq!(http::add(cluster.http(3), 1), 8);
@@ -62,19 +62,20 @@ fn a_key_outlives_all_nodes() {
 }
 
 const REUSED: &str =
-    "this idempotency key was used with another body; take a new key for a new command";
+    "this idempotency key was used with another body; use a new key for a new command";
 
-// Goal: where as many keys are kept as may be, new ones are refused with what to do, and known ones
-// are answered, with quotes as in a header or without; calls without a key go on.
+// Goal: if the maximum number of keys is stored, new keys are refused, with advice. Known keys are
+// still answered, with or without quotes in the header. Calls without a key are not affected.
 #[test]
-fn new_keys_are_refused_where_too_many_are_kept() {
+fn new_keys_are_refused_above_the_maximum() {
     let mut cluster = Cluster::prepare(1);
     cluster.start_node_with(1, &[("--idempotency-keys-max", "2")]);
     cluster.await_ready();
     let node = cluster.http(1);
     assert_eq!(http::add_keyed(node, 1, "a").number(), 1);
     assert_eq!(http::add_keyed(node, 2, r#""b""#).number(), 3);
-    // The group takes them until its members have told each other that they know the limit.
+    // The group accepts new keys until its members have told each other that they support the
+    // limit.
     let mut number = 0;
     let refusal = eventually("new keys are refused", PATIENCE, || {
         number += 1;
@@ -82,7 +83,8 @@ fn new_keys_are_refused_where_too_many_are_kept() {
         (answer.status != 200).then(|| answer.refused(429, "CX110"))
     });
     assert!(refusal.contains("`idempotency_keys_max`"), "{refusal}");
-    // The first release, which would keep others, must not go on with this data.
+    // The first release does not support the limit and would store other keys, so it must refuse
+    // this data.
     let card = std::fs::read_to_string(cluster.data(1).join("identity.json")).expect("it is there");
     let card: serde_json::Value = serde_json::from_str(&card).expect("it is JSON");
     assert_eq!(card["format"], 3, "{card}");
@@ -94,9 +96,9 @@ fn new_keys_are_refused_where_too_many_are_kept() {
     assert_eq!(http::add(node, 1), value + 1);
 }
 
-// Goal: a key with another body is refused on every node, changes nothing, and does not spoil the
-// key.
-// Method: post another body under a used key; then the first again.
+// Goal: a used key with another body is refused on every node. This changes nothing, and the key
+// stays valid for the first body.
+// Method: post another body with a used key, then the first body again.
 #[test]
 fn a_key_with_another_body_is_refused() {
     let cluster = Cluster::start(3);
@@ -108,10 +110,10 @@ fn a_key_with_another_body_is_refused() {
     assert_eq!(http::value(cluster.http(1)), 1);
 }
 
-// Goal: the same arguments are the same body, however they are written.
-// Method: repeat under one key with other spaces, and with the arguments in the URL.
+// Goal: the same arguments count as the same body, regardless of their format.
+// Method: repeat with one key, with other spaces, and with the arguments in the URL.
 #[test]
-fn a_body_is_the_same_however_it_is_written() {
+fn the_format_of_a_body_does_not_matter() {
     let cluster = Cluster::start(1);
     let (node, http, key) = (cluster.http(1), Http::new(), [("Idempotency-Key", "k")]);
     let post = |path: &str, body: &str| {
@@ -123,10 +125,10 @@ fn a_body_is_the_same_however_it_is_written() {
     assert_eq!(http::value(node), 3);
 }
 
-// Goal: a key that cannot be one is refused with what to do.
-// Method: an empty key, one that is too long, one beyond ASCII.
+// Goal: an invalid key is refused with advice.
+// Method: an empty key, one that is too long, and one with characters beyond ASCII.
 #[test]
-fn an_unusable_key_is_refused() {
+fn an_invalid_key_is_refused() {
     let cluster = Cluster::start(1);
     let (node, long) = (cluster.http(1), "k".repeat(10_000));
     for (key, reason) in [("", "1 to"), (&*long, "1 to"), ("schlüssel", "ASCII")] {

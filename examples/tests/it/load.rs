@@ -1,5 +1,4 @@
-//! Clients that add to the counter whatever happens to its nodes, and the check of what they were
-//! told.
+//! Clients that add to the counter while nodes fail, and a check of the answers.
 
 use std::{
     net::SocketAddr,
@@ -13,10 +12,10 @@ use std::{
 
 use crate::http::{GET, Http};
 
-/// How long a client repeats an add at most until it has a definite answer.
-const DEFINITE_WITHIN: Duration = Duration::from_secs(30);
+/// The maximum time for which a client repeats an add until it has a definite answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long a client that met no node waits before it turns to the next.
+/// The time that a client waits before it tries the next node, if a node could not be reached.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// An add and its definite answer.
@@ -26,7 +25,7 @@ pub(crate) struct Add {
     pub(crate) total: i64,
     pub(crate) begun: Instant,
     pub(crate) ended: Instant,
-    /// How often it was sent.
+    /// How often the request was sent.
     pub(crate) sent: u32,
 }
 
@@ -34,11 +33,11 @@ pub(crate) struct Add {
 #[derive(Clone, Debug)]
 struct Read {
     value: i64,
-    /// The largest total that any client had been told before the read began.
+    /// The largest total in the answers to all clients before the read started.
     known: i64,
 }
 
-/// Clients at work.
+/// The running clients.
 #[derive(Debug)]
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
@@ -47,7 +46,7 @@ pub(crate) struct Load {
     reader: JoinHandle<Vec<Read>>,
 }
 
-/// All that clients were told.
+/// The answers to all clients.
 #[derive(Debug)]
 pub(crate) struct History {
     adds: Vec<Add>,
@@ -57,8 +56,8 @@ pub(crate) struct History {
 }
 
 impl Load {
-    /// Starts clients that each add without pause, and one that reads, all at one node after
-    /// another.
+    /// Starts clients that add continuously, and one that reads. Each request goes to the next
+    /// node.
     pub(crate) fn start(nodes: &[SocketAddr], clients: usize) -> Self {
         let (stop, known) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicI64::new(0)));
         let adder = |number: usize| {
@@ -72,7 +71,7 @@ impl Load {
         Self { stop, begun: Instant::now(), adders, reader }
     }
 
-    /// Lets every client finish what it has begun.
+    /// Stops the clients after their current calls.
     pub(crate) fn finish(self) -> History {
         self.stop.store(true, Ordering::SeqCst);
         let ended = Instant::now();
@@ -84,7 +83,7 @@ impl Load {
     }
 }
 
-/// One client, which turns to the next node with each request.
+/// A client that sends each request to the next node.
 struct Client {
     http: Http,
     nodes: Vec<SocketAddr>,
@@ -113,7 +112,7 @@ impl Client {
         adds
     }
 
-    /// Adds, under one key until the answer is definite.
+    /// Adds, and repeats the request with the same key until the answer is definite.
     fn add(&mut self, by: i64, key: &str) -> Add {
         let (begun, mut sent) = (Instant::now(), 0);
         loop {
@@ -129,10 +128,11 @@ impl Client {
                     let may_repeat = answer.status == 429 || answer.status >= 500;
                     assert!(may_repeat && problem.outcome != "applied", "{node}: {answer:?}");
                 }
-                // The node is down, or died with the request.
+                // The node is down, or was killed during the request.
                 Err(_) => thread::sleep(PAUSE),
             }
-            assert!(begun.elapsed() < DEFINITE_WITHIN, "{key} was sent {sent} times in vain");
+            let took = begun.elapsed();
+            assert!(took < ANSWER_TIMEOUT, "{key} got no definite answer to {sent} requests");
         }
     }
 
@@ -154,25 +154,25 @@ impl Client {
 }
 
 impl History {
-    /// Makes the history of clients that added since `begun` and did not read.
+    /// Returns the history of clients that have only added, since `begun`.
     pub(crate) fn of_adds(mut adds: Vec<Add>, begun: Instant) -> Self {
         adds.sort_by_key(|add| add.total);
         Self { adds, reads: Vec::new(), begun, ended: Instant::now() }
     }
 
-    /// Returns what the counter must hold.
+    /// Returns the expected value of the counter.
     pub(crate) fn sum(&self) -> i64 {
         self.adds.iter().map(|add| add.by).sum()
     }
 
-    /// Returns how many adds were answered.
+    /// Returns the number of answered adds.
     pub(crate) fn len(&self) -> usize {
         self.adds.len()
     }
 
-    /// Checks that the answers are those of one counter that started at zero and applied each add
-    /// once, at some moment between its call and its answer, and that no read missed an add that
-    /// was answered before it.
+    /// Checks that the answers match a single counter that started at zero and applied each add
+    /// once, at a moment between the call and its answer. Also checks that each read saw all adds
+    /// that were answered before it.
     pub(crate) fn check(&self) {
         assert!(!self.adds.is_empty(), "no add was answered");
         let (mut total, mut latest_begun) = (0, self.begun);
@@ -185,11 +185,11 @@ impl History {
         for read in &self.reads {
             assert!(read.value >= read.known, "a stale read: {read:?}");
             let at = self.adds.binary_search_by_key(&read.value, |add| add.total);
-            assert!(read.value == 0 || at.is_ok(), "the counter never stood so: {read:?}");
+            assert!(read.value == 0 || at.is_ok(), "the counter never had this value: {read:?}");
         }
     }
 
-    /// Says how the clients fared.
+    /// Returns a text with the clients' statistics.
     pub(crate) fn summary(&self) -> String {
         let seconds = self.ended.duration_since(self.begun).as_secs_f64();
         let sent: u32 = self.adds.iter().map(|add| add.sent).sum();

@@ -1,6 +1,6 @@
-//! Programs as their users meet them: real processes on loopback, asked over HTTP, ended by real
-//! signals.
+//! Tests of whole programs: real processes on loopback, called over HTTP and ended by signals.
 
+mod bank;
 mod cluster;
 mod command_line;
 mod configuration;
@@ -14,6 +14,7 @@ mod http;
 mod identity;
 mod keys;
 mod load;
+mod machine_lock;
 mod members;
 mod membership;
 mod node;
@@ -30,7 +31,7 @@ mod releases;
 mod remote;
 mod rolling;
 mod sagas;
-// The same servers as in the tests of sagas in a database.
+// This is the same module as in the tests of sagas with a database.
 #[cfg(feature = "postgres")]
 #[path = "../../../consensus-actors/tests/postgres/server.rs"]
 mod server;

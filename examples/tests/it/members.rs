@@ -1,4 +1,5 @@
-//! Who takes part: nodes that wait to be added, that move, and that were forgotten by their flags.
+//! Membership after a start: nodes that wait to be added, that have a new address, or whose flags
+//! do not match their data.
 
 use std::time::Duration;
 
@@ -10,20 +11,21 @@ use crate::{
     process::{eventually, free_address, run, throughout},
 };
 
-/// Returns what a node says of the members.
+/// Returns the members that a node reports.
 fn members(cluster: &Cluster, id: u64) -> Value {
     http::get(cluster.http(id), "/v1/members").json()
 }
 
-/// Returns why a node is not ready.
+/// Returns the reason why a node is not ready.
 fn unready(cluster: &Cluster, id: u64) -> Option<String> {
     let answer = http::Http::new().get(cluster.http(id), "/readyz", &[]).ok()?;
     (answer.status == 503).then_some(answer.text)
 }
 
-// Goal: a node that is to join hosts its groups, finds the cluster, disturbs nobody, says what it
-// waits for, and is told of to operators; so it does after a restart without flags, too.
-// Method: start a fourth node beside three; look at it, and at what the others say.
+// Goal: a node started with `--join` hosts its groups, finds the cluster, and waits to be added
+// without disturbing it. It reports what it waits for, and the cluster shows it to operators. The
+// same holds after a restart without flags.
+// Method: start a fourth node next to three. Check its status and that of the other nodes.
 #[test]
 fn a_node_that_joins_waits_to_be_added() {
     let mut cluster = Cluster::start(3);
@@ -67,8 +69,10 @@ fn a_node_that_joins_waits_to_be_added() {
     assert_eq!(http::add(cluster.http(1), 1), 1);
 }
 
-// Goal: a node may come back elsewhere: it tells its peers, and they and it remember.
-// Method: move one of three to another port, by flag; then start all from their directories alone.
+// Goal: a node may restart with another address. It reports the address to its peers, and all of
+// them store it.
+// Method: move one of three nodes to another port with a flag. Then start all nodes from their data
+// directories only.
 #[test]
 fn a_node_that_moves_is_found() {
     let mut cluster = Cluster::start(3);
@@ -82,7 +86,7 @@ fn a_node_that_moves_is_found() {
     cluster.await_ready();
     let told = format!("address={elsewhere}");
     for id in cluster.ids().filter(|id| *id != moved) {
-        cluster.await_log(id, &["the peer listens there now", &format!("peer=n{moved}"), &told]);
+        cluster.await_log(id, &["the peer has a new address", &format!("peer=n{moved}"), &told]);
     }
     assert_eq!(http::add(cluster.http(moved), 1), 2);
     cluster.settle();
@@ -99,10 +103,11 @@ fn a_node_that_moves_is_found() {
     }
 }
 
-// Goal: a founder that lost its data is refused with what to do, and idles.
-// Method: wipe one of three and start it under its old id; ask it whether it is ready.
+// Goal: a founder that lost its data is refused with advice, and stays idle.
+// Method: delete the data of one of three nodes, start it with its old id, and check whether it is
+// ready.
 #[test]
-fn a_wiped_node_says_what_to_do() {
+fn a_wiped_node_reports_what_to_do() {
     let mut cluster = Cluster::start(3);
     assert_eq!(http::add(cluster.http(1), 1), 1);
     cluster.settle();
@@ -118,12 +123,12 @@ fn a_wiped_node_says_what_to_do() {
     assert_eq!(http::value(cluster.http(cluster.leader_of(&[1, 2, 3]))), 1);
 }
 
-// Goal: a data directory is a founder's or that of a node that joined, for good: no flag lets the
-// one join or the other found, over data that others rely on.
-// Method: --join on a founder's directory; --peers on one of a node that joined; --join without an
-// address to be called at, and beside --peers.
+// Goal: a data directory permanently belongs to a founder or to a node that joined. No flag can
+// change this, because other nodes rely on the data.
+// Method: `--join` with a founder's directory, `--peers` with the directory of a node that joined,
+// `--join` without an own address, and `--join` together with `--peers`.
 #[test]
-fn founders_do_not_join_and_joined_nodes_do_not_found() {
+fn a_directory_of_a_founder_or_of_a_joined_node_stays_one() {
     let mut cluster = Cluster::start(1);
     assert_eq!(http::add(cluster.http(1), 1), 1);
     let second = cluster.spare();
@@ -131,7 +136,7 @@ fn founders_do_not_join_and_joined_nodes_do_not_found() {
     eventually("the second node answers", PATIENCE, || unready(&cluster, second));
     cluster.kill_all();
     let refused = |id: u64, flags: Vec<(&'static str, String)>, words: &[&str]| {
-        let flags = [flags, cluster.flags_of_a_later_start(id)].concat();
+        let flags = [flags, cluster.restart_flags(id)].concat();
         let done = run(&mut serve(flags, &[]));
         assert_eq!(done.code, Some(2), "{done:?}");
         for word in ["CX405"].iter().chain(words) {
@@ -144,9 +149,9 @@ fn founders_do_not_join_and_joined_nodes_do_not_found() {
     refused(1, vec![join(), listen(&first_peer)], &["founded a cluster", "--join", "--data"]);
     let peers = ("--peers", format!("1={first_peer},2={second_peer}"));
     refused(second, vec![peers.clone()], &["joined its cluster", "--peers", "--data"]);
-    refused(second, vec![peers, join()], &["node 2 is among --peers", "to join one"]);
+    refused(second, vec![peers, join()], &["node 2 cannot both found", "join one", "--peers"]);
     let elsewhere = cluster.dir().join("fresh").display().to_string();
-    let flags = [vec![join()], cluster.flags_of_a_later_start(second)].concat();
+    let flags = [vec![join()], cluster.restart_flags(second)].concat();
     let done = run(&mut serve(flags, &[("--data", &elsewhere)]));
     assert!(done.err.contains("CX405") && done.err.contains("--listen"), "{done:?}");
 

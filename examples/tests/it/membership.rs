@@ -1,5 +1,4 @@
-//! Changing who takes part, while callers write: nothing acknowledged is lost, each add counted
-//! once.
+//! Membership changes while clients write. No acknowledged add is lost, and each is counted once.
 
 use std::{
     fs,
@@ -15,34 +14,35 @@ use crate::{
     cluster::{Cluster, PATIENCE},
     http::{self, Http},
     load::Load,
-    process::{Done, counter_command, eventually, free_address, run, throughout},
+    process::{CommandOutput, counter_command, eventually, free_address, run, throughout},
 };
 
-/// What node 4 of the first release, started with `--join`, answers a node that asks what it is.
+/// The answer of a node of the first release to another node's question about its identity. It was
+/// node 4, started with `--join`.
 const FIRST_RELEASE: &[u8] =
     b"\xa2\0\0\0\xac\xaa\x9e:\xe8%V\x11\x81\xa5Shown\x85\xa4node\x04\xa9is_member\xc2\xa6group\
     s\x91\xcf\xe8\x19\xc8(\xf4|\x22\xf0\xa9protocols\x81\xcf\xe8\x19\xc8(\xf4|\x22\xf0\xa4ra\
     ft\xa5peers\x92\x83\xa4node\x01\xa7address\xaf127.0.0.1:26201\xabincarnation\xc0\x83\xa4\
     node\x04\xa7address\xaf127.0.0.1:26204\xabincarnation\xc0";
 
-/// Runs a verb of the command line against a node.
-fn verb(node: SocketAddr, arguments: &[&str]) -> Done {
+/// Runs a command of the command line against a node.
+fn run_command(node: SocketAddr, arguments: &[&str]) -> CommandOutput {
     run(counter_command().args(arguments).args(["--addr", &node.to_string()]))
 }
 
-/// Runs a verb that must succeed; returns what it says.
+/// Runs a command that must succeed, and returns its output.
 #[track_caller]
 fn done(node: SocketAddr, arguments: &[&str]) -> String {
-    let done = verb(node, &[arguments, &["--yes"]].concat());
+    let done = run_command(node, &[arguments, &["--yes"]].concat());
     assert_eq!(done.code, Some(0), "{arguments:?}: {done:?}");
     done.out
 }
 
-/// Runs a verb that must be refused before anything happens; returns why.
+/// Runs a command that must be refused before it changes anything, and returns the reason.
 #[track_caller]
 fn refused(node: SocketAddr, arguments: &[&str], code: &str) -> String {
     let before = http::get(node, "/v1/members").json();
-    let done = verb(node, &[arguments, &["--yes"]].concat());
+    let done = run_command(node, &[arguments, &["--yes"]].concat());
     assert_eq!(done.code, Some(1), "{arguments:?}: {done:?}");
     assert!(done.err.contains(code), "{arguments:?}: {done:?}");
     let after = http::get(node, "/v1/members").json();
@@ -50,7 +50,7 @@ fn refused(node: SocketAddr, arguments: &[&str], code: &str) -> String {
     done.err
 }
 
-/// Returns the members that a node knows, with what they are.
+/// Returns the members that a node knows, with their roles.
 fn roles(members: &Value) -> Vec<(u64, String)> {
     let members = members["members"].as_array().expect("there is a list of members");
     let role = |member: &Value| {
@@ -60,7 +60,7 @@ fn roles(members: &Value) -> Vec<(u64, String)> {
     members.iter().map(role).collect()
 }
 
-/// Starts one more node, and waits until it waits to be added.
+/// Starts one more node, and waits until it is ready to be added.
 fn start_spare(cluster: &mut Cluster) -> u64 {
     let spare = cluster.spare();
     cluster.start_node(spare);
@@ -70,8 +70,8 @@ fn start_spare(cluster: &mut Cluster) -> u64 {
     spare
 }
 
-/// Waits until all of `nodes` agree that they are the voters, one leads, and all have applied the
-/// same.
+/// Waits until all of `nodes` report that they are the voters, have a leader, and have applied the
+/// same entries.
 fn await_voters(cluster: &Cluster, nodes: &[u64]) {
     let expected: Vec<(u64, String)> = nodes.iter().map(|id| (*id, "voter".to_owned())).collect();
     eventually(&format!("{nodes:?} are the voters"), PATIENCE, || {
@@ -91,9 +91,10 @@ fn await_voters(cluster: &Cluster, nodes: &[u64]) {
     });
 }
 
-/// Waits until a node hears these members: what it tells of a quorum counts who is heard there.
-fn await_heard(node: SocketAddr, members: &[u64]) {
-    eventually(&format!("{members:?} are heard at {node}"), PATIENCE, || {
+/// Waits until a node receives messages from these members. The node's information about the quorum
+/// depends on this.
+fn await_reachable(node: SocketAddr, members: &[u64]) {
+    eventually(&format!("{node} receives messages from {members:?}"), PATIENCE, || {
         let known = Http::new().get(node, "/v1/members", &[]).ok()?.json();
         let is_up = |id: &u64| {
             let known = known["members"].as_array()?.iter().find(|it| it["id"] == *id)?;
@@ -103,7 +104,7 @@ fn await_heard(node: SocketAddr, members: &[u64]) {
     });
 }
 
-/// Returns the leader as `nodes` know it.
+/// Returns the leader according to `nodes`.
 fn leader(cluster: &Cluster, nodes: &[u64]) -> u64 {
     eventually("a leader is known", PATIENCE, || {
         let leader = nodes.iter().find_map(|id| cluster.status(*id)?.leader)?;
@@ -111,10 +112,10 @@ fn leader(cluster: &Cluster, nodes: &[u64]) -> u64 {
     })
 }
 
-// Goal: a cluster grows and shrinks while four callers write, its leader is removed, and it comes
-// back from its data directories alone, all without losing or doubling what was acknowledged.
-// Method: three nodes, two more by `add`, then the leader and another go by `remove`; then all are
-// killed and started without --peers and --join.
+// Goal: a cluster grows and shrinks while four clients write, its leader is removed, and it
+// restarts from its data directories only. No acknowledged add is lost or applied twice.
+// Method: start three nodes, add two, and remove the leader and another node. Then kill all nodes
+// and start them without `--peers` and `--join`.
 #[test]
 fn grows_and_shrinks_under_load() {
     let mut cluster = Cluster::start_alone(3);
@@ -122,7 +123,7 @@ fn grows_and_shrinks_under_load() {
     for members in [&[1, 2, 3][..], &[1, 2, 3, 4]] {
         let spare = start_spare(&mut cluster);
         let address = cluster.peer(spare).to_string();
-        await_heard(cluster.http(1), members);
+        await_reachable(cluster.http(1), members);
         let said = done(cluster.http(1), &["add", &spare.to_string(), &address]);
         let makes = format!("adding n{spare} makes {spare} of {spare}: ");
         assert!(said.contains(&makes), "{said}");
@@ -156,7 +157,7 @@ fn grows_and_shrinks_under_load() {
     }
 }
 
-/// Waits until all of `nodes` agree that they are the voters.
+/// Waits until all of `nodes` report that they are the voters.
 fn await_voters_under_load(cluster: &Cluster, nodes: &[u64]) {
     let expected: Vec<(u64, String)> = nodes.iter().map(|id| (*id, "voter".to_owned())).collect();
     eventually(&format!("{nodes:?} are the voters"), PATIENCE, || {
@@ -168,11 +169,11 @@ fn await_voters_under_load(cluster: &Cluster, nodes: &[u64]) {
     });
 }
 
-// Goal: RAFT-P15, S1, S2: a node that lost its disk has forgotten its promises: under its old id it
-// is refused, and nothing is lost; replaced under a new one, the cluster is whole, and the old id
-// is refused for ever.
-// Method: kill one of three, wipe it, start it; replace it by a fourth; start it once more; restart
-// all; come as a node that joins, under the id that was used.
+// Goal: RAFT-P15, S1, S2: a node that lost its disk no longer knows its votes. It is refused under
+// its old id, and nothing is lost. After it is replaced by a node with a new id, the cluster is
+// complete, and the old id is refused permanently.
+// Method: kill one of three nodes, delete its data and start it. Replace it by a fourth node. Start
+// the old node once more, restart all nodes, and let a node join with the old id.
 #[test]
 fn a_wiped_node_is_replaced() {
     let mut cluster = Cluster::start_alone(3);
@@ -189,13 +190,13 @@ fn a_wiped_node_is_replaced() {
     throughout("it is told nothing", Duration::from_secs(1), || {
         cluster.status(wiped).is_none_or(|status| status.committed == 0)
     });
-    // Taken back under its own id it would be the same betrayal.
+    // Adding the node again under its old id would break its promises in the same way.
     let (http, old) = (cluster.http(sound[0]), wiped.to_string());
     refused(http, &["replace", &old, &old, &cluster.peer(wiped).to_string()], "CX135");
 
     let fourth = start_spare(&mut cluster);
     let address = cluster.peer(fourth).to_string();
-    await_heard(http, &sound);
+    await_reachable(http, &sound);
     let said = done(http, &["replace", &old, &fourth.to_string(), &address]);
     assert!(said.contains(&format!("replacing n{wiped} with n{fourth} leaves 3 of 3: ")), "{said}");
     let whole = [sound[0], sound[1], fourth];
@@ -204,9 +205,9 @@ fn a_wiped_node_is_replaced() {
     let history = load.finish();
     history.check();
     await_voters(&cluster, &whole);
-    // What was asked for is done: asked again, nothing happens.
+    // The replacement is complete. Repeating the command changes nothing.
     let said = done(http, &["replace", &old, &fourth.to_string(), &address]);
-    assert!(said.contains("has been done"), "{said}");
+    assert!(said.contains("is already done"), "{said}");
 
     cluster.kill_all();
     cluster.ids().for_each(|id| cluster.start_node_again(id));
@@ -217,18 +218,18 @@ fn a_wiped_node_is_replaced() {
     assert!(reason.contains("removed") && reason.contains("never used again"), "{reason}");
 }
 
-// Goal: what a change does to the quorum is shown before anything happens, and what cannot succeed
-// is refused with what to do.
-// Method: verbs without --yes and without a terminal; removals beside nodes that are down; nodes
-// that are not there, that are others, and that have a cluster of their own.
+// Goal: the effect of a change on the quorum is shown before anything happens. A change that cannot
+// succeed is refused with advice.
+// Method: changes without `--yes` and without a terminal, removals while nodes are down, and
+// additions of nodes that do not exist, have another id, or belong to another cluster.
 #[test]
 fn changes_are_shown_and_refused_in_advance() {
     let mut cluster = Cluster::start(3);
     assert_eq!(http::add(cluster.http(1), 1), 1);
     cluster.settle();
     let http = cluster.http(1);
-    await_heard(http, &[1, 2, 3]);
-    let shown = verb(http, &["remove", "2"]);
+    await_reachable(http, &[1, 2, 3]);
+    let shown = run_command(http, &["remove", "2"]);
     assert_eq!(shown.code, Some(2), "{shown:?}");
     for words in ["removing n2 leaves 2 of 2: one more failure stops writes", "--yes"] {
         assert!(shown.err.contains(words), "{words:?} is missing in {}", shown.err);
@@ -240,18 +241,18 @@ fn changes_are_shown_and_refused_in_advance() {
     assert!(reason.contains("n4 cannot be reached at") && reason.contains("--join"), "{reason}");
     let reason = refused(http, &["add", "4", &cluster.peer(2).to_string()], "CX136");
     assert!(reason.contains("n2 listens at"), "{reason}");
-    assert!(refused(http, &["remove", "7"], "CX134").contains("n7 is no member"));
+    assert!(refused(http, &["remove", "7"], "CX134").contains("n7 is not a member"));
     refused(http, &["promote", "7"], "CX134");
     let answer = http::post(http, "/v1/members/none/promote", "");
-    assert!(answer.refused(400, "CX150").contains("\"none\" names no member"));
+    assert!(answer.refused(400, "CX150").contains("\"none\" is not the id of a member"));
     let answer = http::post(http, "/v1/members", "{\"id\":0}");
     assert!(answer.refused(400, "CX153").contains("from 1 on"));
     let answer = http::post(http, "/v1/members?id=4&as=king", "");
     assert!(answer.refused(400, "CX150").contains("king"));
     let unheard = refused(http, &["add", "9"], "CX150");
-    assert!(unheard.contains("n9 has not been heard of"), "{unheard}");
+    assert!(unheard.contains("the address of n9 is unknown"), "{unheard}");
 
-    // A learner follows, and votes when it is told to.
+    // A learner receives the log, and becomes a voter on command.
     assert_eq!(start_spare(&mut cluster), 4);
     eventually("the fourth node has come to join", PATIENCE, || {
         let members = http::get(http, "/v1/members").json();
@@ -266,7 +267,7 @@ fn changes_are_shown_and_refused_in_advance() {
         (status.committed > 0 && status.applied == status.committed).then_some(())
     });
     assert_eq!(http::value(cluster.http(4)), 1);
-    await_heard(http, &[1, 2, 3, 4]);
+    await_reachable(http, &[1, 2, 3, 4]);
     let said = done(http, &["promote", "4"]);
     assert!(said.contains("promoting n4 makes 4 of 4: it survives one more failure"), "{said}");
     await_voters(&cluster, &[1, 2, 3, 4]);
@@ -281,12 +282,12 @@ fn changes_are_shown_and_refused_in_advance() {
     assert!(done(http, &["remove", "4"]).contains("removing n4 leaves 3 of 3"));
     await_voters(&cluster, &[1, 2, 3]);
 
-    // With one down, nobody else may go.
+    // With one node down, no other node may be removed.
     let down = (1..=3).find(|id| *id != 1 && *id != leader(&cluster, &[1, 2, 3])).expect("a third");
     let up = (2..=3).find(|id| *id != down).expect("there are two others");
     cluster.kill(down);
     eventually("it is known to be down", PATIENCE, || {
-        let shown = verb(http, &["remove", &up.to_string()]);
+        let shown = run_command(http, &["remove", &up.to_string()]);
         (shown.code == Some(1)).then_some(())
     });
     let reason = refused(http, &["remove", &up.to_string()], "CX132");
@@ -300,8 +301,8 @@ fn changes_are_shown_and_refused_in_advance() {
     assert_eq!(http::value(http), 1);
 }
 
-// Goal: a node that replicates by another protocol, which would hear nothing of what it is told, is
-// not added, and it is said how to start it.
+// Goal: a node with another replication protocol could not read the leader's messages. It is not
+// added, and the error says how to start it.
 #[test]
 fn a_node_of_another_protocol_is_not_added() {
     let mut cluster = Cluster::start(3);
@@ -310,10 +311,10 @@ fn a_node_of_another_protocol_is_not_added() {
     let address = cluster.peer(spare).to_string();
     let asked = ["add", "4", &address, "--yes"];
     let other = eventually("the new node hosts what the others do", PATIENCE, || {
-        let said = verb(cluster.http(1), &asked).err;
-        said.contains("replicates by").then_some(said)
+        let said = run_command(cluster.http(1), &asked).err;
+        said.contains("uses the protocol").then_some(said)
     });
-    for words in ["CX136", "replicates by multi_paxos", "start it with --protocol raft"] {
+    for words in ["CX136", "uses the protocol multi_paxos", "start it with --protocol raft"] {
         assert!(other.contains(words), "{words:?} is missing in {other}");
     }
     await_voters(&cluster, &[1, 2, 3]);
@@ -322,18 +323,18 @@ fn a_node_of_another_protocol_is_not_added() {
     fs::remove_dir_all(cluster.data(spare)).expect("the directory goes");
     cluster.start_node(spare);
     eventually("the node is added", PATIENCE, || {
-        (verb(cluster.http(1), &asked).code == Some(0)).then_some(())
+        (run_command(cluster.http(1), &asked).code == Some(0)).then_some(())
     });
     await_voters(&cluster, &[1, 2, 3, 4]);
 }
 
-// Goal: a node of the first release is not added to a cluster that goes by later rules.
-// Method: the answer that such a node gave is played back.
+// Goal: a node of the first release is not added to a cluster that uses later rules.
+// Method: replay the answer that such a node gave.
 #[test]
 fn a_node_of_the_first_release_is_not_added() {
     let cluster = Cluster::start(1);
     let identity = cluster.data(1).join("identity.json");
-    eventually("the group goes by later rules", PATIENCE, || {
+    eventually("the group uses later rules", PATIENCE, || {
         fs::read_to_string(&identity).ok()?.contains("\"format\": 3").then_some(())
     });
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

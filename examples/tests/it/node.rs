@@ -1,4 +1,4 @@
-//! Nodes with a program of a test's own: the test, run again as each node.
+//! Nodes that run a program defined by a test: the test binary, started again for each node.
 
 use std::env;
 
@@ -6,17 +6,17 @@ use consensus_actors::{Node, Replicated};
 
 use crate::cluster::NODE;
 
-/// The flags that a cluster gives to one of its nodes.
+/// The flags for one node of a cluster.
 pub(crate) struct Flags(Vec<(String, String)>);
 
 impl Flags {
-    /// Returns the flags if this process is to be a node.
+    /// Returns the flags if this process must run as a node.
     pub(crate) fn of_this_process() -> Option<Self> {
         let flags = env::var(NODE).ok()?;
         Some(Self(serde_json::from_str(&flags).expect("flags as JSON")))
     }
 
-    /// Returns the value of a flag, which the cluster or the test gives.
+    /// Returns the value of a flag, which must be set.
     pub(crate) fn get(&self, name: &str) -> &str {
         let found = self.0.iter().find(|(flag, _)| flag == name);
         found.map(|(_, value)| value.as_str()).expect("the flag is given")

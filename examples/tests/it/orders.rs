@@ -1,4 +1,4 @@
-//! The shop: four services, and checkouts across them that always end.
+//! Tests of the shop: four services, and checkouts across them that are always completed or undone.
 
 use std::{
     net::SocketAddr,
@@ -11,28 +11,27 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    cluster::Place,
     http::{self, Answer, Http},
+    machine_lock::MachineLock,
     process::{
         self, Process, Signal, command_of, eventually, free_base, is_free, loopback, orders, signal,
     },
 };
 
-/// How long ten processes may take to do what they do in seconds on a machine with nothing else to
-/// do.
+/// The maximum time for ten processes to do something that takes seconds on an idle machine.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// How long a run with kills may take.
+/// The maximum time of a run with kills.
 pub(crate) const LOAD_PATIENCE: Duration = Duration::from_secs(300);
 
-/// Makes a command of the shop that keeps what it needs in a directory.
+/// Returns a command for the shop, with all its data in a directory.
 pub(crate) fn command_in(dir: &Path) -> Command {
     let mut command = command_of(orders());
     command.current_dir(dir).env("TMPDIR", dir).stdin(Stdio::null());
     command
 }
 
-/// Returns a row of a table by its first words, as its other words.
+/// Returns the row of a table that starts with `begin`, as the words after it.
 #[track_caller]
 fn row<'a>(out: &'a str, begin: &str) -> Vec<&'a str> {
     let mut rest = out.lines().filter_map(|line| line.trim().strip_prefix(begin));
@@ -40,7 +39,7 @@ fn row<'a>(out: &'a str, begin: &str) -> Vec<&'a str> {
     rest.split_whitespace().collect()
 }
 
-/// Returns a number of a table.
+/// Returns a number from a table.
 #[track_caller]
 pub(crate) fn number(out: &str, begin: &str, column: usize) -> u64 {
     let row = row(out, begin);
@@ -58,19 +57,19 @@ fn load(dir: &Path, flags: &[&str]) -> (Option<i32>, String) {
     (code, format!("{}{}", process.out(), process.log()))
 }
 
-/// Returns where a run had its data.
+/// Returns the data directory of a run, from its output.
 fn data_of(out: &str) -> PathBuf {
     let path = out.lines().find_map(|line| line.split_once("data and logs in "));
     PathBuf::from(path.unwrap_or_else(|| panic!("no data in:\n{out}")).1)
 }
 
-// Goal: whichever process is killed, all checkouts end by themselves, carried out or undone, and
-// the books of all services agree to the cent.
-// Method: sixty orders, and six kills amidst them, two of the process that carries the sagas out;
-// the audit is the program's own, whose tests show that it finds what is wrong.
+// Goal: all checkouts are completed or undone by themselves, whichever process is killed, and the
+// books of all services agree exactly.
+// Method: sixty orders, and six kills meanwhile, two of them of the process that runs the sagas.
+// The program's own audit checks the books. Its tests show that it finds errors.
 #[test]
-fn checkouts_end_whoever_is_killed() {
-    let _place = Place::alone();
+fn checkouts_end_although_processes_are_killed() {
+    let _lock = MachineLock::exclusive();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (code, out) = load(dir.path(), &["--orders", "60", "--kills", "6", "--seed", "7"]);
     eprintln!("{out}");
@@ -93,19 +92,20 @@ fn checkouts_end_whoever_is_killed() {
     assert!(!data_of(&out).exists(), "what went well leaves nothing behind");
 }
 
-// Goal: a run in which it is not known how orders ended fails, names them, and keeps what there is
-// to look at.
-// Method: customers without any patience.
+// Goal: a run fails if the result of an order stays unknown. It then names the orders and keeps all
+// data.
+// Method: customers with a time limit of zero.
 #[test]
-fn a_run_that_is_not_well_fails_and_keeps_its_data() {
-    let _place = Place::beside();
+fn a_run_with_unknown_results_fails_and_keeps_its_data() {
+    let _lock = MachineLock::shared();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let (code, out) = load(dir.path(), &["--orders", "3", "--kills", "0", "--patience", "0"]);
     assert_eq!(code, Some(1), "{out}");
     for order in 0..3 {
-        assert!(out.contains(&format!("flaw: order-{order}: nobody knows how it ended")), "{out}");
+        let error = format!("error: order-{order}: the customer received no result");
+        assert!(out.contains(&error), "{out}");
     }
-    assert!(out.contains("the books disagree: 3 flaws"), "{out}");
+    assert!(out.contains("the books disagree: 3 errors"), "{out}");
     let data = data_of(&out);
     assert!(out.contains(&format!("data and logs are kept in {}", data.display())), "{out}");
     assert!(data.join("shipping-1.log").exists() && data.join("stock-3").is_dir(), "{out}");
@@ -116,36 +116,36 @@ pub(crate) struct Shop {
     pub(crate) process: Process,
     base: u16,
     dir: TempDir,
-    _place: Place,
+    _lock: MachineLock,
 }
 
 impl Shop {
-    /// Starts all services, and waits until each answers.
+    /// Starts all services, and waits until all answer.
     pub(crate) fn open(flags: &[&str]) -> Self {
-        let (place, base) = (Place::beside(), free_base());
+        let (lock, base) = (MachineLock::shared(), free_base());
         let dir = tempfile::tempdir().expect("a temporary directory");
         let mut command = command_in(dir.path());
         command.args(["dev", "--base-port", &base.to_string()]).args(flags);
         let process = Process::start(&mut command, dir.path(), "shop");
-        let shop = Self { process, base, dir, _place: place };
-        eventually("all of them answer", PATIENCE, || {
-            shop.process.out().contains("all of them answer").then_some(())
+        let shop = Self { process, base, dir, _lock: lock };
+        eventually("all processes are ready", PATIENCE, || {
+            shop.process.out().contains("all processes are ready").then_some(())
         });
         shop
     }
 
-    /// Returns where a process answers customers; there are ten, and orders are taken by the first
-    /// three.
-    pub(crate) fn http(&self, place: u16) -> SocketAddr {
-        loopback(self.base + 50 + place)
+    /// Returns the address at which a process answers customers. The processes are numbered from 1
+    /// to 10, and the first three take orders.
+    pub(crate) fn http(&self, number: u16) -> SocketAddr {
+        loopback(self.base + 50 + number)
     }
 
     pub(crate) fn place(&self, node: u16, id: &str, body: &str) -> Answer {
         http::post(self.http(node), &format!("/orders/{id}"), body)
     }
 
-    /// Repeats an order until it is known how it ended.
-    pub(crate) fn ending(&self, node: u16, id: &str, body: &str) -> Value {
+    /// Repeats an order until its result is known.
+    pub(crate) fn result(&self, node: u16, id: &str, body: &str) -> Value {
         eventually(&format!("{id} has ended"), PATIENCE, || {
             let path = format!("/orders/{id}");
             let answer = Http::new().send("POST", self.http(node), &path, &[], body).ok()?;
@@ -154,7 +154,7 @@ impl Shop {
         })
     }
 
-    /// Returns the process id that was last printed for a process.
+    /// Returns the latest process id that was printed for a process.
     pub(crate) fn pid(&self, member: &str) -> u32 {
         let out = self.process.out();
         let mut lines = out.lines().rev().filter(|line| line.starts_with(member));
@@ -162,7 +162,7 @@ impl Shop {
         pid.unwrap_or_else(|| panic!("no process of {member} in:\n{out}"))
     }
 
-    /// Asks it to end, which it does with all of its processes; returns where it was.
+    /// Ends the shop with a signal and waits until all processes have ended. Returns its directory.
     pub(crate) fn close(mut self) -> TempDir {
         signal(self.process.pid(), Signal::Terminate);
         assert_eq!(self.process.wait(PATIENCE).code(), Some(0));
@@ -171,20 +171,20 @@ impl Shop {
         self.dir
     }
 
-    /// Returns what is left on the shelf.
-    fn left(&self) -> Value {
+    /// Returns the remaining goods.
+    fn stock_left(&self) -> Value {
         http::get(self.http(STOCK), "/books").json()["left"].clone()
     }
 
-    /// Returns the lines of the book of the service that has this process.
-    pub(crate) fn book(&self, place: u16) -> Value {
-        let book = http::get(self.http(place), "/books").json();
-        let is_stock = (STOCK..SHIPPING).contains(&place);
+    /// Returns the lines in the book of this process's service.
+    pub(crate) fn book(&self, number: u16) -> Value {
+        let book = http::get(self.http(number), "/books").json();
+        let is_stock = (STOCK..SHIPPING).contains(&number);
         if is_stock { book["takings"]["lines"].clone() } else { book["lines"].clone() }
     }
 }
 
-/// The first process of each service.
+/// The number of the first process of each service.
 const ORDERS: u16 = 1;
 pub(crate) const PAYMENT: u16 = 4;
 const STOCK: u16 = 7;
@@ -195,33 +195,34 @@ pub(crate) fn tea(quantity: u32) -> String {
         .to_string()
 }
 
-// Goal: an order is placed once, whoever repeats it on whichever node, and another one under its id
-// is refused; what all services have in their books is what was ordered.
-// Method: the same order three times on each node, then another; `--decline 0` declines nobody.
+// Goal: an order is placed once, even if it is repeated on other nodes. Another order with the same
+// id is refused. The books of all services match the order.
+// Method: the same order three times on each node, then a different one. `--decline 0` switches off
+// declined payments.
 #[test]
 fn an_order_is_placed_once_for_its_id() {
     let shop = Shop::open(&["--decline", "0"]);
-    let first = shop.ending(1, "17", &tea(2));
+    let first = shop.result(1, "17", &tea(2));
     assert_eq!((&first["standing"], &first["order"]), (&json!("completed"), &json!("17")));
     for node in [1, 2, 3, 3, 2, 1] {
-        assert_eq!(shop.ending(node, "17", &tea(2)), first, "node {node}");
+        assert_eq!(shop.result(node, "17", &tea(2)), first, "node {node}");
     }
     let refused = shop.place(2, "17", &tea(3));
     assert_eq!(refused.status, 409, "{refused:?}");
     let error = refused.json()["error"].to_string();
-    assert!(error.contains("placed before") && error.contains("id of its own"), "{error}");
+    assert!(error.contains("already placed") && error.contains("new id"), "{error}");
 
     let shown = http::get(shop.http(3), "/orders/17").json();
     assert_eq!((&shown["standing"], &shown["saga"]), (&json!("confirmed"), &first["saga"]));
     let once = json!({ "17": { "charges": 1, "charged": 1200, "refunds": 0, "refunded": 0 } });
     assert_eq!(shop.book(PAYMENT), once);
-    assert_eq!(shop.left()["tea"], 98);
+    assert_eq!(shop.stock_left()["tea"], 98);
     assert_eq!(shop.book(SHIPPING)["17"]["parcels"], 1);
     assert_eq!(shop.book(ORDERS).as_object().map(serde_json::Map::len), Some(1));
 }
 
-// Goal: what is wrong with a request is said, with what to do, and nothing comes of it.
-// Method: each kind of bad input, then the books.
+// Goal: an invalid request is refused with advice, and has no effect.
+// Method: send each kind of invalid input, then check the books.
 #[test]
 fn bad_orders_are_refused_with_a_reason() {
     let shop = Shop::open(&["--decline", "0"]);
@@ -239,8 +240,8 @@ fn bad_orders_are_refused_with_a_reason() {
         ("1", body("ada", "tea", 1_001, 5), "order 1 to 1000 units"),
         ("1", body("ada", "tea", 1, 0), "0 cents"),
         ("1", body("ada", "tea", 1, 100_000_001), "100000001 cents"),
-        ("1", body("", "tea", 1, 5), "the customer is"),
-        ("1", body("ada", &long, 1, 5), "the sku is"),
+        ("1", body("", "tea", 1, 5), "the customer must have"),
+        ("1", body("ada", &long, 1, 5), "the sku must have"),
         ("1_2", tea(1), "letters, digits and hyphens"),
         (&long, tea(1), "letters, digits and hyphens"),
     ] {
@@ -254,49 +255,50 @@ fn bad_orders_are_refused_with_a_reason() {
     assert!(absent.text.contains("POST /orders/1"), "{absent:?}");
     let nowhere = http::get(shop.http(2), "/nowhere");
     assert_eq!((nowhere.status, nowhere.text.contains("GET /nowhere")), (404, true));
-    // A service that is asked by nobody's saga.
+    // A request without a saga's headers.
     let bare = http::post(shop.http(STOCK), "/orders/1/take", r#"{"sku":"tea","quantity":1}"#);
     assert_eq!((bare.status, bare.text.contains("idempotency-key")), (400, true), "{bare:?}");
     assert_eq!(shop.book(ORDERS), json!({}));
     assert_eq!(shop.book(STOCK), json!({}));
 }
 
-// Goal: what cannot be carried out is undone, and says why: goods that are not sold, goods that are
-// gone, a bank that declines.
-// Method: a shelf of three units; then a shop whose bank declines everybody.
+// Goal: an order that cannot be completed is undone, and the answer gives the reason: unknown
+// goods, goods out of stock, or a declined payment.
+// Method: a shop with three units of each product, then a shop whose bank declines every payment.
 #[test]
-fn what_cannot_be_carried_out_is_undone() {
+fn an_order_that_fails_is_undone() {
     let shop = Shop::open(&["--decline", "0", "--shelf", "3"]);
     for (id, body, cause) in [
         ("1", tea(4), "not enough in stock"),
         ("2", tea(1).replace("tea", "beer"), "\"beer\" is not sold"),
     ] {
-        let ended = shop.ending(1, id, &body);
+        let ended = shop.result(1, id, &body);
         assert_eq!(ended["standing"], "compensated", "{ended}");
         assert_eq!((&ended["failed"], &ended["cause"]), (&json!("reserve"), &json!(cause)));
         let shown = http::get(shop.http(2), &format!("/orders/{id}")).json();
         assert_eq!((&shown["standing"], &shown["cancelled"]), (&json!("cancelled"), &json!(1)));
     }
-    assert_eq!(shop.ending(2, "3", &tea(3))["standing"], "completed");
+    assert_eq!(shop.result(2, "3", &tea(3))["standing"], "completed");
     drop(shop);
 
     let shop = Shop::open(&["--decline", "1"]);
-    let ended = shop.ending(3, "1", &tea(1));
+    let ended = shop.result(3, "1", &tea(1));
     assert_eq!(ended["standing"], "compensated", "{ended}");
     assert_eq!(ended["cause"], "declined by the bank", "{ended}");
-    assert_eq!(shop.left()["tea"], 100);
+    assert_eq!(shop.stock_left()["tea"], 100);
     assert_eq!((shop.book(PAYMENT), shop.book(SHIPPING)), (json!({}), json!({})));
 }
 
-// Goal: an order waits for a service that is down, visibly, and goes on by itself when that is
-// back; a signal ends all processes.
-// Method: kill the only process of shipping, which `dev` starts again, and order; then SIGTERM.
+// Goal: an order waits while a service is down, reports this, and continues by itself once the
+// service is back. A signal ends all processes.
+// Method: kill the only process of shipping, which `dev` restarts, and place an order. Then send
+// SIGTERM.
 #[test]
 fn an_order_waits_for_a_service_that_is_down() {
     let shop = Shop::open(&["--decline", "0"]);
     let before = shop.pid("shipping 1");
     process::kill(before);
-    let ended = shop.ending(1, "17", &tea(1));
+    let ended = shop.result(1, "17", &tea(1));
     assert_eq!(ended["standing"], "completed", "{ended}");
     let out = shop.process.out();
     assert!(out.contains("shipping 1 died") && out.contains("SIGKILL"), "{out}");

@@ -1,5 +1,5 @@
-//! Commands that misbehave, in an application with a `main` of its own: this test, run again as
-//! each node.
+//! Commands and queries that panic. The nodes run a program of their own: this test, started again
+//! for each node.
 
 use std::net::SocketAddr;
 
@@ -16,13 +16,13 @@ use crate::{
 /// A counter whose commands panic.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(protocol = raft)]
-struct Moody {
+struct PanickingCounter {
     value: i64,
 }
 
 #[replicated]
-impl Moody {
-    /// Adds `by`, and panics before it does if `by` is negative.
+impl PanickingCounter {
+    /// Adds `by`. Panics before the change if `by` is negative.
     #[command]
     fn add(&mut self, by: i64) -> i64 {
         assert!(by >= 0, "only up");
@@ -30,11 +30,11 @@ impl Moody {
         self.value
     }
 
-    /// Adds `by`, and panics after that.
+    /// Adds `by`, and then panics.
     #[command]
-    fn half(&mut self, by: i64) -> i64 {
+    fn add_and_panic(&mut self, by: i64) -> i64 {
         self.value += by;
-        panic!("half way")
+        panic!("after the change")
     }
 
     #[query]
@@ -58,14 +58,14 @@ fn panicked(answer: &Answer) {
     assert_eq!((answer.status, &*problem.code, &*problem.outcome), (500, "CX140", "applied"));
 }
 
-// Goal: a command that panics has that outcome on every replica alike; the nodes live, and their
-// states are equal.
-// Method: panic before and after a change, on each node; then compare what each node says when it
-// leads, also after all have applied the log again.
+// Goal: a command that panics has the same outcome on every replica. The nodes keep running, and
+// their states are equal.
+// Method: panic before and after a change, on each node. Then compare the value that each node
+// returns as the leader, also after all have replayed the log.
 #[test]
 fn a_command_that_panics_has_one_outcome() {
     if let Some(flags) = Flags::of_this_process() {
-        return flags.serve::<Moody>();
+        return flags.serve::<PanickingCounter>();
     }
     let program = Program::Test("panics::a_command_that_panics_has_one_outcome");
     let mut cluster = Cluster::prepare_program(3, program);
@@ -73,14 +73,14 @@ fn a_command_that_panics_has_one_outcome() {
     let mut expected = 0;
     for node in cluster.addresses() {
         panicked(&command(node, "add", -1));
-        panicked(&command(node, "half", 10));
+        panicked(&command(node, "add_and_panic", 10));
         assert_eq!(command(node, "add", 1).number(), expected + 11, "what was changed stays");
         expected += 11;
     }
-    // The outcome is remembered as any other: the repeat of a key does not run it again.
+    // The outcome is stored like any other. Repeating the key does not run the command again.
     let body = json!({ "by": 100 }).to_string();
     for node in cluster.addresses() {
-        let path = "/v1/groups/hits/commands/half";
+        let path = "/v1/groups/hits/commands/add_and_panic";
         let answer = http::Http::new().send("POST", node, path, &[("Idempotency-Key", "k")], &body);
         panicked(&answer.expect("the node answers"));
     }
@@ -91,10 +91,10 @@ fn a_command_that_panics_has_one_outcome() {
 
     for id in cluster.ids() {
         assert!(cluster.process(id).ended().is_none(), "node {id} lives");
-        assert!(cluster.process(id).log().contains("half way"), "node {id} ran it");
+        assert!(cluster.process(id).log().contains("after the change"), "node {id} ran it");
     }
-    // Each node answers from its own state when it leads, and the former leaders' states are made
-    // anew.
+    // Each node answers from its own state when it leads. Former leaders are restarted, and rebuild
+    // their states from the log.
     let mut led = std::collections::BTreeSet::new();
     eventually("every node has led", PATIENCE * 3, || {
         let leader = cluster.leader();
@@ -114,12 +114,12 @@ fn a_command_that_panics_has_one_outcome() {
     });
 }
 
-// Goal: a query that panics is answered with an error, on any node, and changes nothing.
-// Method: ask each node, and then for what can be answered.
+// Goal: a query that panics is answered with an error on every node, and changes nothing.
+// Method: send such a query to each node, and then a valid one.
 #[test]
 fn a_query_that_panics_is_answered() {
     if let Some(flags) = Flags::of_this_process() {
-        return flags.serve::<Moody>();
+        return flags.serve::<PanickingCounter>();
     }
     let program = Program::Test("panics::a_query_that_panics_is_answered");
     let mut cluster = Cluster::prepare_program(3, program);

@@ -1,20 +1,20 @@
-//! The shop with its parcels in a PostgreSQL database, which is killed as well.
+//! The shop with its parcels in a PostgreSQL database. Some tests kill the database, too.
 //!
-//! The server is one that the tests start, or that `POSTGRES_URL` names where it need not be
-//! killed. Without any they say that they were skipped.
+//! The tests start a server of their own. A test that does not kill the server can also use the one
+//! in `POSTGRES_URL`. If there is no server, the tests print that they were skipped.
 
 use consensus_actors::saga::postgres::tokio_postgres::{self, Client, NoTls};
 use serde_json::json;
 
 use crate::{
-    cluster::Place,
     http::{self, Http},
+    machine_lock::MachineLock,
     orders::{LOAD_PATIENCE, PATIENCE, PAYMENT, SHIPPING, Shop, command_in, number, tea},
     process::{Process, eventually, free_base, kill, run},
     server::Server,
 };
 
-/// Asks the database something, on a connection of its own.
+/// Runs `ask` with a new connection to the database.
 fn ask<T>(config: &str, ask: impl AsyncFnOnce(Client) -> T) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
@@ -27,13 +27,13 @@ fn ask<T>(config: &str, ask: impl AsyncFnOnce(Client) -> T) -> T {
     })
 }
 
-/// Returns the schema that a program says that it uses.
+/// Returns the name of the schema from a program's output.
 fn schema_of(out: &str) -> String {
     let schema = out.lines().find_map(|line| line.split_once("in PostgreSQL, schema "));
     schema.unwrap_or_else(|| panic!("no schema in:\n{out}")).1.to_owned()
 }
 
-/// Ends the sessions of a schema's, and returns how many there were.
+/// Ends all sessions that use a schema, and returns their number.
 fn end_sessions(config: &str, schema: &str) -> i64 {
     let statement = "SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity \
                      WHERE application_name = $1";
@@ -48,22 +48,22 @@ fn parcels(config: &str, schema: &str) -> i64 {
     counted.expect("it counts").get(0)
 }
 
-/// Tells whether a schema is there.
+/// Returns whether a schema exists.
 fn exists(config: &str, schema: &str) -> bool {
     let statement = "SELECT count(*) FROM pg_namespace WHERE nspname = $1";
     let counted = ask(config, async |client| client.query_one(statement, &[&schema]).await);
     counted.expect("it counts").get::<_, i64>(0) > 0
 }
 
-// Goal: whoever is killed, the database included, all checkouts end by themselves, and the books
+// Goal: all checkouts end by themselves even if processes and the database are killed. The books
 // agree: no parcel is sent twice, and none is missing.
-// Method: sixty orders and six kills of processes, shipping among them; once parcels are there, the
-// sessions of shipping are ended, and later the server is killed and started again, with parcels
-// still to be sent.
+// Method: sixty orders and six kills of processes, including shipping. Once there are parcels, the
+// sessions of shipping are ended. Later the server is killed and restarted while parcels still have
+// to be sent.
 #[test]
-fn parcels_are_sent_once_though_the_database_is_killed() {
+fn parcels_are_sent_once_although_the_database_is_killed() {
     let Some(server) = Server::start() else { return };
-    let (_place, config) = (Place::alone(), server.config());
+    let (_lock, config) = (MachineLock::exclusive(), server.config());
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = command_in(dir.path());
     command.args(["load", "--base-port", &free_base().to_string(), "--postgres", config]);
@@ -95,16 +95,16 @@ fn parcels_are_sent_once_though_the_database_is_killed() {
     assert!(!exists(config, &schema), "what went well leaves nothing behind");
 }
 
-// Goal: `dev` keeps parcels in the database, where shipping finds them when it is back; they go
-// with data that is temporary.
-// Method: an order, kill shipping, and look at its book; then another order.
+// Goal: `dev` keeps parcels in the database. Shipping finds them after a restart. They are deleted
+// together with temporary data.
+// Method: place an order, kill shipping, read its book, and place another order.
 #[test]
-fn parcels_outlive_the_process_that_sent_them() {
+fn parcels_are_kept_after_a_restart_of_shipping() {
     let Some(server) = Server::shared() else { return };
     let config = server.config();
     let shop = Shop::open(&["--decline", "0", "--postgres", config]);
     let schema = schema_of(&shop.process.out());
-    assert_eq!(shop.ending(1, "17", &tea(2))["standing"], "completed");
+    assert_eq!(shop.result(1, "17", &tea(2))["standing"], "completed");
     assert_eq!(parcels(config, &schema), 1);
     let before = shop.pid("shipping 1");
     kill(before);
@@ -115,19 +115,19 @@ fn parcels_outlive_the_process_that_sent_them() {
     });
     let parcel = json!({ "number": "parcel-1", "sku": "tea", "parcels": 1, "units": 2 });
     assert_eq!(book, json!({ "asked": 1, "lines": { "17": parcel } }));
-    assert_eq!(shop.ending(1, "18", &tea(1))["parcel"], "parcel-2");
+    assert_eq!(shop.result(1, "18", &tea(1))["parcel"], "parcel-2");
     shop.close();
     assert!(!exists(config, &schema), "its data was temporary");
 }
 
-// Goal: while the database is gone, shipping says so, and an order waits for it, charged and
-// visible.
-// Method: an order that is sent, end the server, and place another.
+// Goal: while the database is down, shipping reports this. An order then waits after the payment,
+// and its status shows it.
+// Method: complete an order, stop the server, and place another order.
 #[test]
-fn an_order_waits_for_a_database_that_is_gone() {
+fn an_order_waits_while_the_database_is_down() {
     let Some(server) = Server::start() else { return };
     let shop = Shop::open(&["--decline", "0", "--postgres", server.config()]);
-    assert_eq!(shop.ending(1, "17", &tea(2))["standing"], "completed");
+    assert_eq!(shop.result(1, "17", &tea(2))["standing"], "completed");
     drop(server);
     let book = http::get(shop.http(SHIPPING), "/books");
     assert_eq!(book.status, 503, "{book:?}");
@@ -136,9 +136,10 @@ fn an_order_waits_for_a_database_that_is_gone() {
     assert_eq!(shop.book(PAYMENT)["18"]["charges"], 1);
 }
 
-// Goal: who names a database that cannot be reached is told so at once, and nothing is left.
+// Goal: `--postgres` with a database that cannot be reached is refused at once, and no data
+// remains.
 #[test]
-fn a_database_that_cannot_be_reached_is_said_at_once() {
+fn an_unreachable_database_is_reported_at_once() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = command_in(dir.path());
     let nowhere = format!("host={} user=nobody", dir.path().display());

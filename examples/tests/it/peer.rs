@@ -1,4 +1,5 @@
-//! A peer made by hand, and a client, to say on the peer port what no node or client would.
+//! A peer and a client written by hand, for sending data to the peer port that no real node or
+//! client would send.
 
 use std::{
     io::{self, Read, Write},
@@ -11,7 +12,7 @@ use twox_hash::XxHash3_64;
 
 use crate::cluster::PATIENCE;
 
-/// Who greets.
+/// The identity that a peer claims in its greeting.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Peer {
     pub(crate) cluster: &'static str,
@@ -30,7 +31,7 @@ struct Hello {
     features: Vec<String>,
 }
 
-/// A client's greeting.
+/// The greeting of a client.
 #[derive(Serialize)]
 struct Greeting {
     magic: &'static str,
@@ -55,7 +56,8 @@ enum Welcome {
 }
 
 impl Peer {
-    /// Connects and greets the node `to`; returns the connection, or why the node refused.
+    /// Connects to the node `to` and greets it. Returns the connection, or the node's reason for
+    /// refusing it.
     pub(crate) fn greet(self, port: SocketAddr, to: u64) -> Result<TcpStream, String> {
         greet(self.hello(3, to), port)
     }
@@ -67,7 +69,7 @@ impl Peer {
     }
 }
 
-/// Greets node 1 as node 3 in another version of the protocol.
+/// Greets node 1 as node 3, with another version of the protocol.
 pub(crate) fn greet_in_version(version: u32, port: SocketAddr) -> Result<TcpStream, String> {
     let peer = Peer { cluster: "test", id: 3, incarnation: 77 };
     greet(peer.hello(version, 1), port)
@@ -85,9 +87,12 @@ fn greet(hello: Hello, port: SocketAddr) -> Result<TcpStream, String> {
     }
 }
 
-/// Greets a node as a client of the counter's that calls nothing; returns the connection, or why
-/// the node refused.
-pub(crate) fn visit(version: u32, port: SocketAddr) -> Result<TcpStream, (String, String)> {
+/// Greets a node as a client of the counter. Returns the connection, or the node's reason for
+/// refusing it.
+pub(crate) fn greet_as_client(
+    version: u32,
+    port: SocketAddr,
+) -> Result<TcpStream, (String, String)> {
     let greeting = Greeting {
         magic: "consensus-client",
         version,
@@ -118,7 +123,7 @@ pub(crate) fn read(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(body)
 }
 
-/// Returns `body` as a frame: its length, its checksum, and itself.
+/// Returns a frame with `body`: the length, the checksum, and the body.
 pub(crate) fn frame(body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(body.len()).expect("a body is short");
     let mut frame = length.to_le_bytes().to_vec();

@@ -1,4 +1,5 @@
-//! Processes under test: how they are built, started, signalled, awaited, and always ended.
+//! Processes under test: building and starting programs, sending signals, and waiting. All
+//! processes are ended after the test.
 
 use std::{
     env,
@@ -16,13 +17,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How often a condition is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The polling interval for conditions.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long a command that ends by itself may take.
+/// The maximum time for a command that ends by itself.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(20);
 
-/// Returns what `probe` finds, or fails the test when it finds nothing within `timeout`.
+/// Calls `probe` until it returns a value. Panics if it returns none within `timeout`.
 pub(crate) fn eventually<T>(
     what: &str,
     timeout: Duration,
@@ -34,38 +35,40 @@ pub(crate) fn eventually<T>(
             return found;
         }
         assert!(Instant::now() < deadline, "not within {timeout:?}: {what}");
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Fails the test when `holds` is false at any time of the next `duration`.
+/// Panics if `holds` returns `false` at any time during `duration`.
 pub(crate) fn throughout(what: &str, duration: Duration, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + duration;
     while Instant::now() < end {
         assert!(holds(), "not throughout {duration:?}: {what}");
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Returns the program of `examples/counter.rs`, built like this test and up to date.
+/// Returns the program of `examples/counter.rs`. It is up to date, and built with this test's
+/// profile.
 pub(crate) fn counter() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| example("counter"))
 }
 
-/// Returns the program of `examples/orders`, built like this test and up to date.
+/// Returns the program of `examples/orders`. It is up to date, and built with this test's profile.
 pub(crate) fn orders() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| example("orders"))
 }
 
 fn example(name: &str) -> PathBuf {
-    // This is target/<profile>/deps/it-<hash>.
+    // The path is target/<profile>/deps/it-<hash>.
     let test = env::current_exe().expect("a process knows its program");
     let profile = test.ancestors().nth(2).expect("a test lies in target/<profile>/deps");
     let program = profile.join("examples").join(name);
-    // Its time does not tell with which features it was built, and cargo does; so does a caller
-    // that has just built the examples with the features of these tests.
+    // The program's time does not show the features that it was built with, so cargo has to check
+    // them. The caller of the tests can set the variable after building the examples with the same
+    // features.
     let is_built = env::var_os("EXAMPLES_ARE_BUILT").is_some();
     if !is_built && (cfg!(feature = "postgres") || !is_fresh(&program)) {
         build(profile, name);
@@ -73,8 +76,8 @@ fn example(name: &str) -> PathBuf {
     program
 }
 
-/// Tells whether a program is younger than all sources. `cargo test` has built it then, for all
-/// packages alike; to ask cargo for this one alone might build every dependency anew, with other
+/// Returns whether a program is newer than all sources. In that case `cargo test` has built it
+/// together with all packages. Building only this example could rebuild all dependencies with other
 /// features.
 fn is_fresh(program: &Path) -> bool {
     let time = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
@@ -98,7 +101,7 @@ fn is_fresh(program: &Path) -> bool {
     true
 }
 
-/// Builds an example in the directory of a profile.
+/// Builds an example in the directory of this profile.
 fn build(profile: &Path, example: &str) {
     let target = profile.parent().expect("a profile lies in the target directory");
     let name = match profile.file_name().and_then(OsStr::to_str) {
@@ -116,12 +119,19 @@ fn build(profile: &Path, example: &str) {
     assert!(built.expect("cargo starts").success(), "the example {example} does not build");
 }
 
-/// Makes a command of the counter that depends on nothing of this process's environment.
+/// Returns a command for the counter, without this process's environment variables for the
+/// framework.
 pub(crate) fn counter_command() -> Command {
     command_of(counter())
 }
 
-/// Makes a command of a program that depends on nothing of this process's environment.
+/// Returns a command for the bank, without this process's environment variables for the framework.
+pub(crate) fn bank_command() -> Command {
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    command_of(PROGRAM.get_or_init(|| example("bank")))
+}
+
+/// Returns a command for a program, without this process's environment variables for the framework.
 pub(crate) fn command_of(program: &Path) -> Command {
     let mut command = Command::new(program);
     for (name, _) in env::vars_os() {
@@ -132,7 +142,8 @@ pub(crate) fn command_of(program: &Path) -> Command {
     command
 }
 
-/// Makes the same command for a node that may have so many files open, and ends with this process.
+/// Returns the same command with a limit on open files. The process's standard input is a pipe from
+/// this process.
 pub(crate) fn with_open_files(command: &Command, files: u32) -> Command {
     let mut limited = Command::new("sh");
     let script = format!("ulimit -n {files} && exec \"$0\" \"$@\"");
@@ -147,7 +158,7 @@ pub(crate) fn with_open_files(command: &Command, files: u32) -> Command {
     limited
 }
 
-/// What a process is sent.
+/// A signal for a process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Signal {
     Stop,
@@ -167,18 +178,19 @@ pub(crate) fn signal(pid: u32, signal: Signal) {
     shell_kill(name, pid);
 }
 
-/// Ends a process that is not a child of this one.
+/// Kills a process that is not a child of this one.
 pub(crate) fn kill(pid: u32) {
     shell_kill("KILL", pid);
 }
 
-/// The standard library kills children only, and signals them not at all; every shell can.
+/// Sends a signal with a shell. The standard library can only kill child processes.
 fn shell_kill(name: &str, pid: u32) {
     let sent = Command::new("sh").arg("-c").arg(format!("kill -s {name} {pid}")).status();
     assert!(sent.expect("a shell starts").success(), "{name} cannot be sent to {pid}");
 }
 
-/// A running process. It is killed when this is dropped, and a failing test prints what it wrote.
+/// A running process. It is killed when this is dropped. If the test fails, the end of its log is
+/// printed.
 #[derive(Debug)]
 pub(crate) struct Process {
     child: Child,
@@ -188,14 +200,13 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `command`; what it writes goes to files in `logs`, after what was written under that
-    /// name before.
+    /// Starts `command`. Its output is appended to files in `logs`.
     pub(crate) fn start(command: &mut Command, logs: &Path, name: &str) -> Self {
         Self::start_with(command, logs, name, Stdio::from)
     }
 
-    /// Starts `command`, whose standard error is a pipe that nothing reads: it is closed at once.
-    pub(crate) fn start_unheard(command: &mut Command, logs: &Path, name: &str) -> Self {
+    /// Starts `command` with a closed standard error.
+    pub(crate) fn start_with_closed_stderr(command: &mut Command, logs: &Path, name: &str) -> Self {
         let (reader, writer) = std::io::pipe().expect("a pipe");
         drop(reader);
         Self::start_with(command, logs, name, |_| writer.into())
@@ -211,7 +222,7 @@ impl Process {
         let (out, log) = (logs.join(format!("{name}.out")), logs.join(format!("{name}.log")));
         let open = |path: &Path| -> File {
             let file = OpenOptions::new().create(true).append(true).open(path);
-            file.expect("a file for what a process writes")
+            file.expect("a file for the output")
         };
         let child = command.stdout(open(&out)).stderr(standard_error(open(&log))).spawn();
         let child = child.unwrap_or_else(|error| panic!("{command:?} does not start: {error}"));
@@ -223,17 +234,17 @@ impl Process {
         self.child.id()
     }
 
-    /// Returns what was written to the standard output.
+    /// Returns the content of the standard output.
     pub(crate) fn out(&self) -> String {
-        fs::read_to_string(&self.out).expect("what was written is text")
+        fs::read_to_string(&self.out).expect("the output is UTF-8")
     }
 
-    /// Returns what was written to the standard error.
+    /// Returns the content of the standard error.
     pub(crate) fn log(&self) -> String {
-        fs::read_to_string(&self.log).expect("what was written is text")
+        fs::read_to_string(&self.log).expect("the output is UTF-8")
     }
 
-    /// Returns how the process ended, if it did.
+    /// Returns the exit status, if the process has ended.
     pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().expect("a child can be awaited")
     }
@@ -244,7 +255,7 @@ impl Process {
         eventually(&format!("{name} ends"), timeout, || self.ended())
     }
 
-    /// Kills the process with SIGKILL and waits until it is gone.
+    /// Kills the process with SIGKILL and waits until it has ended.
     pub(crate) fn kill(&mut self) {
         self.child.kill().expect("a child can be killed");
         self.child.wait().expect("a child can be awaited");
@@ -259,29 +270,29 @@ impl Drop for Process {
             let log = fs::read_to_string(&self.log).unwrap_or_default();
             let lines: Vec<&str> = log.lines().collect();
             let last = lines.get(lines.len().saturating_sub(60)..).unwrap_or_default();
-            eprintln!("-- what {} wrote last --\n{}", self.name, last.join("\n"));
+            eprintln!("-- last log lines of {} --\n{}", self.name, last.join("\n"));
         }
     }
 }
 
-/// What a command that ended by itself left.
+/// The result of a command that ended by itself.
 #[derive(Debug)]
-pub(crate) struct Done {
-    /// The exit code; `None` if a signal ended it.
+pub(crate) struct CommandOutput {
+    /// The exit code; `None` if the process was ended by a signal.
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
 /// Runs a command to its end.
-pub(crate) fn run(command: &mut Command) -> Done {
+pub(crate) fn run(command: &mut Command) -> CommandOutput {
     let logs = tempfile::tempdir().expect("a temporary directory");
     let mut process = Process::start(command.stdin(Stdio::piped()), logs.path(), "command");
     let code = process.wait(COMMAND_PATIENCE).code();
-    Done { code, out: process.out(), err: process.log() }
+    CommandOutput { code, out: process.out(), err: process.log() }
 }
 
-/// Returns a loopback address that nobody listens on.
+/// Returns a free loopback address.
 pub(crate) fn free_address() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     eventually("a port is free", Duration::from_secs(5), || {
@@ -290,8 +301,8 @@ pub(crate) fn free_address() -> SocketAddr {
     })
 }
 
-/// Returns a base such that the ports of a `dev` cluster of up to nine nodes on it are free, and
-/// those of the shop, which has ten processes and three ports for each.
+/// Returns a base port with enough free ports above it, for a `dev` cluster with up to nine nodes
+/// or for the shop. The shop has ten processes with three ports each.
 pub(crate) fn free_base() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     eventually("a row of ports is free", Duration::from_secs(5), || {
@@ -301,12 +312,12 @@ pub(crate) fn free_base() -> u16 {
     })
 }
 
-/// Tells whether nobody listens on an address.
+/// Returns whether an address is free.
 pub(crate) fn is_free(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_ok()
 }
 
-/// Copies a directory with all that is in it.
+/// Copies a directory with its content.
 pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory can be made");
     for entry in fs::read_dir(from).expect("a directory can be read") {
@@ -325,9 +336,9 @@ pub(crate) fn loopback(port: u16) -> SocketAddr {
     ([127, 0, 0, 1], port).into()
 }
 
-/// Counts through ports in steps. They lie below those that systems give to outgoing connections,
-/// which would take the port of a node that is down; test processes that run at the same time start
-/// far apart.
+/// Returns the next port in `ports`, in steps of `step`. The ports are below the range for outgoing
+/// connections. Otherwise such a connection could take the port of a node that is down. Test
+/// processes that run at the same time start at different ports.
 fn next_port(ports: Range<u32>, step: u32, next: &AtomicU32) -> u16 {
     let steps = (ports.end - ports.start) / step;
     let first = std::process::id().wrapping_mul(7_919) % steps;

@@ -1,4 +1,4 @@
-//! What callers are told while a majority is out of reach, and that no read is stale.
+//! Calls without a majority, and reads that must not be stale.
 
 use std::{
     io::{Read, Write},
@@ -12,26 +12,26 @@ use crate::{
     process::{Signal, eventually, signal, throughout},
 };
 
-// Goal: without a majority a command ends by its deadline with an honest outcome and a query is
-// refused; with it service returns, what was said not to be applied is not, and what nobody knew is
-// told by its key.
-// Method: kill two of three, so that the leader survives alone; each add has a bit of its own.
+// Goal: without a majority, a command ends by its deadline with a correct outcome, and a query is
+// refused. With a majority again, calls succeed. Commands reported as not applied have not been
+// applied, and repeating a key reveals the result of an unknown one.
+// Method: kill two of three nodes, so that only the leader is left. Each add sets a different bit.
 #[test]
-fn a_leader_alone_is_honest() {
-    alone_is_honest(|cluster, leader| cluster.ids().filter(|id| *id != leader).collect());
+fn an_isolated_leader_reports_correct_outcomes() {
+    check_isolated_node(|cluster, leader| cluster.ids().filter(|id| *id != leader).collect());
 }
 
-// Goal: the same holds for a follower that survives alone.
-// Method: kill the leader and another.
+// Goal: the same holds if only a follower is left.
+// Method: kill the leader and another node.
 #[test]
-fn a_follower_alone_is_honest() {
-    alone_is_honest(|cluster, leader| {
+fn an_isolated_follower_reports_correct_outcomes() {
+    check_isolated_node(|cluster, leader| {
         let survivor = cluster.ids().find(|id| *id != leader);
         cluster.ids().filter(|id| Some(*id) != survivor).collect()
     });
 }
 
-fn alone_is_honest(victims: impl FnOnce(&Cluster, u64) -> Vec<u64>) {
+fn check_isolated_node(victims: impl FnOnce(&Cluster, u64) -> Vec<u64>) {
     let mut cluster = Cluster::start(3);
     assert_eq!(http::add(cluster.http(1), 1), 1);
     let victims = victims(&cluster, cluster.leader());
@@ -72,8 +72,8 @@ fn alone_is_honest(victims: impl FnOnce(&Cluster, u64) -> Vec<u64>) {
     assert_eq!(http::value(node), expected, "{not_applied:?} {unknown:?}");
 }
 
-// Goal: a minority that waits for others elects nobody and serves nothing stale, however long.
-// Method: restart one node of three alone, after an add.
+// Goal: a minority elects no leader and answers no stale read, no matter how long it waits.
+// Method: restart one of three nodes alone, after an add.
 #[test]
 fn a_node_that_starts_alone_serves_nothing() {
     let mut cluster = Cluster::start(3);
@@ -90,11 +90,12 @@ fn a_node_that_starts_alone_serves_nothing() {
     read.expect("the node answers").refused(503, "CX101");
 }
 
-// Goal: a leader that was deposed while it stood still answers no read from its old state.
-// Method: stop the leader, let another be elected and add there, continue the old one and ask it at
-// once.
+// Goal: a leader that was replaced while its process was stopped answers no read from its old
+// state.
+// Method: stop the leader, wait for a new one, add there, continue the old leader, and send it a
+// query at once.
 #[test]
-fn a_leader_that_slept_serves_no_stale_read() {
+fn a_paused_leader_serves_no_stale_read() {
     let mut cluster = Cluster::start(3);
     for round in 1..=5 {
         let old = cluster.leader();
@@ -109,16 +110,15 @@ fn a_leader_that_slept_serves_no_stale_read() {
     }
 }
 
-// Goal: nor does it when the query lay in its socket when it woke, before anything that its
-// successor sent.
-// Method: as above, with the query written to the sleeping node's socket after the add was
-// answered.
+// Goal: the same holds if the query was already waiting in the socket, ahead of all messages from
+// the new leader.
+// Method: as above, but write the query to the stopped node's socket after the add was answered.
 #[test]
-fn a_query_that_waited_for_a_sleeping_leader_sees_the_present() {
+fn a_query_to_a_paused_leader_is_not_stale() {
     let mut cluster = Cluster::start(3);
     for round in 1..=5 {
         let old = cluster.leader();
-        // Accepted while it is awake; the request comes when it is not.
+        // The kernel accepts the connection now. The request arrives while the process is stopped.
         let mut stream = TcpStream::connect(cluster.http(old)).expect("the leader serves");
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
         signal(cluster.process(old).pid(), Signal::Stop);

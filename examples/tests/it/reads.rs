@@ -1,4 +1,4 @@
-//! Reads at every level, on nodes that lead and nodes that do not.
+//! Reads at every level, on leaders and followers.
 
 use serde_json::Value;
 
@@ -10,7 +10,7 @@ use crate::{
 
 const GET: &str = "/v1/groups/hits/queries/get";
 
-/// Adds through the command line and returns the commit token that came with the reply.
+/// Adds through the command line and returns the commit token of the reply.
 fn add(node: std::net::SocketAddr, by: &str) -> String {
     let arguments = ["call", "hits", "add", by, "--output", "json"];
     let done = run(counter_command().args(arguments).args(["--addr", &node.to_string()]));
@@ -19,8 +19,8 @@ fn add(node: std::net::SocketAddr, by: &str) -> String {
     answer["token"].as_str().expect("a command has a token").to_owned()
 }
 
-// Goal: any node answers at any level: a read after a token sees the command on every node at once,
-// and what a level cannot serve is refused with what to do.
+// Goal: any node answers at any level. A read with a commit token sees the command on every node at
+// once. A level that is not available is refused, with advice.
 #[test]
 fn every_node_reads_at_every_level() {
     let cluster = Cluster::start(3);
@@ -37,11 +37,11 @@ fn every_node_reads_at_every_level() {
             let after = format!("after {token}");
             assert_eq!(read("", &[("Consensus-Read", &after)]).number(), sum);
             assert_eq!(read("", &[]).number(), sum);
-            // It was just confirmed there that nothing newer is.
+            // The previous read has confirmed that there is no newer entry.
             assert_eq!(read("?read=stale&max_lag=10s", &[]).number(), sum);
 
             read("?read=stale", &[]).refused(400, "CX150");
-            // Leases are off.
+            // Leases are switched off.
             let why = read("?read=lease", &[]).refused(409, "CX115");
             assert!(why.contains("lease"), "{why}");
             read("?read=after&token=0123456789abcdef-1", &[]).refused(400, "CX162");
@@ -60,10 +60,10 @@ fn every_node_reads_at_every_level() {
     assert_eq!(done.code, Some(1), "{done:?}");
 }
 
-// Goal: without a majority a node still reads what it can prove to be fresh enough, and refuses the
-// rest, with how old its state may be.
+// Goal: without a majority, a node still answers reads for which its state is provably fresh
+// enough. It refuses other reads, and reports how old its state may be.
 #[test]
-fn a_node_alone_reads_what_is_fresh_enough() {
+fn an_isolated_node_answers_reads_that_are_fresh_enough() {
     let mut cluster = Cluster::start(3);
     let http = Http::new();
     add(cluster.http(1), "by=7");
@@ -80,8 +80,8 @@ fn a_node_alone_reads_what_is_fresh_enough() {
     assert!(why.contains("old"), "{why}");
 }
 
-// Goal: where all nodes keep leases, queries that may rest on one are answered on every node, over
-// HTTP and the command line, and the leader says that it holds one.
+// Goal: if all nodes have leases switched on, lease reads are answered on every node, over HTTP and
+// the command line, and the leader reports that it holds a lease.
 #[test]
 fn every_node_reads_from_a_lease() {
     let mut cluster = Cluster::prepare(3);

@@ -1,5 +1,5 @@
-//! A node that cannot work refuses to start, in one sentence that says what to do, and leaves the
-//! disk as it was.
+//! A node that cannot work refuses to start. Its error is one sentence with advice, and its data
+//! stays unchanged.
 
 use std::{
     collections::BTreeMap,
@@ -11,10 +11,10 @@ use std::{
 use crate::{
     cluster::{Cluster, PATIENCE, serve},
     http::{self, GET, Http},
-    process::{Done, eventually, free_address, run},
+    process::{CommandOutput, eventually, free_address, run},
 };
 
-/// Every file below a directory, and every directory, with what it holds.
+/// Returns all directories and files below a directory, with the files' contents.
 fn contents(path: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     let mut found = BTreeMap::new();
     let mut waiting = vec![path.to_owned()];
@@ -31,9 +31,8 @@ fn contents(path: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     found
 }
 
-/// Checks that node 1 of the cluster refuses to start with these flags changed, and that the disk
-/// stays as it was.
-fn refused(cluster: &Cluster, changed: &[(&str, &str)]) -> Done {
+/// Checks that node 1 refuses to start with these changed flags, and that its data stays unchanged.
+fn refused(cluster: &Cluster, changed: &[(&str, &str)]) -> CommandOutput {
     let before = contents(cluster.dir());
     let done = run(&mut serve(cluster.flags(1), changed));
     assert!(matches!(done.code, Some(1 | 2)), "{changed:?}: {done:?}");
@@ -46,7 +45,8 @@ fn refused(cluster: &Cluster, changed: &[(&str, &str)]) -> Done {
     done
 }
 
-/// Checks the refusal as above, and that it is one line with this code and all of these words.
+/// Checks the refusal like [`refused`], and that the error is one line with this code and all of
+/// these words.
 #[track_caller]
 fn refused_with(
     cluster: &Cluster,
@@ -63,8 +63,8 @@ fn refused_with(
     }
 }
 
-// Goal: an address that another process has is refused, by its name, before the disk is touched.
-// Method: listen on the peer port, on the HTTP port; let both be the same.
+// Goal: an address in use is refused and named in the error, before the disk is changed.
+// Method: listen on the peer port, then on the HTTP port. Then use one port for both.
 #[test]
 fn a_port_in_use_is_refused() {
     let cluster = Cluster::prepare(3);
@@ -81,9 +81,8 @@ fn a_port_in_use_is_refused() {
     refused_with(&cluster, &[("--http", &peer)], 2, "CX405", &["HTTP", "peer", &peer]);
 }
 
-// Goal: a data directory belongs to one node of one cluster, and is used by one process.
-// Method: start a node on the directory of another cluster, of another node, and of a node that
-// runs.
+// Goal: a data directory belongs to one node of one cluster, and only one process can use it.
+// Method: start a node on the directory of another cluster, of another node, and of a running node.
 #[test]
 fn a_data_directory_of_another_is_refused() {
     let mut cluster = Cluster::start(1);
@@ -105,10 +104,10 @@ fn a_data_directory_of_another_is_refused() {
     assert_eq!(http::value(cluster.http(1)), 2);
 }
 
-// Goal: a node does not come back as a member of another set, whose majorities need not meet the
-// former's: what either acknowledged could be lost.
-// Method: start a node of three alone, with one of the others, and with a fourth; elsewhere it may
-// be, as long as it is the same set.
+// Goal: a node does not restart as a member of a different set of nodes. Majorities of the two sets
+// might not overlap, so that acknowledged entries could be lost.
+// Method: start one of three nodes alone, with only one of the others, and with a fourth. Changed
+// addresses of the same set are accepted.
 #[test]
 fn changed_members_are_refused() {
     let mut cluster = Cluster::start(3);
@@ -131,8 +130,9 @@ fn changed_members_are_refused() {
     assert_eq!(http::value(cluster.http(2)), 1);
 }
 
-// Goal: members that contradict each other are refused.
-// Method: this node missing, an id twice, an address twice, an id of zero.
+// Goal: contradictory lists of members are refused.
+// Method: a list without this node, with an id twice, with an address twice, and with an id of
+// zero.
 #[test]
 fn contradictory_members_are_refused() {
     let cluster = Cluster::prepare(3);
@@ -142,20 +142,20 @@ fn contradictory_members_are_refused() {
         (format!("1={a},1={b}"), &["node 1", "twice"]),
         (format!("1={a},2={b},2={b}"), &["node 2", "twice"]),
         (format!("1={a},2={b},3={b}"), &["nodes 2 and 3", &b, "its own"]),
-        (format!("0={a},1={b}"), &["0 is no node id"]),
+        (format!("0={a},1={b}"), &["0 is not a node id"]),
     ];
     for (peers, words) in &cases {
         refused_with(&cluster, &[("--peers", peers)], 2, "CX405", words);
     }
     let with_zero = format!("0={a},1={b}");
-    refused_with(&cluster, &[("--id", "0")], 2, "CX405", &["0 is no node id", "from 1"]);
+    refused_with(&cluster, &[("--id", "0")], 2, "CX405", &["0 is not a node id", "start at 1"]);
     let changed = [("--id", "0"), ("--peers", &*with_zero)];
-    refused_with(&cluster, &changed, 2, "CX405", &["0 is no node id", "from 1"]);
+    refused_with(&cluster, &changed, 2, "CX405", &["0 is not a node id", "start at 1"]);
 }
 
-// Goal: flags that cannot be read are refused with how to write them.
-// Method: peers without an id, without an address, with text for a number; times without a unit; an
-// unknown flag.
+// Goal: invalid flags are refused, and the error shows the correct format.
+// Method: peers without an id, without an address, and with text instead of a number; durations
+// without a unit; an unknown flag.
 #[test]
 fn malformed_flags_are_refused() {
     let cluster = Cluster::prepare(1);
@@ -181,9 +181,10 @@ fn malformed_flags_are_refused() {
     }
 }
 
-// Goal: a heartbeat that is not well below the election timeout is refused with values that would
-// do.
-// Method: a heartbeat above, at, and just above a third of the timeout; zero; a timeout of zero.
+// Goal: a heartbeat interval that is too long for the election timeout is refused, and the error
+// names valid values.
+// Method: an interval above, at, and just above a third of the timeout, an interval of zero, and a
+// timeout of zero.
 #[test]
 fn a_heartbeat_that_is_too_slow_is_refused() {
     let cluster = Cluster::prepare(1);
@@ -196,22 +197,22 @@ fn a_heartbeat_that_is_too_slow_is_refused() {
     refused_with(&cluster, &[("--election-timeout", "0s")], 2, "CX405", &words);
 }
 
-// Goal: without TLS a node listens on loopback only, and says why.
-// Method: addresses of all interfaces, old and new, for peers and for HTTP.
+// Goal: without TLS a node only listens on loopback, and the error gives the reason.
+// Method: wildcard addresses, IPv4 and IPv6, for peers and for HTTP.
 #[test]
 fn an_address_beyond_loopback_is_refused() {
     let cluster = Cluster::prepare(1);
     for address in ["0.0.0.0:4901", "[::]:4901", "192.0.2.1:4901"] {
-        let words = [address, "beyond loopback", "no TLS", "127.0.0.1"];
+        let words = [address, "from other machines", "no TLS", "127.0.0.1"];
         refused_with(&cluster, &[("--http", address)], 1, "CX407", &words);
         let peers = format!("1={address}");
         refused_with(&cluster, &[("--peers", &peers)], 1, "CX407", &words);
     }
 }
 
-// Goal: a journal that was changed is refused, untouched, and with the place; put right, it serves
-// again.
-// Method: flip one bit in the middle of what a stopped node has written; then flip it back.
+// Goal: a damaged journal is refused and not changed, and the error names the position. After a
+// repair the node serves again.
+// Method: flip one bit in the middle of a stopped node's journal, then flip it back.
 #[test]
 fn a_changed_journal_is_refused() {
     let mut cluster = Cluster::start(1);
@@ -240,13 +241,13 @@ fn a_changed_journal_is_refused() {
     assert_eq!(http::value(cluster.http(1)), 50);
 }
 
-// Goal: a node whose journal is gone does not start anew under its old identity, whatever has
-// become of the directory, and also where only other files tell that there was a journal; put back,
-// it serves.
-// Method: take the directory away, leave it empty, and cut the newest file; the same without the
-// note, as a program of the first release leaves the card.
+// Goal: a node without its journal does not start with its old identity and empty data, whatever is
+// left of the directory. This also holds if only other files show that there was a journal. With
+// the journal restored, the node serves again.
+// Method: remove the journal's directory, leave it empty, and truncate the newest file. Repeat this
+// without the note in `identity.json`, as the first release writes it.
 #[test]
-fn a_journal_that_is_gone_is_refused() {
+fn a_missing_journal_is_refused() {
     let mut cluster = Cluster::start(1);
     assert_eq!(http::add(cluster.http(1), 7), 7);
     cluster.kill(1);
@@ -259,13 +260,13 @@ fn a_journal_that_is_gone_is_refused() {
 
     fs::rename(&journal, &aside).expect("a directory can be renamed");
     let name = journal.display().to_string();
-    let words = [&*name, "is gone", "backup of the data directory"];
+    let words = [&*name, "is missing", "backup of the data directory"];
     for card_as_it_is in [&noted, &old.to_string()] {
         fs::write(&card, card_as_it_is).expect("the card can be written");
         refused_with(&cluster, &[], 1, "CX406", &words);
         fs::create_dir_all(journal.join("lost+found")).expect("a directory can be made");
         let done = run(&mut serve(cluster.flags(1), &[]));
-        assert!(done.err.contains("CX406") && done.err.contains("is gone"), "{done:?}");
+        assert!(done.err.contains("CX406") && done.err.contains("is missing"), "{done:?}");
         fs::remove_dir_all(&journal).expect("a directory can be removed");
     }
     fs::rename(&aside, &journal).expect("a directory can be renamed");
@@ -274,7 +275,7 @@ fn a_journal_that_is_gone_is_refused() {
     let good = fs::read(&file).expect("the segment can be read");
     for length in [0, 100, good.len() / 2, good.len() - 1] {
         fs::write(&file, &good[..length]).expect("the segment can be written");
-        refused_with(&cluster, &[], 1, "CX406", &["is gone", "0000000000000001.journal"]);
+        refused_with(&cluster, &[], 1, "CX406", &["is missing", "0000000000000001.journal"]);
     }
     fs::write(&file, &good).expect("the segment can be written");
     fs::create_dir_all(journal.join("lost+found")).expect("a directory can be made");
@@ -282,9 +283,9 @@ fn a_journal_that_is_gone_is_refused() {
     assert_eq!(http::value(cluster.http(1)), 7);
 }
 
-// Goal: a directory whose card is gone or damaged is not given a new identity: its votes are
-// somebody's.
-// Method: remove and damage `identity.json` of a stopped node; then put it back.
+// Goal: a directory whose `identity.json` is missing or damaged does not get a new identity,
+// because it contains the votes of an existing node.
+// Method: remove and damage the file of a stopped node, then restore it.
 #[test]
 fn a_directory_without_its_identity_is_refused() {
     let mut cluster = Cluster::start(1);
@@ -303,10 +304,10 @@ fn a_directory_without_its_identity_is_refused() {
     assert_eq!(http::value(cluster.http(1)), 1);
 }
 
-// Goal: a directory that cannot be made is refused with its name.
-// Method: a file where the directory should be.
+// Goal: if the data directory cannot be created, the error names it.
+// Method: a file at the path of the directory.
 #[test]
-fn a_directory_that_cannot_be_made_is_refused() {
+fn a_directory_that_cannot_be_created_is_refused() {
     let cluster = Cluster::prepare(1);
     let data = cluster.data(1);
     fs::write(&data, "in the way").expect("a file can be written");
@@ -314,10 +315,10 @@ fn a_directory_that_cannot_be_made_is_refused() {
     refused_with(&cluster, &[], 1, "CX409", &["cannot use the data directory", &name]);
 }
 
-// Goal: a refusal is over: nothing of the node stays behind, and put right it starts.
-// Method: refuse one for its port, free the port, start it.
+// Goal: a refused start leaves nothing behind. The node starts once the cause is fixed.
+// Method: refuse a node because of a port in use, free the port, and start the node.
 #[test]
-fn a_node_starts_once_what_was_in_its_way_is_gone() {
+fn a_node_starts_once_the_cause_is_fixed() {
     let mut cluster = Cluster::prepare(1);
     let taken = TcpListener::bind(cluster.http(1)).expect("the port is free");
     refused(&cluster, &[]);

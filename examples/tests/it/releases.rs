@@ -1,4 +1,5 @@
-//! A program that changes between two releases: nodes run either, and are updated one by one.
+//! A program that changes between two releases. Nodes with both releases run together, and are
+//! updated one by one.
 
 use std::net::SocketAddr;
 
@@ -11,7 +12,7 @@ use crate::{
     process::eventually,
 };
 
-/// The counter as it was released first.
+/// The first release of the counter.
 mod first {
     use consensus_actors::prelude::*;
 
@@ -35,7 +36,7 @@ mod first {
     }
 }
 
-/// The next release: one more field and command, and `add` does something else.
+/// The second release. It has a new field and a new command, and `add` behaves differently.
 mod second {
     use consensus_actors::prelude::*;
 
@@ -56,7 +57,7 @@ mod second {
             self.value
         }
 
-        /// Takes back what was added, and returns how often something was.
+        /// Resets the counter, and returns the number of adds.
         #[command(since = 2)]
         fn reset(&mut self) -> u64 {
             self.value = 0;
@@ -70,7 +71,7 @@ mod second {
     }
 }
 
-/// A release whose programmer renamed the command.
+/// A release in which the command was renamed by mistake.
 mod renamed {
     use consensus_actors::prelude::*;
 
@@ -94,13 +95,13 @@ mod renamed {
     }
 }
 
-/// Ends a node and starts another release of its program on the same data.
+/// Stops a node, and starts another release of its program on the same data.
 fn update(cluster: &mut Cluster, id: u64, release: &'static str) {
     cluster.kill(id);
     cluster.start_node_with(id, &[("--release", release)]);
 }
 
-/// Returns what a node says of the group.
+/// Returns the status of the group on a node.
 fn status(node: SocketAddr) -> Option<Value> {
     let answer = Http::new().get(node, "/v1/status", &[]).ok()?;
     answer.json()["groups"].get(0).cloned()
@@ -119,9 +120,9 @@ fn stopped(cluster: &Cluster, id: u64) -> String {
     reason
 }
 
-// Goal: a program changes without a loss. A release that lacks a command stops on its node, and the
-// other nodes go on. New behaviour counts from one entry on, once all nodes have the new release.
-// After that the former release refuses to go on.
+// Goal: a program can be updated without losing data. A release that lacks a command stops on its
+// node, and the other nodes continue. Once all nodes have the new release, its behaviour applies
+// from one log entry on. After that, the previous release refuses to continue.
 #[test]
 fn program_changes_in_a_rolling_update() {
     if let Some(flags) = Flags::of_this_process() {

@@ -1,5 +1,5 @@
-//! Clients in programs that are no members, while nodes are killed, stand still, and are visited by
-//! strangers.
+//! Clients in programs that are not members, while nodes are killed or stopped, or receive invalid
+//! data.
 
 use std::{
     future::IntoFuture,
@@ -22,7 +22,7 @@ use crate::{
     transport::await_closed,
 };
 
-/// What the nodes of `examples/counter.rs` host.
+/// The state that the nodes of `examples/counter.rs` host.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Counter {
     value: i64,
@@ -42,8 +42,8 @@ impl Counter {
     }
 }
 
-/// How long an add may take at most until it has a definite answer.
-const DEFINITE_WITHIN: Duration = Duration::from_secs(30);
+/// The maximum time until an add has a definite answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn runtime() -> Runtime {
     let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -60,7 +60,7 @@ async fn connect(addresses: &[SocketAddr]) -> CounterClient {
     hits.await.expect("a node is there")
 }
 
-/// Starts a program that adds until `until`, some calls at a time over one client.
+/// Starts a program that adds until `until`, with several concurrent calls over one client.
 fn program(addresses: Vec<SocketAddr>, until: Instant) -> JoinHandle<Vec<Add>> {
     const AT_A_TIME: i64 = 8;
     thread::spawn(move || {
@@ -72,7 +72,7 @@ fn program(addresses: Vec<SocketAddr>, until: Instant) -> JoinHandle<Vec<Add>> {
                     let mut adds = Vec::new();
                     while Instant::now() < until {
                         let begun = Instant::now();
-                        let total = hits.add(by).deadline(DEFINITE_WITHIN).await;
+                        let total = hits.add(by).deadline(ANSWER_TIMEOUT).await;
                         let total = total.expect("there is a definite answer in the end");
                         adds.push(Add { by, total, begun, ended: Instant::now(), sent: 1 });
                     }
@@ -88,16 +88,16 @@ fn program(addresses: Vec<SocketAddr>, until: Instant) -> JoinHandle<Vec<Add>> {
     })
 }
 
-// Goal: four programs add while the leader dies again and again: every add is answered in the end,
-// and counts once, whichever connection it was sent over and how often.
-// Method: the leader is killed with SIGKILL every two seconds; the answers must be those of one
-// counter, and in the end every node's own.
+// Goal: four programs add while leaders are killed repeatedly. Every add is answered in the end and
+// applied once, no matter how often and over which connections it was sent.
+// Method: kill the leader with SIGKILL every two seconds. The answers must match a single counter,
+// and the final value must be the same on every node.
 #[test]
 fn remote_adds_survive_the_death_of_the_leader() {
     let mut cluster = Cluster::start_alone(3);
     let begun = Instant::now();
     let until = begun + Duration::from_secs(16);
-    // Each knows one node: the others it learns.
+    // Each program gets the address of one node, and learns the others from it.
     let known = peers(&cluster).into_iter().cycle().take(4);
     let programs: Vec<_> = known.map(|peer| program(vec![peer], until)).collect();
     let mut kills = 0;
@@ -120,10 +120,10 @@ fn remote_adds_survive_the_death_of_the_leader() {
     }
 }
 
-// Goal: a call keeps its deadline when all nodes stand still, says that it may have been applied,
-// and is counted once at most when they go on.
+// Goal: a call keeps its deadline while all nodes are stopped, and reports that it may have been
+// applied. After the nodes continue, it has been applied at most once.
 #[test]
-fn deadline_is_kept_when_all_nodes_stand_still() {
+fn deadline_applies_while_all_nodes_are_paused() {
     let mut cluster = Cluster::start(3);
     let addresses = peers(&cluster);
     runtime().block_on(async {
@@ -144,10 +144,10 @@ fn deadline_is_kept_when_all_nodes_stand_still() {
     });
 }
 
-// Goal: a leader that stands still, and whose connections stay open therefore, is left for the
-// next.
+// Goal: a client moves on to the next leader if the leader's process is stopped, although its
+// connections stay open.
 #[test]
-fn standing_leader_is_left() {
+fn client_leaves_a_paused_leader() {
     let mut cluster = Cluster::start(3);
     let addresses = peers(&cluster);
     runtime().block_on(async {
@@ -162,10 +162,10 @@ fn standing_leader_is_left() {
     });
 }
 
-// Goal: what no client would say closes its connection with a logged reason, and nothing else
-// happens.
-// Method: greet as a client would, then send what is no frame, no items, no request, a request to
-// another group, and what only nodes say.
+// Goal: invalid data from a client closes its connection and logs the reason, and has no other
+// effect.
+// Method: greet like a client, then send an invalid frame, invalid items, an invalid request, a
+// request to another group, and a message that only nodes may send.
 #[test]
 fn garbage_of_a_client_closes_its_connection_only() {
     let mut cluster = Cluster::prepare(1);
@@ -181,39 +181,40 @@ fn garbage_of_a_client_closes_its_connection_only() {
         ((3_u32 << 20).to_le_bytes().repeat(3), "a frame of 3145728 bytes, more than 2097152"),
         (peer::frame(b"no items"), ""),
         (peer::frame(&peer::item("hits", 9, b"")), "item"),
-        (peer::frame(&peer::item("hits", 0, b"a message")), "no request to the client's group"),
-        (peer::frame(&peer::item("misses", 1, b"?")), "no request to the client's group"),
+        (peer::frame(&peer::item("hits", 0, b"a message")), "not a request to the client's group"),
+        (peer::frame(&peer::item("misses", 1, b"?")), "not a request to the client's group"),
         (peer::frame(&peer::item("hits", 1, b"short")), ""),
         (peer::frame(&peer::item("hits", 1, &[0xff; 200])), "request"),
         (peer::frame(&many), "more than 4096 requests"),
     ];
     for (bytes, reason) in &cases {
-        let mut stream = peer::visit(3, port).expect("the node takes clients");
+        let mut stream = peer::greet_as_client(3, port).expect("the node takes clients");
         stream.write_all(bytes).expect("the socket takes bytes");
         await_closed(&mut stream);
         let address = stream.local_addr().expect("a bound socket").to_string();
         cluster.await_log(1, &["WARN", "connection closed", reason, &address]);
     }
-    let (ground, reason) = peer::visit(2, port).expect_err("the version is wrong");
+    let (ground, reason) = peer::greet_as_client(2, port).expect_err("the version is wrong");
     assert_eq!(ground, "OtherVersion");
-    assert!(reason.contains("n1 speaks version 3") && reason.contains("version 2"), "{reason}");
+    assert!(reason.contains("n1 uses version 3") && reason.contains("version 2"), "{reason}");
     assert_eq!(http::add(cluster.http(1), 1), 1);
     assert!(cluster.process(1).ended().is_none());
 }
 
-// Goal: a node takes so many clients and tells the next; those it has, and its peers, notice
-// nothing; a place that is left is given again. How many there are stands in the node's status.
+// Goal: a node accepts a limited number of clients and refuses more, with a reason. Its clients and
+// its peers are not affected. When a client leaves, another one is accepted. The node's status
+// contains the number of clients.
 #[test]
-fn clients_beyond_the_bound_are_sent_away() {
+fn clients_above_the_maximum_are_refused() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let follower = cluster.ids().find(|id| *id != leader).expect("there are others");
     let port = cluster.peer(leader);
     let mut visitors: Vec<_> =
-        (0..256).map(|_| peer::visit(3, port).expect("there is a place")).collect();
-    let (ground, reason) = peer::visit(3, port).expect_err("there is none");
+        (0..256).map(|_| peer::greet_as_client(3, port).expect("there is a place")).collect();
+    let (ground, reason) = peer::greet_as_client(3, port).expect_err("there is none");
     assert_eq!(ground, "TooManyClients");
-    assert!(reason.contains("has 256 clients, the most it takes"), "{reason}");
+    assert!(reason.contains("has 256 clients, its maximum"), "{reason}");
     let clients = |id| http::get(cluster.http(id), "/v1/status").json()["clients"].clone();
     assert_eq!(clients(leader), json!({ "connected": 256, "max": 256 }));
     assert_eq!(clients(follower), json!({ "connected": 0, "max": 256 }));
@@ -237,10 +238,10 @@ fn clients_beyond_the_bound_are_sent_away() {
     cluster.settle();
 
     visitors.truncate(200);
-    eventually("the places are given again", PATIENCE, || peer::visit(3, port).ok());
+    eventually("the places are given again", PATIENCE, || peer::greet_as_client(3, port).ok());
     let clients = || http::get(cluster.http(leader), "/v1/status").json()["clients"].clone();
     eventually("so many are left", PATIENCE, || {
-        // The visitor that found a place again is gone.
+        // The client that was accepted in between has ended.
         (clients()["connected"] == 200).then_some(())
     });
     for visitor in &mut visitors {
@@ -250,15 +251,15 @@ fn clients_beyond_the_bound_are_sent_away() {
     }
 }
 
-// Goal: a program that ends its client, or never awaits its calls, leaves nothing behind.
+// Goal: a program that drops its client, or never awaits its calls, leaves no connection open.
 #[test]
-fn dropped_clients_leave_their_places() {
+fn dropped_clients_close_their_connections() {
     let mut cluster = Cluster::prepare(1);
     cluster.start_node(1);
     cluster.await_ready();
     let addresses = peers(&cluster);
     runtime().block_on(async {
-        // More than there are places.
+        // This is more than the maximum number of clients.
         for total in 1..=300 {
             let hits = connect(&addresses).await;
             assert_eq!(hits.add(1).await.expect("added"), total);
@@ -268,18 +269,18 @@ fn dropped_clients_leave_their_places() {
     assert_eq!(http::value(cluster.http(1)), 300);
 }
 
-/// The counter as a program has it that bears old values, unless it says otherwise at the call.
-mod content {
+/// The counter in a program that accepts stale reads by default.
+mod stale_by_default {
     use super::*;
 
     #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
     #[replica(name = "counter")]
-    pub(super) struct Patient {
+    pub(super) struct StaleCounter {
         value: i64,
     }
 
     #[replicated]
-    impl Patient {
+    impl StaleCounter {
         #[query(read = stale(max_lag = "10m"))]
         fn get(&self) -> i64 {
             self.value
@@ -287,7 +288,7 @@ mod content {
     }
 }
 
-/// Returns the token of a place that is so far behind another in the log.
+/// Returns a token for an entry that is `by` entries later in the log.
 fn later(token: &CommitToken, by: u64) -> CommitToken {
     let text = token.to_string();
     let (group, index) = text.split_once('-').expect("a token has a group and an index");
@@ -295,9 +296,9 @@ fn later(token: &CommitToken, by: u64) -> CommitToken {
     format!("{group}-{index}").parse().expect("it is a token")
 }
 
-// Goal: a remote client reads at every level that a client in a node does, by its method's default
-// or by what is said at the call, and what a level cannot serve is refused, never weakened: with a
-// leader, and with one follower left of all nodes, which is asked then.
+// Goal: a remote client reads at every level that a client in a node can use. The level is the
+// method's default or given with the call. A level that is not available is refused and never
+// weakened. This holds with a leader, and when only one follower is left.
 #[test]
 fn remote_reads_keep_their_level() {
     let mut cluster = Cluster::start(3);
@@ -307,14 +308,14 @@ fn remote_reads_keep_their_level() {
     runtime().block_on(async {
         let hits = connect(&addresses).await;
         let texts = addresses.iter().map(ToString::to_string);
-        let patient = content::PatientClient::connect(texts, "hits").deadline(PATIENCE).await;
-        let patient = patient.expect("a node is there");
+        let stale_client = stale_by_default::StaleCounterClient::connect(texts, "hits");
+        let stale_client = stale_client.deadline(PATIENCE).await.expect("a node is there");
         let (total, token) = hits.add(7).token().await.expect("added");
         assert_eq!(total, 7);
         assert_eq!(hits.get().await.expect("read"), 7);
         assert_eq!(hits.get().after(token).await.expect("read"), 7);
         assert_eq!(hits.get().stale("10m").await.expect("read"), 7);
-        assert_eq!(patient.get().linearizable().await.expect("read"), 7);
+        assert_eq!(stale_client.get().linearizable().await.expect("read"), 7);
         let foreign = "0123456789abcdef-1".parse().expect("it is a token");
         let error = hits.get().after(foreign).await.expect_err("it is of another group");
         assert_eq!((error.code(), error.outcome()), (Code::ForeignToken, Outcome::NotApplied));
@@ -323,17 +324,17 @@ fn remote_reads_keep_their_level() {
         let behind = hits.get().after(later(&token, 9)).deadline("500ms").await;
         assert_eq!(behind.expect_err("nobody has applied that").code(), Code::Behind);
 
-        // The one that is left can prove how fresh its state was.
+        // The remaining node can prove how fresh its state was.
         assert_eq!(http::value(cluster.http(left)), 7);
         let others: Vec<u64> = cluster.ids().filter(|id| *id != left).collect();
         others.into_iter().for_each(|id| cluster.kill(id));
         assert_eq!(hits.get().stale("10m").deadline(PATIENCE).await.expect("read"), 7);
-        assert_eq!(patient.get().deadline(PATIENCE).await.expect("read"), 7);
+        assert_eq!(stale_client.get().deadline(PATIENCE).await.expect("read"), 7);
         assert_eq!(hits.get().after(token).deadline(PATIENCE).await.expect("read"), 7);
         let refusals = [
             (hits.get(), Code::NoLeader),
-            (patient.get().linearizable(), Code::NoLeader),
-            (patient.get().stale("1ms"), Code::TooStale),
+            (stale_client.get().linearizable(), Code::NoLeader),
+            (stale_client.get().stale("1ms"), Code::TooStale),
             (hits.get().after(later(&token, 9)), Code::Behind),
         ];
         for (call, code) in refusals {

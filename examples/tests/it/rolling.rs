@@ -1,4 +1,4 @@
-//! Nodes that are restarted one after another, while clients go on.
+//! Nodes that are restarted one after another while clients send calls.
 
 use std::{
     net::SocketAddr,
@@ -16,28 +16,28 @@ use crate::{
     process::{Signal, signal},
 };
 
-/// How many clients add.
+/// The number of clients.
 const CLIENTS: usize = 4;
 
-/// How long a client that was turned away waits before it turns to the next node.
+/// The time that a refused client waits before it tries the next node.
 const PAUSE: Duration = Duration::from_millis(2);
 
-/// What a client met.
+/// The results of a client.
 #[derive(Debug, Default)]
-struct Met {
+struct ClientResults {
     adds: u64,
-    /// How often it was turned away, or met no node.
-    turned_away: u64,
+    /// How often it was refused, or could not reach a node.
+    refused: u64,
     slowest: Duration,
 }
 
-/// Adds until it is told to stop, at one node after another. Where a node ends, or has just started
-/// and hosts nothing yet, it says that it took nothing, or is not there: anything else is a call
-/// that failed.
-fn add_until(stop: &AtomicBool, nodes: &[SocketAddr], client: usize) -> Met {
-    let (http, mut met, mut turn) = (Http::new(), Met::default(), client);
+/// Adds on one node after another until `stop` is set. A node that is shutting down, or has just
+/// started and hosts no group yet, may refuse a call without applying it, or not be reachable. Any
+/// other error is a failed call.
+fn add_until(stop: &AtomicBool, nodes: &[SocketAddr], client: usize) -> ClientResults {
+    let (http, mut results, mut turn) = (Http::new(), ClientResults::default(), client);
     while !stop.load(Ordering::SeqCst) {
-        let (begun, key) = (Instant::now(), format!("client-{client}-add-{}", met.adds));
+        let (begun, key) = (Instant::now(), format!("client-{client}-add-{}", results.adds));
         loop {
             turn += 1;
             match http.add(nodes[turn % nodes.len()], 1, &[("Idempotency-Key", &key)]) {
@@ -48,21 +48,21 @@ fn add_until(stop: &AtomicBool, nodes: &[SocketAddr], client: usize) -> Met {
                 }
                 Err(_) => {}
             }
-            met.turned_away += 1;
+            results.refused += 1;
             thread::sleep(PAUSE);
         }
-        met.adds += 1;
-        met.slowest = met.slowest.max(begun.elapsed());
+        results.adds += 1;
+        results.slowest = results.slowest.max(begun.elapsed());
     }
-    met
+    results
 }
 
-// Goal: nodes that are restarted one after another cost no call: the one that ends hands over what
-// it leads, says that it takes no more calls, and ends with success when all are answered.
-// Method: four clients add at all nodes; SIGTERM to each node in turn, twice around; the longest
-// that any add took is printed.
+// Goal: no call fails if nodes are restarted one after another. A node that shuts down transfers
+// its leadership, refuses new calls, answers the others, and ends with exit code 0.
+// Method: four clients add on all nodes. Each node gets a SIGTERM in turn, twice. The longest
+// latency is printed.
 #[test]
-fn nodes_restarted_in_turn_fail_no_call() {
+fn no_call_fails_while_nodes_restart_in_turn() {
     let mut cluster = Cluster::start_alone(3);
     let (stop, nodes) = (Arc::new(AtomicBool::new(false)), cluster.addresses());
     let client = |number| {
@@ -75,17 +75,18 @@ fn nodes_restarted_in_turn_fail_no_call() {
         led += u64::from(cluster.leader() == id);
         signal(cluster.process(id).pid(), Signal::Terminate);
         assert_eq!(cluster.process(id).wait(PATIENCE).code(), Some(0), "node {id}");
-        assert!(!cluster.log(id).contains("although not all is done"), "node {id}");
+        assert!(!cluster.log(id).contains("before its shutdown is complete"), "node {id}");
         cluster.start_node(id);
         cluster.await_ready();
     }
     stop.store(true, Ordering::SeqCst);
-    let met: Vec<Met> = clients.into_iter().map(|it| it.join().expect("a call failed")).collect();
-    let adds: u64 = met.iter().map(|met| met.adds).sum();
-    let turned_away: u64 = met.iter().map(|met| met.turned_away).sum();
-    let slowest = met.iter().map(|met| met.slowest).max().unwrap_or_default();
+    let results = clients.into_iter().map(|it| it.join().expect("a call failed"));
+    let results: Vec<ClientResults> = results.collect();
+    let adds: u64 = results.iter().map(|result| result.adds).sum();
+    let refused: u64 = results.iter().map(|result| result.refused).sum();
+    let slowest = results.iter().map(|result| result.slowest).max().unwrap_or_default();
     eprintln!(
-        "6 restarts, {led} of the leader: {adds} adds, turned away {turned_away} times, slowest add \
+        "6 restarts, {led} of the leader: {adds} adds, {refused} refused calls, slowest add \
          {slowest:?}"
     );
     assert!(adds > 100 && led > 0, "{adds} adds, {led} times the leader");

@@ -1,5 +1,5 @@
-//! Sagas of processes, of which the one that carries them out is killed in the middle, again and
-//! again: an application with a `main` of its own, this test, run again as each node.
+//! Sagas whose leader is killed repeatedly. The nodes run a program of their own: this test,
+//! started again for each node.
 
 use std::{env, net::SocketAddr, time::Duration};
 
@@ -12,16 +12,17 @@ use serde_json::Value;
 use crate::{
     cluster::{Cluster, NODE, PATIENCE, Program},
     http::{self, Http},
-    process::{Done, counter_command, eventually, run},
+    process::{CommandOutput, counter_command, eventually, run},
 };
 
-/// How many orders there are; each third is refused, and of the last the goods cannot be put back.
+/// The number of orders. Every third is refused, and for the last of these the goods cannot be put
+/// back at first.
 const ORDERS: u32 = 45;
 
-/// How often the node in charge is killed.
+/// How often the leader of the sagas is killed.
 const KILLS: u32 = 5;
 
-/// Goods that orders take.
+/// The goods that orders take.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Stock {
     taken: u32,
@@ -51,15 +52,15 @@ impl Stock {
         })
     }
 
-    /// Opens the door.
+    /// Opens the door, which the last order needs to put back its goods.
     #[command]
     fn open(&mut self) {
         self.is_open = true;
     }
 
-    /// How often goods were taken, and how often put back.
+    /// Returns how often goods were taken, and how often they were put back.
     #[query]
-    fn told(&self) -> (u32, u32) {
+    fn counts(&self) -> (u32, u32) {
         (self.taken, self.put_back)
     }
 }
@@ -97,7 +98,7 @@ impl PlaceOrder {
     }
 }
 
-/// Places all orders, whichever of them were placed before, by this node or another.
+/// Places all orders. Orders that were already placed by any node are not placed again.
 async fn place(sagas: Sagas) {
     for number in 0..ORDERS {
         let key = format!("order-{number}");
@@ -108,7 +109,7 @@ async fn place(sagas: Sagas) {
     }
 }
 
-/// Runs this process as the node that its environment describes.
+/// Runs this process as a node. The flags come from the environment.
 fn serve(flags: &str) {
     let flags: Vec<(String, String)> = serde_json::from_str(flags).expect("flags as JSON");
     let flag = |name: &str| {
@@ -138,63 +139,63 @@ fn serve(flags: &str) {
     ran.expect("the node runs");
 }
 
-fn tool(node: SocketAddr, arguments: &[&str]) -> Done {
+fn tool(node: SocketAddr, arguments: &[&str]) -> CommandOutput {
     let mut command = counter_command();
     run(command.arg("saga").args(arguments).args(["--addr", &node.to_string()]))
 }
 
-/// Asks a node, which may be dead or without a leader.
+/// Sends a request to a node. Returns `None` if the node is down or has no leader.
 fn ask(node: SocketAddr, path: &str) -> Option<Value> {
     let answer = Http::with_patience(Duration::from_secs(5)).get(node, path, &[]).ok()?;
     (answer.status == 200).then(|| answer.json())
 }
 
 /// Returns how often goods were taken and put back.
-fn told(node: SocketAddr) -> Option<(u64, u64)> {
-    let told = ask(node, "/v1/groups/stock/queries/told")?;
-    let number = |place: usize| told["reply"].get(place).and_then(Value::as_u64);
+fn counts(node: SocketAddr) -> Option<(u64, u64)> {
+    let counts = ask(node, "/v1/groups/stock/queries/counts")?;
+    let number = |index: usize| counts["reply"].get(index).and_then(Value::as_u64);
     Some((number(0)?, number(1)?))
 }
 
-/// Returns the sagas that have not ended, if the node can tell.
-fn left(node: SocketAddr) -> Option<Vec<Value>> {
+/// Returns the sagas that have not ended, if the node answers.
+fn unfinished(node: SocketAddr) -> Option<Vec<Value>> {
     ask(node, "/v1/sagas/orders")?["sagas"].as_array().cloned()
 }
 
-// Goal: orders end whole though the node that carries them out is killed in the middle of them,
-// again and again, and comes back: each effect comes about once. What is stuck then is found, shown
-// and helped by the command line, after a kill of all nodes, too.
-// Method: three processes; each places the same orders under the same keys, in each of its lives.
+// Goal: orders are completed or undone even if the leader of the sagas is killed repeatedly and
+// restarted. Each effect happens once. The command line lists, shows and retries a stuck saga, even
+// after all nodes were killed.
+// Method: three processes. Each places the same orders with the same keys after every start.
 #[test]
-fn sagas_survive_the_death_of_the_node_in_charge() {
+fn sagas_survive_the_death_of_their_leader() {
     if let Ok(flags) = env::var(NODE) {
         return serve(&flags);
     }
-    let program = Program::Test("sagas::sagas_survive_the_death_of_the_node_in_charge");
+    let program = Program::Test("sagas::sagas_survive_the_death_of_their_leader");
     let mut cluster = Cluster::prepare_program(3, program);
     cluster.start_all();
     for kill in 1..=KILLS {
         let taken = u64::from(kill * (ORDERS / KILLS - 2));
-        let in_charge = eventually("orders are under way", PATIENCE, || {
+        let killed = eventually("orders are under way", PATIENCE, || {
             let leader = cluster.leader();
             let (node, is_at_work) = (cluster.http(leader), |it: &Value| it["records"] != 1);
-            let (begun, _) = told(node).filter(|(begun, _)| *begun >= taken)?;
-            let under_way = left(node)?.iter().any(is_at_work);
+            let (begun, _) = counts(node).filter(|(begun, _)| *begun >= taken)?;
+            let under_way = unfinished(node)?.iter().any(is_at_work);
             (under_way || begun >= u64::from(ORDERS)).then_some(leader)
         });
-        cluster.kill(in_charge);
-        cluster.start_node(in_charge);
+        cluster.kill(killed);
+        cluster.start_node(killed);
     }
     cluster.await_ready();
     let whole = (u64::from(ORDERS), u64::from(ORDERS / 3) - 1);
     let nodes = cluster.addresses();
     let stuck = eventually("all but one have ended", PATIENCE * 3, || {
-        let left = left(nodes[0])?;
-        let all_begun = told(nodes[0])?.0 >= whole.0;
-        let [only] = &left[..] else { return None };
+        let unfinished = unfinished(nodes[0])?;
+        let all_begun = counts(nodes[0])?.0 >= whole.0;
+        let [only] = &unfinished[..] else { return None };
         (all_begun && only["standing"] == "stuck").then(|| only.clone())
     });
-    assert_eq!(told(nodes[0]), Some(whole));
+    assert_eq!(counts(nodes[0]), Some(whole));
 
     cluster.kill_all();
     cluster.start_all();
@@ -204,7 +205,7 @@ fn sagas_survive_the_death_of_the_node_in_charge() {
     });
     assert!(listed.out.contains("the door is locked"), "{listed:?}");
     let shown = tool(nodes[2], &["show", "orders", id]);
-    for part in ["place-order version 1 is stuck", "undo_failed", "do: see to what keeps"] {
+    for part in ["place-order version 1 is stuck", "undo_failed", "hint: remove the cause"] {
         assert!(shown.code == Some(0) && shown.out.contains(part), "{shown:?}");
     }
     http::post(nodes[0], "/v1/groups/stock/commands/open", "{}").reply();
@@ -214,7 +215,8 @@ fn sagas_survive_the_death_of_the_node_in_charge() {
         let shown = tool(nodes[1], &["show", "orders", id]);
         shown.out.contains("place-order version 1 is compensated").then_some(())
     });
-    assert_eq!((told(nodes[1]), left(nodes[1])), (Some((whole.0, whole.1 + 1)), Some(vec![])));
+    assert_eq!(counts(nodes[1]), Some((whole.0, whole.1 + 1)));
+    assert_eq!(unfinished(nodes[1]), Some(vec![]));
     for id in cluster.ids() {
         assert!(!cluster.log(id).contains("panicked"), "node {id}");
     }

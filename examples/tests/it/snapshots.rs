@@ -1,5 +1,5 @@
-//! Snapshots of real nodes: taken, listed, sent to who is far behind, and all that a cluster starts
-//! from.
+//! Snapshots of real nodes: taking and listing them, sending them to nodes that are far behind, and
+//! starting from them.
 
 use std::{fs, path::Path};
 
@@ -14,7 +14,7 @@ use crate::{
 const SNAPSHOTS: &str = "/v1/groups/hits/snapshots";
 const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
 
-/// Returns a number of a node's status of its group.
+/// Returns a number from the status of the group on a node.
 fn status(cluster: &Cluster, id: u64, name: &str) -> u64 {
     let status = http::get(cluster.http(id), "/v1/status").json();
     status["groups"][0][name].as_u64().expect("the status has this number")
@@ -26,22 +26,21 @@ fn indices(cluster: &Cluster, id: u64) -> Vec<u64> {
     listed.iter().filter_map(|snapshot| snapshot["index"].as_u64()).collect()
 }
 
-// Goal: a node that was killed and is far behind gets a snapshot, all nodes start again from
-// theirs, nothing acknowledged is lost, and what is repeated across that applies once (SES-P02).
-// Method: one node misses writes; the others take snapshots and are restarted, which leaves them
-// without the entries that it lacks. Then that node loses its snapshots, and serves again by
-// itself.
+// Goal: a node that is far behind receives a snapshot. All nodes can start from their snapshots. No
+// acknowledged add is lost, and repeated keys are still applied once (SES-P02).
+// Method: one node misses writes. The other nodes take snapshots and restart, so they no longer
+// have the missed entries. Then that node loses its snapshots, and recovers by itself.
 #[test]
-fn who_is_far_behind_gets_a_snapshot() {
-    far_behind(Cluster::start(3), |snapshots| {
+fn a_node_far_behind_receives_a_snapshot() {
+    check_node_far_behind(Cluster::start(3), |snapshots| {
         fs::remove_dir_all(snapshots).expect("snapshots are removed");
     });
 }
 
-// Goal: the same holds under Multi-Paxos, where whoever lacks something fetches it.
+// Goal: the same holds under Multi-Paxos, where a node that lacks entries requests them itself.
 #[test]
-fn who_is_far_behind_fetches_a_snapshot_under_multi_paxos() {
-    far_behind(Cluster::start_under(3, "multi_paxos"), |snapshots| {
+fn a_node_far_behind_requests_a_snapshot_under_multi_paxos() {
+    check_node_far_behind(Cluster::start_under(3, "multi_paxos"), |snapshots| {
         for group in fs::read_dir(snapshots).expect("a directory of groups") {
             let group = group.expect("a group's directory").path();
             for file in fs::read_dir(group).expect("a directory of snapshots") {
@@ -55,9 +54,9 @@ fn who_is_far_behind_fetches_a_snapshot_under_multi_paxos() {
     });
 }
 
-/// Lets a node miss what the others no longer have in their logs; then lets it lose its snapshots,
-/// as `lose` does in their directory.
-fn far_behind(mut cluster: Cluster, lose: fn(&Path)) {
+/// Lets a node miss entries that the other nodes then discard from their logs. Later `lose` removes
+/// or damages the snapshots in the node's directory.
+fn check_node_far_behind(mut cluster: Cluster, lose: fn(&Path)) {
     let mut total = 0;
     for key in 0..20 {
         total += 1;
@@ -74,7 +73,7 @@ fn far_behind(mut cluster: Cluster, lose: fn(&Path)) {
         assert_eq!(taken.status, 200, "{taken:?}");
         let index = taken.json()["index"].as_u64().expect("it says which");
         assert_eq!(indices(&cluster, id).last(), Some(&index));
-        eventually("the log is let go behind it", PATIENCE, || {
+        eventually("the log before it is discarded", PATIENCE, || {
             (status(&cluster, id, "snapshot") == index).then_some(())
         });
     }
@@ -101,8 +100,8 @@ fn far_behind(mut cluster: Cluster, lose: fn(&Path)) {
     assert_eq!(cluster.values_one_by_one(), [total; 3]);
 }
 
-// Goal: snapshots are taken by themselves as the log grows, old ones go, and the command line shows
-// and takes them.
+// Goal: snapshots are taken automatically as the log grows, old ones are deleted, and the command
+// line lists and takes them.
 #[test]
 fn snapshots_are_taken_as_the_log_grows() {
     let mut cluster = Cluster::prepare(1);

@@ -1,4 +1,5 @@
-//! Documentation and source agree: snippets are compiled, and codes are defined.
+//! Checks that documentation and source agree: snippets are part of compiled examples, and pitfall
+//! codes are defined.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -31,7 +32,7 @@ fn snippets_are_compiled() {
     }
 }
 
-/// Returns the codes of pitfalls in a text: `RAFT-P17`.
+/// Returns the pitfall codes in a text, such as `RAFT-P17`.
 fn codes(text: &str) -> impl Iterator<Item = &str> {
     text.match_indices("-P").filter_map(|(at, _)| {
         let is_code = |it: &char| it.is_ascii_uppercase();
@@ -42,7 +43,7 @@ fn codes(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-// Goal: each pitfall that the source cites is defined.
+// Goal: each pitfall code in the source is defined in the documentation.
 #[test]
 fn pitfalls_are_defined() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");

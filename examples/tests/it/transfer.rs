@@ -1,4 +1,4 @@
-//! Handing the lead over by hand.
+//! Tests of leadership transfers on request.
 
 use serde_json::json;
 
@@ -10,10 +10,12 @@ use crate::{
 
 const TRANSFER: &str = "/v1/groups/hits/transfer";
 
-// Goal: the lead goes where it is asked to go, whichever node is asked, and calls go on.
-// Method: each node is asked that each lead, in the body, in the URL and on the command line.
+// Goal: leadership moves to the requested node, whichever node receives the request, and calls
+// continue.
+// Method: ask each node to make each node the leader, in the body, in the URL and on the command
+// line.
 #[test]
-fn the_lead_goes_where_it_is_asked_to_go() {
+fn leadership_moves_to_the_requested_node() {
     let cluster = Cluster::start(3);
     let mut total = 0;
     for (asked, to) in [(1, 1), (1, 2), (1, 3), (2, 1), (3, 2), (2, 3)] {
@@ -35,15 +37,15 @@ fn the_lead_goes_where_it_is_asked_to_go() {
     assert_eq!((done.code, done.out), (Some(0), format!("n{leader} leads hits\n")));
 }
 
-// Goal: what cannot be is refused, with what to do.
-// Method: a node that is no member, a body that is none, another method, an unknown group; and a
-// node alone, which has nobody to hand over to.
+// Goal: an impossible transfer is refused with advice.
+// Method: a node that is not a member, an invalid body, another method, an unknown group, and a
+// single node, which has no other node to transfer to.
 #[test]
-fn what_cannot_lead_is_not_handed_the_lead() {
+fn impossible_transfers_are_refused() {
     let cluster = Cluster::start(3);
     let node = cluster.http(1);
     let sentence = http::post(node, TRANSFER, r#"{"to":9}"#).refused(422, "CX120");
-    assert!(sentence.contains("n9 is no voting member"), "{sentence}");
+    assert!(sentence.contains("n9 is not a voter"), "{sentence}");
     http::post(node, TRANSFER, r#"{"to":0}"#).refused(400, "CX153");
     http::post(node, TRANSFER, r#"{"from":1}"#).refused(400, "CX153");
     http::post(node, &format!("{TRANSFER}?to=x"), "").refused(400, "CX150");
@@ -59,17 +61,17 @@ fn what_cannot_lead_is_not_handed_the_lead() {
     http::post(alone.http(1), TRANSFER, "").refused(503, "CX121");
 }
 
-// Goal: the node of the highest priority leads once it has been there for a while, whoever led
-// before, and stays.
-// Method: one of three is started with a higher priority, and another is asked to lead.
+// Goal: the node with the highest priority becomes the leader after it has run for a while, and
+// stays the leader.
+// Method: start one of three nodes with a higher priority, and make another node the leader.
 #[test]
-fn the_node_of_the_highest_priority_takes_the_lead() {
+fn the_node_with_the_highest_priority_becomes_the_leader() {
     let mut cluster = Cluster::prepare(3);
     for id in cluster.ids() {
         cluster.start_node_with(id, if id == 3 { &[("--priority", "200")] } else { &[] });
     }
     cluster.await_ready();
-    // On a machine that is busy it may not be there in time, and the leader goes on.
+    // On a busy machine the node may not catch up in time. The old leader then stays the leader.
     eventually("node 1 leads", PATIENCE, || {
         let answer = http::post(cluster.http(1), TRANSFER, r#"{"to":1}"#);
         (answer.status == 200).then_some(())
@@ -78,6 +80,6 @@ fn the_node_of_the_highest_priority_takes_the_lead() {
         |id| http::get(cluster.http(id), "/v1/status").json()["groups"][0]["priority"].clone();
     assert_eq!((priority(1), priority(3)), (json!(100), json!(200)));
     eventually("node 3 leads", PATIENCE, || (cluster.leader() == 3).then_some(()));
-    cluster.await_log(1, &["hands the lead over unasked", "n3"]);
+    cluster.await_log(1, &["starts a leadership transfer", "n3"]);
     assert_eq!(http::add(cluster.http(2), 1), 1);
 }

@@ -1,4 +1,4 @@
-//! The peer port: whatever comes there closes its connection at most, with a reason in the log.
+//! The peer port. Invalid data only closes its own connection, and the reason is logged.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use crate::{
     process::{eventually, throughout},
 };
 
-/// Waits until the node closes the connection, and returns what it had said before.
+/// Waits until the node closes the connection, and returns the data received before that.
 pub(crate) fn await_closed(stream: &mut TcpStream) -> Vec<u8> {
     stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
     let mut said = Vec::new();
@@ -25,16 +25,17 @@ pub(crate) fn await_closed(stream: &mut TcpStream) -> Vec<u8> {
     }
 }
 
-// Goal: a stranger on the peer port is sent away with a logged reason, and nothing else happens.
-// Method: random bytes, an HTTP request, a huge length, a wrong checksum, a frame that is no
-// greeting; a silent end.
+// Goal: invalid data on the peer port closes its connection and logs the reason, and has no other
+// effect.
+// Method: random bytes, an HTTP request, a huge length, a wrong checksum, a frame without a
+// greeting, and a connection that closes without data.
 #[test]
 fn garbage_closes_its_connection_only() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let term = cluster.status(leader).expect("the leader answers").term;
     let mut random = [0_u8; 1_000];
-    // Any bytes will do that are no frame: here those of a simple generator.
+    // The bytes come from a simple generator. They are not a valid frame.
     random.iter_mut().fold(1_u32, |state, byte| {
         *byte = (state >> 24) as u8;
         state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223)
@@ -46,8 +47,8 @@ fn garbage_closes_its_connection_only() {
         (b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", "a frame of"),
         (&[0xff; 12], "a frame of 4294967295 bytes"),
         (&wrong, "checksum"),
-        (&peer::frame(b"a greeting"), "no greeting"),
-        (&peer::frame(b""), "no greeting"),
+        (&peer::frame(b"a greeting"), "not a greeting"),
+        (&peer::frame(b""), "not a greeting"),
     ];
     for (bytes, reason) in &cases {
         let mut stream = TcpStream::connect(cluster.peer(leader)).expect("the port is open");
@@ -64,9 +65,9 @@ fn garbage_closes_its_connection_only() {
     assert!(cluster.process(leader).ended().is_none());
 }
 
-// Goal: connections that stay silent are closed in time, and leave room for peers.
-// Method: take all places of the leader's port, also the one that a follower leaves when it is
-// killed; the follower comes back to it all the same.
+// Goal: silent connections are closed after a time limit, so that peers can still connect.
+// Method: open the maximum number of connections to the leader's port, including that of a killed
+// follower. The follower can connect again after its restart.
 #[test]
 fn silent_connections_do_not_keep_peers_out() {
     let mut cluster = Cluster::start(3);
@@ -75,7 +76,7 @@ fn silent_connections_do_not_keep_peers_out() {
     let port = cluster.peer(leader);
     let open = |_| TcpStream::connect(port).expect("the port is open");
     let mut silent: Vec<TcpStream> = (0..100).map(open).collect();
-    cluster.await_log(leader, &["connection closed", "are open already"]);
+    cluster.await_log(leader, &["connection closed", "are already open"]);
     cluster.kill(follower);
     silent.extend((0..10).map(open));
     cluster.start_node(follower);
@@ -88,10 +89,10 @@ fn silent_connections_do_not_keep_peers_out() {
     cluster.settle();
 }
 
-// Goal: a peer that was greeted and then sends garbage loses its connection, with a reason, and the
-// node goes on.
-// Method: stand in for the third node of three: greet as it would, then send what is no frame, no
-// items, no message.
+// Goal: a peer that sends invalid data after its greeting loses its connection, with a reason in
+// the log, and the node continues.
+// Method: pretend to be the third node of three: greet like it, then send an invalid frame, invalid
+// items and an invalid message.
 #[test]
 fn garbage_of_a_peer_closes_its_connection_only() {
     let mut cluster = Cluster::prepare(3);
@@ -119,7 +120,7 @@ fn garbage_of_a_peer_closes_its_connection_only() {
         let address = stream.local_addr().expect("a bound socket").to_string();
         cluster.await_log(1, &["WARN", "connection closed", "peer=n3", reason, &address]);
     }
-    // What is of no group that is hosted here is nobody's concern.
+    // Messages to a group that this node does not host are ignored.
     let mut stream = third.greet(cluster.peer(1), 1).expect("the node takes its peer");
     let strange = peer::frame(&peer::item("misses", 0, b"anything"));
     stream.write_all(&strange).expect("the socket takes bytes");
@@ -131,9 +132,9 @@ fn garbage_of_a_peer_closes_its_connection_only() {
     }
 }
 
-// Goal: nobody is greeted who is not the node that he says, in this cluster and this version.
-// Method: greet with another cluster's name, another version, as a node that is no member, and for
-// another node.
+// Goal: a node only accepts peers with the right identity, cluster and protocol version.
+// Method: greet with another cluster's name, another version, an id that is not a member, and the
+// id of another receiver.
 #[test]
 fn a_wrong_greeting_is_refused_with_the_reason() {
     let mut cluster = Cluster::prepare(3);
@@ -147,7 +148,7 @@ fn a_wrong_greeting_is_refused_with_the_reason() {
         (refused(Peer { cluster: "other", ..right }, 1), "belongs to cluster \"other\""),
         (refused(Peer { id: 4, ..right }, 1), "n4 is not among the peers"),
         (refused(Peer { id: 1, ..right }, 1), "n1 is not among the peers"),
-        (refused(right, 2), "wanted n2, but this is n1"),
+        (refused(right, 2), "called n2, but this is n1"),
         (peer::greet_in_version(1, port).expect_err("the version is wrong"), "version"),
     ];
     for (reason, expected) in cases {
@@ -156,17 +157,18 @@ fn a_wrong_greeting_is_refused_with_the_reason() {
     }
     right.greet(port, 1).expect("the node takes its peer");
     let other = refused(Peer { incarnation: 78, ..right }, 1);
-    assert!(other.contains("incarnation") && other.contains("data directory"), "{other}");
-    // Who is told an incarnation could claim to be it.
+    assert!(other.contains("another data directory than before"), "{other}");
+    // The refusal must not contain the expected incarnation. A node that knows it could pretend to
+    // be that peer.
     assert!(!other.contains(&format!("{:032x}", right.incarnation)), "{other}");
     assert_eq!(http::add(cluster.http(1), 1), 1);
 }
 
-// Goal: a node that was given another cluster's name joins nobody, both sides say why, and the
-// cluster goes on.
-// Method: start the third of three under another name.
+// Goal: a node with another cluster's name cannot join, both sides report the reason, and the
+// cluster continues.
+// Method: start the third of three nodes with another name.
 #[test]
-fn a_node_of_another_cluster_is_kept_out() {
+fn a_node_of_another_cluster_is_refused() {
     let mut cluster = Cluster::prepare(3);
     cluster.start_node(1);
     cluster.start_node(2);
@@ -183,9 +185,10 @@ fn a_node_of_another_cluster_is_kept_out() {
     assert!(noise <= 2, "a refusal is logged once a peer, not at every attempt: {noise} times");
 }
 
-// Goal: a node whose disk was wiped has forgotten its votes: it is refused, elects nobody, and the
-// others go on.
-// Method: wipe a follower and start it again; then bring it as close to an election as it can come.
+// Goal: a node whose disk was wiped no longer knows its votes. It is refused and elects no leader,
+// and the other nodes continue.
+// Method: delete the data of a follower and start it again. Then kill the leader, so that an
+// election needs one more vote.
 #[test]
 fn a_wiped_node_is_refused_and_never_elected() {
     let mut cluster = Cluster::start(3);
@@ -197,18 +200,18 @@ fn a_wiped_node_is_refused_and_never_elected() {
     cluster.kill(wiped);
     fs::remove_dir_all(cluster.data(wiped)).expect("the directory can be removed");
     cluster.start_node(wiped);
-    let reason = format!("n{wiped} comes as incarnation");
+    let reason = format!("n{wiped} has incarnation");
     for id in [leader, other] {
-        cluster.await_log(id, &[&reason, &format!("n{id} knows it as")]);
+        cluster.await_log(id, &[&reason, &format!("n{id} has recorded")]);
     }
-    let told = format!("n{wiped} comes as another incarnation");
-    cluster.await_log(wiped, &["refused", &told, "give it back its data directory"]);
+    let told = format!("n{wiped} has another data directory");
+    cluster.await_log(wiped, &["refused", &told, "restore its previous data directory"]);
     for total in 2..=10 {
         assert_eq!(http::add(cluster.http(other), 1), total);
     }
 
-    // With the leader gone only one sound node is left, and the wiped one must not make a majority
-    // of it.
+    // Without the leader, only one valid node is left. Together with the wiped node it must not
+    // form a majority.
     cluster.kill(leader);
     throughout("nobody is elected", Duration::from_secs(3), || {
         let leads = |id| cluster.status(id).is_some_and(|status| status.role == "leader");

@@ -1,4 +1,4 @@
-//! Options of the verbs that change who takes part.
+//! Options of the commands that change the membership.
 
 use std::time::Duration;
 
@@ -8,18 +8,19 @@ use super::{Target, duration};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Add {
-    /// The id of the new node, which no node ever had.
+    /// The id of the new node. It must never have been used before.
     pub(in crate::cli) id: u64,
-    /// Where it listens to its peers; if not given, where it said so when it came to join.
+    /// The node's address for peers. Default: the address that the node reported when it asked to
+    /// join.
     #[arg(value_name = "HOST:PORT")]
     pub(in crate::cli) address: Option<String>,
-    /// It is to vote, once it has caught up; so it is if nothing is said.
+    /// Adds the node as a voter, which votes once it has caught up. This is the default.
     #[arg(long, conflicts_with_all = ["learner", "witness"])]
     pub(in crate::cli) voter: bool,
-    /// It is only to follow.
+    /// Adds the node as a learner, which receives the log but does not vote.
     #[arg(long, conflicts_with = "witness")]
     pub(in crate::cli) learner: bool,
-    /// It is to vote, and to store no data.
+    /// Adds the node as a witness, which votes but stores no data.
     #[arg(long)]
     pub(in crate::cli) witness: bool,
     #[command(flatten)]
@@ -44,7 +45,7 @@ pub(in crate::cli) struct Demote {
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Remove {
-    /// The id of the member; it is never used again.
+    /// The id of the member. It can never be used again.
     pub(in crate::cli) id: u64,
     #[command(flatten)]
     pub(in crate::cli) changing: Changing,
@@ -52,28 +53,29 @@ pub(in crate::cli) struct Remove {
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Replace {
-    /// The id of the member that goes; it is never used again.
+    /// The id of the member to be replaced. It can never be used again.
     pub(in crate::cli) dead: u64,
-    /// The id of the new node, which no node ever had.
+    /// The id of the new node. It must never have been used before.
     pub(in crate::cli) new: u64,
-    /// Where the new node listens to its peers; if not given, where it said so when it came to
-    /// join.
+    /// The new node's address for peers. Default: the address that the node reported when it asked
+    /// to join.
     #[arg(value_name = "HOST:PORT")]
     pub(in crate::cli) address: Option<String>,
     #[command(flatten)]
     pub(in crate::cli) changing: Changing,
 }
 
-/// How who takes part is changed.
+/// The common options of all membership changes.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Changing {
-    /// Changes only who takes part in this group.
+    /// Changes the membership of this group only.
     #[arg(long, value_name = "GROUP")]
     pub(in crate::cli) group: Option<String>,
-    /// Agrees to what the change does, unseen.
+    /// Makes the change without asking for confirmation.
     #[arg(long)]
     pub(in crate::cli) yes: bool,
-    /// How long to wait until the change is over; it goes on without anybody waiting.
+    /// How long to wait for the end of the change. After that, the change continues without this
+    /// command.
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = duration)]
     pub(in crate::cli) wait: Duration,
     #[command(flatten)]

@@ -9,10 +9,10 @@ use consensus_core::WallTime;
 use tokio::time::Instant;
 
 use super::NOON;
-use crate::clock::Calendar;
+use crate::clock::TimeSource;
 
 /// A wall clock that is wrong.
-pub(super) struct Skewed {
+pub(super) struct SkewedClock {
     pub(super) began: Instant,
     /// How many milliseconds it is fast.
     pub(super) offset: AtomicI64,
@@ -20,13 +20,13 @@ pub(super) struct Skewed {
     pub(super) suspended: AtomicU64,
 }
 
-impl Skewed {
+impl SkewedClock {
     pub(super) fn new(began: Instant) -> Self {
         Self { began, offset: AtomicI64::new(0), suspended: AtomicU64::new(0) }
     }
 }
 
-impl Calendar for Skewed {
+impl TimeSource for SkewedClock {
     fn wall(&self) -> WallTime {
         let now = NOON + self.began.elapsed().as_millis() as u64;
         WallTime(now.saturating_add_signed(self.offset.load(Ordering::Relaxed)))

@@ -1,4 +1,4 @@
-//! What a compensation's handler is told of its step.
+//! The answer of a step, for the handler of its compensation.
 
 use std::future::{Ready, ready};
 
@@ -8,17 +8,17 @@ use actix_web::{
 };
 use serde::de::DeserializeOwned;
 
-use super::{carrying::Kept, read_answer};
+use super::{carrying::StoredAnswer, read_answer};
 
-/// What a request's step answered, kept beside the request.
-pub(super) struct Output(pub(super) Option<Kept>);
+/// The stored answer of the step, which is kept in the extensions of the request.
+pub(super) struct Output(pub(super) Option<StoredAnswer>);
 
-/// What the step brought that is to be undone, as its handler answered it: for the handler of a
-/// compensation behind [`Once`](super::Once).
+/// The output of the step that is to be undone, for the handler of a compensation behind
+/// [`Once`](super::Once).
 ///
-/// `None` if nobody knows: the step was begun, but died before it answered, or it answered more
-/// than is kept. Then whatever was done under the request's key is to be undone. An answer that is
-/// no `T` is an error, which the saga takes for unknown.
+/// `None` if the output is unknown: the process crashed before the step was answered, or the answer
+/// was too large to be stored. Then the handler has to undo whatever was done under the request's
+/// key. If the answer is not a `T`, the request fails, and the saga treats the outcome as unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Brought<T>(pub Option<T>);
 
@@ -30,13 +30,15 @@ impl<T: DeserializeOwned> FromRequest for Brought<T> {
         let extensions = request.extensions();
         let Some(Output(kept)) = extensions.get() else {
             return ready(Err(ErrorInternalServerError(
-                "only a request to undo a step has what the step brought, behind `Once`",
+                "`Brought` needs a request to undo a step, in a handler behind `Once`",
             )));
         };
-        let read = |kept: &Kept| read_answer(&kept.body);
+        let read = |kept: &StoredAnswer| read_answer(&kept.body);
         let brought = kept.as_ref().map(read).transpose().map(Self);
         ready(brought.map_err(|error| {
-            ErrorInternalServerError(format!("what the step brought is something else: {error}"))
+            ErrorInternalServerError(format!(
+                "the output of the step does not have the type of `Brought`: {error}"
+            ))
         }))
     }
 }

@@ -1,4 +1,4 @@
-//! The caller's side: what a request says of itself, and what a response means.
+//! The side of the step: the headers of a request, and the meaning of a response.
 
 use serde::de::DeserializeOwned;
 
@@ -9,13 +9,13 @@ use super::{
 };
 
 impl SagaCx {
-    /// Returns the headers that tell a service which effect a request asks for, and on whose
-    /// behalf. A service that knows nothing of sagas finds an idempotency key among them, and any
-    /// that traces has the saga as the trace.
+    /// Returns the headers that identify the effect and its saga to a service. A service that does
+    /// not know sagas can use the idempotency key among them. A service with tracing sees the saga
+    /// as the trace.
     pub fn headers(&self) -> [(&'static str, String); 6] {
         let Request { key, coordinator, epoch, age } = self.request();
         let attempt = format!("{key}-{}-{}", epoch.0, self.attempt());
-        // No span is zero.
+        // A span id must not be zero.
         let span = twox_hash::XxHash3_64::oneshot(attempt.as_bytes()) | 1;
         [
             (IDEMPOTENCY_KEY, key.to_string()),
@@ -29,42 +29,43 @@ impl SagaCx {
 }
 
 impl<T: DeserializeOwned> Outcome<T> {
-    /// Judges the response of a service that keeps to [`http`](mod@crate::saga::http): done with
-    /// the body read as JSON, rejected for the reason that it gives, or unknown.
+    /// Converts the response of a service that follows [`http`](mod@crate::saga::http). The outcome
+    /// is done with the body read as JSON, rejected with the given reason, or unknown.
     ///
-    /// Whatever else a service says is no refusal: a proxy, a service that is starting or one that
-    /// is older may have said it, after the effect. A body that is no `T` is unknown, too. A
-    /// service of others has rules of its own: judge its responses by those.
+    /// Any other response does not count as a refusal. It may come from a proxy, from a service
+    /// that is starting or from an older service, after the effect has happened. The outcome is
+    /// also unknown if the body is not a `T`. An external service has its own rules; convert its
+    /// responses by those rules.
     pub fn from_response(status: u16, body: &[u8]) -> Self {
         Self::from_service("the service", status, body)
     }
 
-    /// Judges a response as [`Outcome::from_response`] does, and names the service where it notes
-    /// why an outcome is unknown.
+    /// Converts a response like [`Outcome::from_response`], and names the service in the reason for
+    /// an unknown outcome.
     pub fn from_service(service: &str, status: u16, body: &[u8]) -> Self {
         let judged = match status {
             200..=299 => read_answer(body).map(Self::Done),
             REJECTED => {
                 serde_json::from_slice(body).map(|Rejected { rejected }| Self::Rejected(rejected))
             }
-            _ => return Self::unknown(format_args!("{service} answered {status}{}", said(body))),
+            _ => return Self::unknown(format_args!("{service} answered {status}{}", quote(body))),
         };
         judged.unwrap_or_else(|error| {
-            let said = said(body);
+            let quoted = quote(body);
             Self::unknown(format_args!(
-                "{service} answered {status}, which is no answer: {error}{said}"
+                "{service} answered {status} with an unreadable body: {error}{quoted}"
             ))
         })
     }
 }
 
-/// How much of an answer is told, in characters.
-const SAID_MAX: usize = 200;
+/// The maximum number of characters of a response that are quoted.
+const QUOTE_MAX: usize = 200;
 
-/// Returns the beginning of what a service said, as text.
-fn said(body: &[u8]) -> String {
-    // No character takes more than four bytes.
-    let body = String::from_utf8_lossy(body.get(..4 * SAID_MAX).unwrap_or(body));
-    let said: String = body.trim().chars().take(SAID_MAX).collect();
-    if said.is_empty() { said } else { format!(": {said}") }
+/// Returns the beginning of a response as text.
+fn quote(body: &[u8]) -> String {
+    // A character takes at most four bytes.
+    let body = String::from_utf8_lossy(body.get(..4 * QUOTE_MAX).unwrap_or(body));
+    let quoted: String = body.trim().chars().take(QUOTE_MAX).collect();
+    if quoted.is_empty() { quoted } else { format!(": {quoted}") }
 }

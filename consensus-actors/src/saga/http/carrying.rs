@@ -1,4 +1,5 @@
-//! A handler behind [`Once`]: run if it is to be run, its answer kept, and replayed.
+//! The service behind [`Once`]: it runs a handler if that is necessary, stores its answer, and
+//! replays it.
 
 use std::{future::Future, pin::Pin, rc::Rc, task};
 
@@ -27,9 +28,9 @@ use crate::{
     error::Error,
 };
 
-/// What is answered instead of what cannot be kept.
-const TOO_LARGE: &str = "the step was carried out, but answered more than 64 KiB, which is not \
-                         kept; have it return where its result is";
+/// The answer that replaces an answer which is too large to be stored.
+const TOO_LARGE: &str = "the step was carried out, but its answer has more than 64 KiB and is not \
+                         stored; store the data elsewhere, and return a reference to it";
 
 /// A service whose handlers [`Once`] guards.
 pub struct Carrying<S> {
@@ -37,20 +38,20 @@ pub struct Carrying<S> {
     once: Once,
 }
 
-/// An answer that is kept.
+/// A stored answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Kept {
+pub(super) struct StoredAnswer {
     pub(super) status: u16,
     content_type: Option<String>,
     pub(super) body: Bytes,
 }
 
-/// What a handler came to.
-enum Came {
-    /// To an answer for good, which is sent when it is noted.
-    Answered(Answer, ServiceResponse<BoxBody>),
-    /// To one that is not.
-    Nothing(ServiceResponse<BoxBody>),
+/// The result of a handler.
+enum HandlerResult {
+    /// A final answer. It is stored before it is sent.
+    Final(Answer, ServiceResponse<BoxBody>),
+    /// An answer that is not final and not stored.
+    NotFinal(ServiceResponse<BoxBody>),
 }
 
 impl<S> std::fmt::Debug for Carrying<S> {
@@ -81,12 +82,13 @@ where
     fn call(&self, request: ServiceRequest) -> Self::Future {
         let (service, once) = (Rc::clone(&self.service), self.once.clone());
         Box::pin(async move {
-            let Some(of) = once.asked(request.headers())? else {
+            let Some(of) = once.read_request(request.headers())? else {
                 return Ok(service.call(request).await?.map_into_boxed_body());
             };
-            // Counted from before anybody hears of it: see `Once::limit`.
-            let until = once.until();
-            let runner = drawn().map_err(ErrorInternalServerError)?;
+            // The limit is measured from before any other process can know this runner: see
+            // `Once::limit`.
+            let until = once.handler_deadline();
+            let runner = random_runner().map_err(ErrorInternalServerError)?;
             let output = match once.admit(of, runner).await? {
                 Reply::Run(output) => output,
                 Reply::Replay(answer) => {
@@ -94,27 +96,27 @@ where
                     return Ok(request.into_response(response));
                 }
                 Reply::Busy(_) | Reply::Refused | Reply::Finished(_) => {
-                    let response = refused(request.request());
+                    let response = refusal(request.request());
                     return Ok(request.into_response(response));
                 }
             };
             if of.key.op == Op::Undo {
                 let kept = output.filter(|output| !output.is_empty());
-                let kept = kept.map(|output| decode::<Kept>(&output)).transpose()?;
+                let kept = kept.map(|output| decode::<StoredAnswer>(&output)).transpose()?;
                 let known = kept.filter(|kept| kept.is_success());
                 request.extensions_mut().insert(Output(known));
             }
-            // On its own, so that a caller who waits no longer does not break it off.
+            // The handler has a task of its own, so that it continues if the caller stops waiting.
             let carried = carry_out(service, request, (once.clone(), until), (of, runner));
             rt::spawn(carried).await.unwrap_or_else(|broken| {
                 once.give_up(of, runner);
-                Err(ErrorInternalServerError(format!("the handler broke off: {broken}")))
+                Err(ErrorInternalServerError(format!("the handler did not finish: {broken}")))
             })
         })
     }
 }
 
-/// Runs a handler, notes what it answers, and only then answers it.
+/// Runs a handler, stores its answer, and then returns it.
 async fn carry_out<S, B>(
     service: Rc<S>,
     request: ServiceRequest,
@@ -125,20 +127,20 @@ where
     S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = ActixError>,
     B: MessageBody + 'static,
 {
-    let running = async { judged(service.call(request).await?).await };
-    let came = timeout_at(until, running).await.unwrap_or_else(|_| {
-        Err(ErrorServiceUnavailable("the handler took longer than it may: see `Once::limit`"))
+    let running = async { classify(service.call(request).await?).await };
+    let result = timeout_at(until, running).await.unwrap_or_else(|_| {
+        Err(ErrorServiceUnavailable("the handler exceeded the time limit of `Once::limit`"))
     });
-    match came {
-        Ok(Came::Answered(answer, response)) => {
+    match result {
+        Ok(HandlerResult::Final(answer, response)) => {
             if once.finish(of, runner, Some(answer)).await? {
                 return Ok(response);
             }
             let (request, _) = response.into_parts();
-            let refused = refused(&request);
+            let refused = refusal(&request);
             Ok(ServiceResponse::new(request, refused))
         }
-        Ok(Came::Nothing(response)) => {
+        Ok(HandlerResult::NotFinal(response)) => {
             once.finish(of, runner, None).await?;
             Ok(response)
         }
@@ -149,40 +151,40 @@ where
     }
 }
 
-/// Finds out what of a response is kept.
-async fn judged<B: MessageBody + 'static>(
+/// Decides which part of a response is stored.
+async fn classify<B: MessageBody + 'static>(
     response: ServiceResponse<B>,
-) -> Result<Came, ActixError> {
+) -> Result<HandlerResult, ActixError> {
     let status = response.status();
     if !status.is_success() && status.as_u16() != REJECTED {
-        return Ok(Came::Nothing(response.map_into_boxed_body()));
+        return Ok(HandlerResult::NotFinal(response.map_into_boxed_body()));
     }
     let (request, response) = response.into_parts();
     let (head, body) = response.into_parts();
     let content_type = head.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let content_type = content_type.map(str::to_owned);
-    // What is kept takes some bytes more than its body, and stays a command.
+    // The stored answer is slightly larger than its body, and still fits into a command.
     let Ok(body) = to_bytes_limited(body, PAYLOAD_BYTES_MAX).await else {
-        let kept = Kept::too_large();
+        let kept = StoredAnswer::too_large();
         let answer = status.is_success().then(|| encode(&kept).map(Answer::Done)).transpose()?;
         let response = ServiceResponse::new(request, kept.response());
         return Ok(match answer {
-            Some(answer) => Came::Answered(answer, response),
-            None => Came::Nothing(response),
+            Some(answer) => HandlerResult::Final(answer, response),
+            None => HandlerResult::NotFinal(response),
         });
     };
     let body = body.map_err(|error| ErrorInternalServerError(error.into().to_string()))?;
-    let kept = encode(&Kept { status: status.as_u16(), content_type, body: body.clone() })?;
+    let kept = encode(&StoredAnswer { status: status.as_u16(), content_type, body: body.clone() })?;
     let refusal = serde_json::from_slice::<Rejected>(&body).is_ok();
     let response = ServiceResponse::new(request, head.set_body(body)).map_into_boxed_body();
     Ok(match (status.is_success(), refusal) {
-        (true, _) => Came::Answered(Answer::Done(kept), response),
-        (false, true) => Came::Answered(Answer::Rejected(kept), response),
-        (false, false) => Came::Nothing(response),
+        (true, _) => HandlerResult::Final(Answer::Done(kept), response),
+        (false, true) => HandlerResult::Final(Answer::Rejected(kept), response),
+        (false, false) => HandlerResult::NotFinal(response),
     })
 }
 
-impl Kept {
+impl StoredAnswer {
     fn too_large() -> Self {
         let body = Bytes::from_static(TOO_LARGE.as_bytes());
         let status = StatusCode::INTERNAL_SERVER_ERROR.as_u16();
@@ -203,21 +205,22 @@ impl Kept {
     }
 }
 
-/// Returns what was answered before.
+/// Returns the response for a stored answer.
 fn replayed(op: Op, answer: Answer, request: &ServiceRequest) -> HttpResponse {
     let (Answer::Done(kept) | Answer::Rejected(kept)) = answer;
     if kept.is_empty() && op == Op::Undo {
         // There was nothing to undo, and the barrier's own answer is empty.
         return Guarded::Done(()).respond_to(request.request());
     }
-    decode::<Kept>(&kept).map_or_else(|error| error.error_response(), Kept::response)
+    let kept = decode::<StoredAnswer>(&kept);
+    kept.map_or_else(|error| error.error_response(), StoredAnswer::response)
 }
 
-fn refused(request: &HttpRequest) -> HttpResponse {
+fn refusal(request: &HttpRequest) -> HttpResponse {
     Guarded::<()>::Refused.respond_to(request)
 }
 
-fn drawn() -> Result<Runner, Error> {
+fn random_runner() -> Result<Runner, Error> {
     let mut runner = [0; 16];
     getrandom::fill(&mut runner).map_err(Error::application)?;
     Ok(Runner::from_le_bytes(runner))

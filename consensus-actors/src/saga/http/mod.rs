@@ -1,10 +1,9 @@
-//! Steps that call services over HTTP, and services that are called so.
+//! Steps that call services over HTTP, and the services that they call.
 //!
-//! A step sends [`SagaCx::headers`](super::SagaCx::headers) with its request, by whatever client it
-//! likes, and makes an outcome of what comes back:
-//! [`Outcome::from_response`](super::Outcome::from_response). A service of this framework has
-//! [`FromSaga`] among the arguments of its handler, hands it to the [`Guard`](super::Guard) of a
-//! replicated state, and responds with what that says.
+//! A step sends [`SagaCx::headers`](super::SagaCx::headers) with its request, by any HTTP client,
+//! and converts the response with [`Outcome::from_response`](super::Outcome::from_response). A
+//! service that uses this framework takes [`FromSaga`] as an argument of its handler, passes it to
+//! the [`Guard`](super::Guard) of a replicated state, and responds with the result.
 //!
 //! ```
 //! use actix_web::web;
@@ -40,20 +39,20 @@
 //! # fn main() { let _ = web::post().to(take); }
 //! ```
 //!
-//! A service that holds its state elsewhere has its handlers run behind [`Once`].
+//! A service that keeps its state elsewhere runs its handlers behind [`Once`].
 //!
 //! | header | |
 //! | --- | --- |
-//! | `idempotency-key` | the effect, the same for all attempts: [`EffectKey`](super::EffectKey) as text |
-//! | `saga-coordinator` | whose saga it is, 16 hexadecimal digits |
-//! | `saga-epoch` | the epoch of the executor that asks |
-//! | `saga-place` | the place of the saga among all of its coordinator, in the order of their beginnings |
-//! | `saga-oldest` | the place before which all have ended, so that a service may forget them |
+//! | `idempotency-key` | the [`EffectKey`](super::EffectKey) as text, the same for all attempts |
+//! | `saga-coordinator` | the coordinator of the saga, 16 hexadecimal digits |
+//! | `saga-epoch` | the epoch of the executor that sends the request |
+//! | `saga-place` | the position of the saga in the order in which its coordinator began them |
+//! | `saga-oldest` | all sagas before this position have ended; a service may forget them |
 //! | `traceparent` | W3C Trace Context: the saga is the trace, an attempt the span |
 //!
 //! | status | outcome |
 //! | --- | --- |
-//! | 2xx, what the step brings as JSON; without a body, as `204`, it brings `null` | done |
+//! | 2xx, with the output of the step as JSON; no body, as with `204`, means `null` | done |
 //! | 409, `{"rejected": "why"}` | rejected |
 //! | anything else | unknown |
 
@@ -71,7 +70,7 @@ pub use carrying::Carrying;
 pub use once::Once;
 pub use serving::FromSaga;
 
-/// Reads what a service answers; one that answers without a body, as with 204, brings `null`.
+/// Parses the answer of a service. An answer without a body, as with 204, is read as `null`.
 fn read_answer<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
     let body = if body.trim_ascii().is_empty() { b"null" } else { body };
     serde_json::from_slice(body)
@@ -84,10 +83,10 @@ const SAGA_PLACE: &str = "saga-place";
 const SAGA_OLDEST: &str = "saga-oldest";
 const TRACEPARENT: &str = "traceparent";
 
-/// The status of what was rejected for good, with a body that says why.
+/// The status of a step that was rejected for good. The body gives the reason.
 const REJECTED: u16 = 409;
 
-/// The body of what was rejected.
+/// The body of a response that rejects a step.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Rejected {
     rejected: String,

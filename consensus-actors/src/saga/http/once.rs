@@ -1,5 +1,5 @@
-//! The middleware of a service that holds its state elsewhere: it has a handler run once for all
-//! requests that mean one effect.
+//! The middleware for services that keep their state elsewhere. It runs a handler only once for all
+//! requests with the same effect.
 
 use std::{
     collections::BTreeMap,
@@ -33,12 +33,12 @@ use crate::{
     sync::lock,
 };
 
-/// How many runners are watched that others wait for.
+/// The maximum number of runners whose time is measured because other requests wait for them.
 const WATCHED_MAX: usize = 4_096;
 
-/// Middleware that has a handler run once for all requests of a saga that mean one effect: for
-/// services that hold their state elsewhere, where neither a [`Guard`](crate::saga::Guard) nor a
-/// transaction with rows of its own can be.
+/// Middleware that runs a handler only once for all requests of a saga with the same effect. It is
+/// for services that keep their state elsewhere, where neither a [`Guard`](crate::saga::Guard) nor
+/// a transaction with the rows of a barrier is possible.
 ///
 /// ```no_run
 /// use actix_web::{App, HttpResponse, HttpServer, Responder, web};
@@ -76,26 +76,32 @@ const WATCHED_MAX: usize = 4_096;
 /// # }
 /// ```
 ///
-/// The group that it hosts remembers each request by its key. What is repeated is answered as it
-/// was first: 2xx, and 409 with `{"rejected": ..}`, with their content type and a body of at most
-/// 64 KiB. A step that comes after its compensation is refused, as [`Guarded::Refused`] is, a
-/// compensation without its step does nothing, and an executor that was replaced has no say. A
-/// request that comes while another for the same is under way is refused, too, and asked for again
-/// by its saga. A compensation's handler finds in [`Brought`](super::Brought) what the step
-/// answered.
+/// `Once` hosts a group that remembers each request by its key.
+///
+/// * A repeated request gets the first answer again. This applies to 2xx and to 409 with
+///   `{"rejected": ..}`, with their content type and a body of at most 64 KiB.
+/// * A step that arrives after its compensation is refused, as with [`Guarded::Refused`].
+/// * A compensation without its step does nothing.
+/// * Requests of an executor that was replaced are refused.
+/// * A request that arrives while another one for the same effect is running is refused. Its saga
+///   sends it again.
+///
+/// The handler of a compensation gets the answer of the step as [`Brought`](super::Brought).
 ///
 /// # What does not hold
 ///
-/// The effect and the note of its answer are no one transaction. A service that dies in between has
-/// the effect, but no answer, and the next request runs the handler once more. So it does after any
-/// answer that is not kept (5xx, say), and when a handler stood still longer than
-/// [`limit`](Once::limit) and went on later. So a handler must bear to be run again for the same
-/// key: it passes the key on to somebody who looks at it, or has an effect that is the same twice.
-/// What cannot, belongs into a replicated state with a `Guard`, or into PostgreSQL with its
-/// barrier. A replaced executor's request that was let through before the next was heard of runs to
-/// its end.
+/// The effect and the record of its answer are not one transaction. If a service crashes between
+/// the two, the effect has happened but has no answer, and the next request runs the handler again.
+/// The handler also runs again after any answer that is not stored (5xx, for example), and if it
+/// was suspended for longer than [`limit`](Once::limit) and continued later. So it must be safe to
+/// run a handler again for the same key. Either the handler passes the key on to a service that
+/// checks it, or its effect is idempotent. For other effects, use a replicated state with a
+/// `Guard`, or PostgreSQL with its barrier.
 ///
-/// A step that was begun and never answered counts as done when it is undone: the compensation
+/// A request of a replaced executor runs to its end if it was admitted before a request of the next
+/// executor arrived.
+///
+/// A step that was started and never answered counts as done when it is undone. The compensation
 /// runs, and finds `None` in `Brought`.
 ///
 /// [`Guarded::Refused`]: crate::saga::Guarded::Refused
@@ -104,7 +110,8 @@ pub struct Once {
     client: Client<Requests>,
     limit: Duration,
     only_sagas: bool,
-    /// Since when this process knows that others wait for a runner.
+    /// The runners that other requests wait for, and since when this process has known each of
+    /// them.
     watched: Arc<Mutex<BTreeMap<Runner, Instant>>>,
 }
 
@@ -116,8 +123,8 @@ impl std::fmt::Debug for Once {
 }
 
 impl Once {
-    /// Hosts the group `name`, which remembers what was answered. All nodes that serve the same
-    /// requests host it under the same name.
+    /// Hosts the group `name`, which stores the answers. All nodes that serve the same requests
+    /// must host it under the same name.
     ///
     /// # Errors
     /// Those of hosting any group.
@@ -127,16 +134,18 @@ impl Once {
         Ok(Self { client, limit, only_sagas: false, watched: Arc::default() })
     }
 
-    /// Sets how long a request may take, 15 s by default; all nodes set the same. A handler that
-    /// takes longer is dropped. One of a process that is gone is taken over when the same is asked
-    /// for at another that has waited for it so long.
+    /// Sets how long a request may take, 15 s by default. All nodes must set the same limit. A
+    /// handler that takes longer is dropped. If the process of a handler has stopped, another
+    /// process takes over the request when it gets it again and has known of the handler for longer
+    /// than this limit.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// Refuses requests that come from no saga, with 400. They are left alone otherwise.
+    /// Refuses requests that do not come from a saga, with 400. By default, they are passed on to
+    /// the handler.
     #[must_use]
     pub fn only_sagas(mut self) -> Self {
         self.only_sagas = true;
@@ -159,9 +168,10 @@ impl Once {
         Ok(self.len().await? == 0)
     }
 
-    /// Returns which effect is asked for; `None` if a request comes from no saga and may.
-    pub(super) fn asked(&self, headers: &HeaderMap) -> Result<Option<Request>, ActixError> {
-        // Others have idempotency keys, too.
+    /// Returns the saga's request according to the headers; `None` if the request does not come
+    /// from a saga and such requests are allowed.
+    pub(super) fn read_request(&self, headers: &HeaderMap) -> Result<Option<Request>, ActixError> {
+        // Other clients may send an idempotency key too, so that header does not identify a saga.
         let of_saga = [SAGA_COORDINATOR, SAGA_EPOCH].iter().any(|name| headers.contains_key(*name));
         if !of_saga && !self.only_sagas {
             return Ok(None);
@@ -169,12 +179,12 @@ impl Once {
         read(headers).map(Some).map_err(ErrorBadRequest)
     }
 
-    /// Returns when a handler that is asked for now is dropped.
-    pub(super) fn until(&self) -> Instant {
+    /// Returns when a handler that is started now has to be dropped.
+    pub(super) fn handler_deadline(&self) -> Instant {
         Instant::now() + self.limit
     }
 
-    /// Asks what to do about a request.
+    /// Asks the group what to do with a request.
     pub(super) async fn admit(&self, of: Request, runner: Runner) -> Result<Reply> {
         let mut gone = None;
         loop {
@@ -185,7 +195,7 @@ impl Once {
                 }
                 Ok(reply) => return Ok(reply),
                 Err(error) => {
-                    // It may have been let through all the same.
+                    // The group may have admitted the runner although the call failed.
                     self.give_up(of, runner);
                     return Err(error);
                 }
@@ -193,14 +203,15 @@ impl Once {
         }
     }
 
-    /// Notes that a runner is no longer about a request, for who cannot wait for that. If it is not
-    /// noted after all, others take the request over in time.
+    /// Reports that a runner no longer handles a request, without waiting for the reply. If the
+    /// report is lost, other processes take over the request after the limit.
     pub(super) fn give_up(&self, of: Request, runner: Runner) {
         let once = self.clone();
         rt::spawn(async move { once.finish(of, runner, None).await });
     }
 
-    /// Notes an answer, or that there is none to keep; returns whether it counts.
+    /// Stores the answer of a runner, or that there is none to store. Returns whether the answer
+    /// was accepted.
     pub(super) async fn finish(
         &self,
         of: Request,
@@ -209,13 +220,13 @@ impl Once {
     ) -> Result<bool> {
         match self.client.apply(&Command::Finish { of, runner, answer }).await? {
             Reply::Finished(counts) => Ok(counts),
-            reply => Err(odd(&reply)),
+            reply => Err(unexpected_answer(&reply)),
         }
     }
 
-    /// Tells whether a runner must have ended by now: it had begun when it was first heard of here,
-    /// and takes no longer than the limit, which it counts from before it began. So no clock needs
-    /// to agree with another, only to go as fast.
+    /// Tells whether a runner must have ended by now, unless its process was suspended. It had
+    /// already started when this process first received its id, and it measures its limit from
+    /// before its start. So clocks need not show the same time, only run at the same speed.
     fn is_gone(&self, runner: Runner) -> bool {
         let mut watched = lock(&self.watched);
         let now = Instant::now();
@@ -227,7 +238,7 @@ impl Once {
             return gone;
         }
         if watched.len() >= WATCHED_MAX {
-            // Who asks again begins to wait again, at worst.
+            // At worst, a request has to wait for the whole limit again.
             watched.retain(|_, since| now.duration_since(*since) <= self.limit * 2);
         }
         if watched.len() < WATCHED_MAX {
@@ -237,9 +248,9 @@ impl Once {
     }
 }
 
-/// Says that the group answered what it was not asked.
-fn odd(reply: &Reply) -> Error {
-    Error::new(Code::Undecodable, format!("the group of requests answered {reply:?}"))
+/// Returns the error for an answer that does not belong to the question.
+fn unexpected_answer(reply: &Reply) -> Error {
+    Error::new(Code::Undecodable, format!("the group sent an unexpected answer: {reply:?}"))
 }
 
 impl<S, B> Transform<S, ServiceRequest> for Once

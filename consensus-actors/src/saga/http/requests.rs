@@ -1,9 +1,10 @@
-//! The replicated state behind [`Once`](super::Once): what was answered, and who is about what.
+//! The replicated state behind [`Once`](super::Once): the answers, and the runners of the requests
+//! that are being handled.
 //!
-//! Nothing that was begun counts as never done, whatever it came to: a service may have died in the
-//! middle of it. So a step that ended without an answer stays under way, by nobody, until it is
-//! asked for again and answered; or until it is undone, as one of which nobody knows what it
-//! brought.
+//! A step that was started never counts as not done, because a service may have crashed in the
+//! middle of it. So a step that ended without an answer stays under way, without a runner. It stays
+//! so until it is requested again and answered, or until it is undone as a step with unknown
+//! output.
 
 use std::collections::BTreeMap;
 
@@ -19,37 +20,39 @@ use serde::{Deserialize, Serialize};
 
 use crate::{client::Client, replicated::Replicated};
 
-/// Who carries a request out: no two have the same.
+/// The id of one run of a handler. It is random and unique.
 pub(super) type Runner = u128;
 
-/// What one asks for the other's sake.
+/// Identifies an effect, but not its round.
 type Effect = (CoordinatorId, Place, StepId, Op);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Requests {
     barrier: Barrier,
-    /// Who is about what. Of what is under way and not here nobody is about it any more.
+    /// The runner of each effect that is being handled. An effect that is under way in the barrier,
+    /// but not listed here, has no runner any more.
     running: BTreeMap<Effect, Runner>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Command {
-    /// Asks what to do about a request; if this runner is about it, it is known to be gone.
+    /// Asks what to do with a request. `gone` is a runner that is known to have ended.
     Admit { of: Request, runner: Runner, gone: Option<Runner> },
-    /// Says what was answered, or that it came to nothing that can be kept.
+    /// Reports the answer to a request, or that there is none to store.
     Finish { of: Request, runner: Runner, answer: Option<Answer> },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// Carry it out. A compensation gets what the step brought, which is empty if nobody knows.
+    /// The handler has to run. A compensation gets the output of its step, which is empty if it is
+    /// unknown.
     Run(Option<Bytes>),
     Replay(Answer),
-    /// Somebody else is about it, or about what it would undo.
+    /// Another runner handles the request, or handles the step that the request would undo.
     Busy(Runner),
-    /// It comes too late.
+    /// The request is too late.
     Refused,
-    /// Whether an answer counts: another may have taken the request over.
+    /// Whether the answer was accepted. It is not if another runner has taken over the request.
     Finished(bool),
 }
 
@@ -61,13 +64,13 @@ pub(super) enum Query {
 impl Requests {
     fn admit(&mut self, of: Request, runner: Runner, gone: Option<Runner>) -> Reply {
         let mut admission = self.barrier.admit(of);
-        // With what is forgotten goes who was about it.
+        // Runners of forgotten sagas are removed too.
         let Heard { oldest, .. } = self.barrier.heard(of.coordinator);
         let ended = (of.coordinator, Place(0), StepId(0), Op::Action)
             ..(of.coordinator, oldest, StepId(0), Op::Action);
         self.running.extract_if(ended, |_, _| true).for_each(drop);
         if admission == Admission::Busy {
-            if let Some(busy) = self.busy(of, gone) {
+            if let Some(busy) = self.runner_to_wait_for(of, gone) {
                 return Reply::Busy(busy);
             }
             admission = self.barrier.admit(of);
@@ -82,8 +85,9 @@ impl Requests {
         }
     }
 
-    /// Returns who is about what a request waits for. If nobody is, it waits no longer.
-    fn busy(&mut self, of: Request, gone: Option<Runner>) -> Option<Runner> {
+    /// Returns the runner that a request has to wait for. If there is none any more, the request
+    /// can continue.
+    fn runner_to_wait_for(&mut self, of: Request, gone: Option<Runner>) -> Option<Runner> {
         let (key, row) = (of.key, self.barrier.row(of));
         let undoing = row.is_some_and(|row| row.undo == Progress::Running);
         let op = if undoing { key.op } else { Op::Action };
@@ -93,7 +97,7 @@ impl Requests {
             return busy;
         }
         self.running.remove(&effect(awaited));
-        // What may have been done is undone, though nobody knows what it brought.
+        // The step may have been carried out, so it is undone, although its output is unknown.
         let unknown = (op != key.op).then(|| Answer::Done(Bytes::new()));
         self.barrier.finish(awaited, unknown);
         None
@@ -111,7 +115,7 @@ impl Requests {
     }
 }
 
-/// Returns which effect a request is about, whichever round.
+/// Returns the effect of a request, without its round.
 fn effect(Request { key, coordinator, age, .. }: Request) -> Effect {
     (coordinator, age.place, key.step, key.op)
 }
@@ -128,10 +132,10 @@ impl StateMachine for Requests {
 
     const INTERFACE: Interface = Interface {
         commands: &[
-            operation("Admit", "Asks what to do about a request; `Once` does."),
-            operation("Finish", "Says what was answered; `Once` does."),
+            operation("Admit", "Asks what to do with a request. Used by `Once`."),
+            operation("Finish", "Stores the answer to a request. Used by `Once`."),
         ],
-        queries: &[operation("Len", "Counts the steps that are remembered; `Once::len` does.")],
+        queries: &[operation("Len", "Counts the stored steps. Used by `Once::len`.")],
     };
 
     fn apply(&mut self, _: &mut Cx, command: Command) -> Reply {
@@ -172,10 +176,10 @@ mod tests {
         Answer::Done(Bytes::from_static(text.as_bytes()))
     }
 
-    // Goal: who takes a request over is obeyed, and who was taken over is not: its answer comes too
-    // late, and whoever is not known to be gone is left alone.
+    // Goal: if a runner takes over a request, its answer counts, and the answer of the earlier
+    // runner is ignored. A runner that is not known to have ended is not replaced.
     #[test]
-    fn who_was_taken_over_has_no_say() {
+    fn answer_of_a_replaced_runner_is_ignored() {
         for op in [Op::Action, Op::Undo] {
             let (mut requests, of) = (Requests::default(), request(op));
             let brought = Some(Bytes::from_static(b"room"));
@@ -195,10 +199,10 @@ mod tests {
         }
     }
 
-    // Goal: a step that ended without an answer may have been carried out: it is carried out again
-    // if it is asked for, however often, and undone if that is.
+    // Goal: a step that ended without an answer may have been carried out. It runs again each time
+    // it is requested, and it is undone if that is requested.
     #[test]
-    fn what_was_begun_never_counts_as_never_done() {
+    fn started_step_counts_as_possibly_done() {
         let (mut requests, of) = (Requests::default(), request(Op::Action));
         for runner in 1..4 {
             assert_eq!(requests.admit(of, runner, None), Reply::Run(None));

@@ -1,4 +1,4 @@
-//! The service's side: who asks for what, and how it is answered.
+//! The side of the service: reading the requests of sagas, and answering them.
 
 use std::{
     future::{Ready, ready},
@@ -23,14 +23,14 @@ use super::{
     IDEMPOTENCY_KEY, REJECTED, Rejected, SAGA_COORDINATOR, SAGA_EPOCH, SAGA_OLDEST, SAGA_PLACE,
 };
 
-/// The body of what was neither done nor rejected.
+/// The body of a response that neither completes nor rejects a step.
 #[derive(Serialize)]
 struct Refused {
     refused: &'static str,
 }
 
-/// What the headers of a request say of the saga that it comes from. One without them is answered
-/// with 400 and says which is missing.
+/// The saga's request according to the headers. If a header is missing, the response is 400 and
+/// names that header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FromSaga(pub Request);
 
@@ -43,12 +43,13 @@ impl FromRequest for FromSaga {
     }
 }
 
-/// Reads who asks for what.
+/// Reads the saga's request from the headers.
 pub(super) fn read(headers: &HeaderMap) -> Result<Request, String> {
     let key: EffectKey = parsed(headers, IDEMPOTENCY_KEY)?;
     let coordinator = text(headers, SAGA_COORDINATOR)?;
     let coordinator = u64::from_str_radix(coordinator, 16).map_err(|error| {
-        format!("the header {SAGA_COORDINATOR} is {coordinator:?}: it has 16 hexadecimal digits: {error}")
+        let needed = "16 hexadecimal digits are needed";
+        format!("the header {SAGA_COORDINATOR} is {coordinator:?}; {needed}: {error}")
     })?;
     let epoch = Epoch(parsed(headers, SAGA_EPOCH)?);
     let age = Age {
@@ -70,7 +71,7 @@ fn text<'a>(headers: &'a HeaderMap, name: &str) -> Result<&'a str, String> {
     let value = headers.get(name).and_then(|value| value.to_str().ok());
     value.ok_or_else(|| {
         format!(
-            "the header {name} is missing: a step of a saga is asked for with those of \
+            "the header {name} is missing; a request for a step needs all headers of \
              `SagaCx::headers`"
         )
     })
@@ -88,8 +89,8 @@ impl<T: Serialize> Responder for Guarded<T> {
             }
             Self::Refused => {
                 HttpResponse::PreconditionFailed().insert_header((RETRY_AFTER, "1")).json(Refused {
-                    refused: "nothing was done: another executor commands by now, or the step is \
-                              undone already, or an earlier request for it broke off",
+                    refused: "nothing was done: a newer executor has taken over, or the step was \
+                              undone, or an earlier request for it has not finished",
                 })
             }
         }
@@ -117,7 +118,7 @@ mod tests {
         SagaCx::of(Request { key, coordinator: CoordinatorId(0xabc), epoch: Epoch(9), age })
     }
 
-    /// Makes a request with these headers, and returns its status and body.
+    /// Sends a request with these headers, and returns the status and body of the response.
     async fn asked(how: &str, headers: &[(&'static str, String)]) -> (StatusCode, Vec<u8>) {
         let app = App::new().route("/take/{how}", web::post().to(take));
         let app = test::init_service(app).await;
@@ -129,10 +130,10 @@ mod tests {
         (response.status(), test::read_body(response).await.to_vec())
     }
 
-    // Goal: what a step sends a service reads, and what the service says of it the step
-    // understands, each of the three outcomes.
+    // Goal: a service understands the headers of a step, and the step understands the response, for
+    // each of the three outcomes.
     #[actix_web::test]
-    async fn a_service_is_understood_by_a_step() {
+    async fn step_and_service_understand_each_other() {
         let cx = cx();
         for (how, outcome) in [
             ("done", Outcome::Done(cx.key().to_string())),
@@ -144,9 +145,9 @@ mod tests {
         }
     }
 
-    // Goal: a request that lacks a header, or has an odd one, is told which.
+    // Goal: if a header is missing or invalid, the response names it.
     #[actix_web::test]
-    async fn a_header_that_is_missing_or_odd_is_named() {
+    async fn missing_or_invalid_header_is_named() {
         let headers = cx().headers();
         for (place, (name, _)) in headers.iter().enumerate().take(5) {
             let (mut without, mut odd) = (headers.to_vec(), headers.to_vec());
@@ -160,9 +161,9 @@ mod tests {
         }
     }
 
-    // Goal: nothing but the two statuses and bodies that are agreed on is an answer for good.
+    // Goal: only the two agreed statuses with their bodies count as final answers.
     #[actix_web::test]
-    async fn whatever_else_a_service_says_is_unknown() {
+    async fn other_responses_are_unknown_outcomes() {
         for (status, body) in [
             (200, "no json"),
             (204, ""),
@@ -178,9 +179,9 @@ mod tests {
         }
     }
 
-    // Goal: an answer without a body is one, for what brings nothing.
+    // Goal: an answer without a body is valid for a step without output.
     #[actix_web::test]
-    async fn an_answer_without_a_body_brings_nothing() {
+    async fn response_without_a_body_means_null() {
         for (status, body) in [(204, ""), (200, ""), (202, "\r\n"), (200, "null")] {
             let outcome = Outcome::<()>::from_response(status, body.as_bytes());
             assert_eq!(outcome, Outcome::Done(()), "{status} {body:?}");
@@ -190,7 +191,7 @@ mod tests {
         assert_eq!(Outcome::<()>::from_response(500, b""), Outcome::Unknown);
     }
 
-    // Goal: an attempt is a span of its own in the trace that is its saga.
+    // Goal: each attempt is a span of its own in the trace of its saga.
     #[actix_web::test]
     async fn an_attempt_is_a_span_of_its_saga() {
         let [.., (_, first)] = cx().headers();

@@ -1,79 +1,71 @@
-//! Why a request was not carried out, and what an effect ends with when it is not to stand.
+//! The errors of the barrier.
 
-use std::{error::Error as StdError, fmt::Write, time::Duration};
+use std::{error::Error as StdError, time::Duration};
 
 use actix_web::{HttpResponse, ResponseError, http::StatusCode};
 use tokio_postgres::error::SqlState;
 
 use super::super::{Guarded, Outcome, PAYLOAD_BYTES_MAX, Undo};
+use crate::postgres::full_message;
 
-/// Why a step was neither carried out nor refused. The effect is rolled back, but for
-/// [`Error::Commit`], where nobody can say. Either way the outcome is unknown: the step is asked
-/// for again, and what was committed is found.
+/// Why a step was neither carried out nor refused. The effect is rolled back, except for
+/// [`Error::Commit`], where that is not known. In all cases the outcome is unknown: the step is
+/// requested again, and the barrier then finds whatever was committed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A transaction for the same step, or of an executor that was replaced, took too long.
     #[error(
         "another transaction for the step, or of an executor that was replaced, did not end within \
-         {0:?}; nothing was done, ask again"
+         {0:?}; nothing was done, so send the request again"
     )]
     Busy(Duration),
-    /// The barrier's tables are not there.
+    /// The barrier's tables do not exist.
     #[error(
         "the tables of the barrier are missing; call Barrier::create at the start, or run what \
          Barrier::ddl returns: {0}"
     )]
     NoTables(String),
-    /// The database refused a statement, or was not reached.
-    #[error("the database did not carry a statement out: {}", told(.0))]
+    /// The database refused a statement, or could not be reached.
+    #[error("a database statement failed: {}", full_message(.0))]
     Database(#[source] tokio_postgres::Error),
     /// The connection ended while the transaction was being committed.
-    #[error("whether the transaction was committed is not known; ask again: {}", told(.0))]
-    Commit(#[source] tokio_postgres::Error),
-    /// What the program says of an effect that did not work out.
-    #[error("the effect did not work out, and is rolled back: {0}")]
-    Effect(#[source] Box<dyn StdError + Send + Sync>),
-    /// What a step brings cannot be encoded.
-    #[error("what the step brings cannot be encoded, and the step is rolled back: {0}")]
-    Unencodable(String),
-    /// What a step brings is larger than the log of its saga takes.
     #[error(
-        "what the step brings takes {0} bytes, more than {PAYLOAD_BYTES_MAX}, and the step is \
-         rolled back; return where it is instead"
+        "it is unknown whether the transaction was committed; send the request again: {}",
+        full_message(.0)
+    )]
+    Commit(#[source] tokio_postgres::Error),
+    /// An error that the effect reported.
+    #[error("the effect failed and was rolled back: {0}")]
+    Effect(#[source] Box<dyn StdError + Send + Sync>),
+    /// The output of a step cannot be encoded.
+    #[error("the output of the step cannot be encoded, so the step was rolled back: {0}")]
+    Unencodable(String),
+    /// The output of a step is too large for the log of its saga.
+    #[error(
+        "the output of the step takes {0} bytes, more than {PAYLOAD_BYTES_MAX}, so the step was \
+         rolled back; store the data elsewhere, and return a reference to it"
     )]
     TooLarge(usize),
-    /// A number that the tables have no room for, or a row that the barrier did not write.
-    #[error("{0}; the barrier wrote no such thing")]
+    /// A number that does not fit into the tables, or a row that the barrier did not write.
+    #[error("the barrier cannot use its tables: {0}")]
     Odd(String),
 }
 
 impl Error {
-    /// Judges an error of one of the barrier's own statements.
-    pub(super) fn of_ours(error: tokio_postgres::Error, patience: Duration) -> Self {
+    /// Converts an error of one of the barrier's own statements.
+    pub(super) fn of_statement(error: tokio_postgres::Error, patience: Duration) -> Self {
         match error.code() {
             Some(&SqlState::LOCK_NOT_AVAILABLE) => Self::Busy(patience),
             Some(&SqlState::UNDEFINED_TABLE | &SqlState::UNDEFINED_COLUMN) => {
-                Self::NoTables(told(&error))
+                Self::NoTables(full_message(&error))
             }
             _ => Self::Database(error),
         }
     }
 }
 
-/// Returns what an error says, with its causes: that of the database itself is one.
-fn told(error: &tokio_postgres::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        // A text has room for what is written to it.
-        let _ = write!(text, ": {error}");
-        cause = error.source();
-    }
-    text
-}
-
-/// Nobody can say what came of it: see [`Error`].
+/// The outcome is unknown: see [`Error`].
 impl<T> From<Result<Guarded<T>, Error>> for Outcome<T> {
     fn from(result: Result<Guarded<T>, Error>) -> Self {
         match result {
@@ -89,7 +81,7 @@ impl From<Result<Guarded<()>, Error>> for Undo {
     }
 }
 
-/// Answers what a step takes for unknown.
+/// The response is one that a step treats as an unknown outcome.
 impl ResponseError for Error {
     fn status_code(&self) -> StatusCode {
         match self {
@@ -103,18 +95,19 @@ impl ResponseError for Error {
     }
 
     fn error_response(&self) -> HttpResponse {
-        // What the database says may tell more than a caller is to know.
+        // The message of the database may contain details that the caller must not see.
         tracing::warn!("a step is answered with {}: {self}", self.status_code());
         HttpResponse::build(self.status_code()).finish()
     }
 }
 
-/// Ends an effect that is not to stand: all that it changed is rolled back.
+/// Aborts an effect, and rolls back all its changes.
 #[derive(Debug)]
 pub enum Abort {
-    /// For good: the reason is kept, and answered whenever the step is asked for again.
+    /// Refuses for good, with the reason: the step of a saga is rejected, and a transaction is
+    /// aborted.
     Rejected(String),
-    /// For now: nothing is kept, and the step may be tried again.
+    /// Aborts only this attempt. The same request may be tried again.
     Failed(Error),
 }
 
@@ -124,14 +117,14 @@ impl Abort {
         Self::Rejected(cause.to_string())
     }
 
-    /// Breaks off for now: `rate().await.map_err(Abort::failed)?`.
+    /// Aborts this attempt: `rate().await.map_err(Abort::failed)?`.
     pub fn failed(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::Failed(Error::Effect(error.into()))
     }
 }
 
-/// What the database refuses is no refusal of the step, unless the program says so: a constraint
-/// may be violated, but a deadlock or a server that stops is an error, too.
+/// A failed statement is not a refusal, unless the program says so. The reason may be a violated
+/// constraint, but also a deadlock or a server that is stopping.
 impl From<tokio_postgres::Error> for Abort {
     fn from(error: tokio_postgres::Error) -> Self {
         Self::Failed(Error::Database(error))

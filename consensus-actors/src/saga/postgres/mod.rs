@@ -1,8 +1,8 @@
-//! A PostgreSQL database as a participant of sagas: what a step changes there, and that it did, are
-//! one transaction.
+//! A PostgreSQL database as a participant of sagas. The changes of a step, and the record that it
+//! was carried out, are committed in one transaction.
 //!
-//! It is there with the feature `postgres`. A program's statements go by [`tokio_postgres`], of the
-//! version that stands here.
+//! This module requires the feature `postgres`. Statements use [`tokio_postgres`], in the version
+//! that this module re-exports.
 //!
 //! ```no_run
 //! use consensus_actors::saga::{
@@ -40,20 +40,21 @@
 //!
 //! # What holds
 //!
-//! * An effect is committed once and in its order, by the rules of
-//!   [`consensus_core::saga::Barrier`], under `READ COMMITTED`, which the transaction has whatever
-//!   the session's default is.
-//! * Of several requests for a step one has its row; the others wait for it, no longer than
-//!   [`Barrier::patience`], and are answered as it was.
-//! * An executor that was replaced commits nothing once the database has heard of the next one.
-//! * A commit whose reply is lost is unknown; the next attempt finds what came of it.
-//! * A program that stands still in the middle of a transaction loses it after [`Barrier::idle`],
-//!   so that it keeps nobody waiting.
+//! * An effect is committed only once and in the right order, by the rules of
+//!   [`consensus_core::saga::Barrier`]. The transaction uses `READ COMMITTED`, whatever the default
+//!   of the session is.
+//! * Of several requests for a step, one locks the row of the step. The others wait for it, for at
+//!   most [`Barrier::patience`], and get the same answer.
+//! * An executor that was replaced commits nothing after the database has received a request of the
+//!   next one.
+//! * If the reply to a commit is lost, the outcome is unknown. The next attempt finds the result.
+//! * A program that is suspended during a transaction loses the transaction after
+//!   [`Barrier::idle`], so that it does not block others.
 //!
 //! # What does not
 //!
-//! The database is as durable as it is set up to be: when a replica that lags becomes the primary,
-//! it has forgotten the latest effects along with their rows, and sagas take them for done.
+//! The effects are only as durable as the setup of the database. If a lagging replica becomes the
+//! primary, it lacks the latest effects and their rows, but the sagas treat them as done.
 
 mod error;
 mod tables;
@@ -67,117 +68,113 @@ use consensus_core::saga::{self as core, Admission, Answer, Op, Request};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio_postgres::{Client, IsolationLevel, Transaction};
 
-use self::tables::{Broken, Tables, bound};
+use self::tables::{StatementError, Tables};
 use super::{
     guard::{Guarded, replayed},
-    outcome::{PAYLOAD_BYTES_MAX, kept},
+    outcome::{PAYLOAD_BYTES_MAX, truncate_cause},
 };
-use crate::client::{decode, encode};
+use crate::{
+    client::{decode, encode},
+    postgres::Limits,
+};
 
 pub use tokio_postgres;
 
 pub use self::error::{Abort, Error};
 
-/// How long a transaction waits for others, and the server for a program in the middle of one.
-#[derive(Clone, Copy, Debug)]
-struct Settings {
-    patience: Duration,
-    idle: Duration,
-}
-
-/// After so many sagas that have ended their rows are deleted, all at once.
+/// The number of ended sagas after which their rows are deleted, all at once.
 const FORGOTTEN_AT_ONCE: u64 = 1_000;
 
-/// Then one saga of so many tries to delete them.
+/// When there are enough rows to delete, one of this many sagas tries to delete them.
 const TRIED_BY_ONE_OF: u128 = 64;
 
-/// New steps wait behind the statement that deletes, and that one for the steps under way: for this
-/// part of [`Barrier::patience`] at most.
+/// The deletion waits for steps that are under way, and new steps wait for the deletion. So it
+/// waits for at most [`Barrier::patience`] divided by this number.
 const FORGETTING_PATIENCE: u32 = 20;
 
-/// The memory of a participant in tables of its database: `saga_barrier`, a row a step, and
-/// `saga_epoch`, a row a coordinator.
+/// The memory of a participant, in two tables of its database: `saga_barrier` has a row for each
+/// step, and `saga_epoch` a row for each coordinator.
 ///
-/// Rows go by themselves, about a thousand sagas at a time, once all sagas of the coordinator that
-/// are as old have ended.
+/// The rows of a saga are deleted automatically once this saga and all earlier ones of the same
+/// coordinator have ended. They are deleted for about a thousand sagas at a time.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     tables: Tables,
-    settings: Settings,
+    limits: Limits,
     #[cfg(feature = "mutants")]
     mutant: Option<Mutant>,
 }
 
 impl Default for Barrier {
-    /// Makes one whose tables are where the session's `search_path` says.
+    /// Creates a barrier whose tables are found by the session's `search_path`.
     fn default() -> Self {
         Self::with_tables(Tables::new(None))
     }
 }
 
 impl Barrier {
-    /// Makes one whose tables are in this schema, whatever the session's `search_path` says.
+    /// Creates a barrier whose tables are in this schema, whatever the session's `search_path` is.
     pub fn in_schema(name: &str) -> Self {
         Self::with_tables(Tables::new(Some(name)))
     }
 
     fn with_tables(tables: Tables) -> Self {
-        let settings = Settings { patience: Duration::from_secs(2), idle: Duration::from_secs(10) };
         Self {
             tables,
-            settings,
+            limits: Limits::default(),
             #[cfg(feature = "mutants")]
             mutant: None,
         }
     }
 
-    /// Sets how long a transaction waits for a lock, 2 s by default: choose less than a step's
-    /// timeout. It holds for what the effect waits for, too.
+    /// Sets how long a transaction waits for a lock, 2 s by default. Choose less than the timeout
+    /// of a step. The limit also applies to locks that the effect waits for.
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
-        self.settings.patience = patience;
+        self.limits.patience = patience;
         self
     }
 
-    /// Sets for how long a transaction may do nothing, 10 s by default, before the server ends its
-    /// session: a program that was stopped, or whose machine is gone, would keep the next executor
-    /// waiting otherwise. Choose more than anything takes that an effect awaits besides the
-    /// database.
+    /// Sets how long a transaction may be idle before the server ends its session, 10 s by default.
+    /// Without this limit, a program that was suspended, or whose machine has failed, would block
+    /// the next executor. Choose more than the longest time that an effect waits for anything but
+    /// the database.
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
-        self.settings.idle = idle;
+        self.limits.idle = idle;
         self
     }
 
-    /// Puts a known bug back.
+    /// Enables a known bug.
     #[cfg(feature = "mutants")]
     #[must_use]
     pub fn with_mutant(self, mutant: Mutant) -> Self {
         Self { mutant: Some(mutant), ..self }
     }
 
-    /// Creates what is missing of the schema and the tables, also when several services do so at
-    /// once. A role that may not create runs on tables that another made: see [`Barrier::ddl`].
+    /// Creates the schema and the tables if they do not exist. Several services may do so at the
+    /// same time. A role without the right to create them can use tables that another role has
+    /// created: see [`Barrier::ddl`].
     ///
     /// # Errors
-    /// [`Error::Database`] when the database refuses.
+    /// [`Error::Database`] if the database refuses.
     pub async fn create(&self, client: &Client) -> Result<(), Error> {
         self.tables.create(client).await.map_err(Error::Database)
     }
 
-    /// Returns the statements that create the tables, for who has migrations of their own.
+    /// Returns the statements that create the tables, for programs with their own migrations.
     pub fn ddl(&self) -> &str {
         self.tables.ddl()
     }
 
-    /// Carries a step out in a transaction of its own, unless it was answered or undone before.
+    /// Carries out a step in its own transaction, unless it was answered or undone before.
     ///
-    /// What `effect` does with the transaction is committed together with what it returns. When it
-    /// returns [`Abort`], panics, or is dropped, it is rolled back; a refusal for good is committed
-    /// alone. The client is to be in no transaction.
+    /// The changes that `effect` makes in the transaction are committed together with its result.
+    /// If `effect` returns [`Abort`], panics or is dropped, its changes are rolled back. With
+    /// [`Abort::Rejected`], only the refusal is committed. The client must not be in a transaction.
     ///
     /// # Errors
-    /// [`Error`] when nobody can say: the step is to be asked for again.
+    /// [`Error`] if the outcome is unknown. The step has to be requested again.
     pub async fn act<T, F>(
         &self,
         client: &mut Client,
@@ -194,11 +191,11 @@ impl Barrier {
         self.carry_out(client, of, async |transaction, _| effect(transaction).await).await
     }
 
-    /// Undoes a step in a transaction of its own, unless that was answered before or there is
-    /// nothing to undo; `undo` gets what the step brought. Else as [`Barrier::act`].
+    /// Undoes a step in its own transaction, unless the compensation was answered before or there
+    /// is nothing to undo. `undo` gets the output of the step. Otherwise like [`Barrier::act`].
     ///
     /// # Errors
-    /// [`Error`] when nobody can say: the compensation is to be asked for again.
+    /// [`Error`] if the outcome is unknown. The compensation has to be requested again.
     pub async fn undo<T, F>(
         &self,
         client: &mut Client,
@@ -229,19 +226,20 @@ impl Barrier {
         T: Serialize + DeserializeOwned,
         F: AsyncFnOnce(&mut Transaction<'_>, Option<Bytes>) -> Result<T, Abort>,
     {
-        let mut transaction = self.begin(client, self.settings).await?;
-        let mut heard = self.heard(&transaction, of).await?;
+        let mut transaction = self.begin(client, self.limits).await?;
+        let mut heard = self.read_epoch(&transaction, of).await?;
         if heard.is_none_or(|heard| heard.epoch < of.epoch) {
-            // In a transaction of its own, so that nobody waits for the effect to hear of it.
-            transaction.rollback().await.map_err(|error| self.broken(error))?;
-            self.raise(client, of).await?;
-            transaction = self.begin(client, self.settings).await?;
-            heard = self.heard(&transaction, of).await?;
+            // The new epoch is committed in its own transaction, so that other transactions can
+            // read it without waiting for the effect.
+            transaction.rollback().await.map_err(|error| self.to_error(error))?;
+            self.raise_epoch(client, of).await?;
+            transaction = self.begin(client, self.limits).await?;
+            heard = self.read_epoch(&transaction, of).await?;
         }
-        let heard = heard.ok_or_else(|| Error::Odd("the row of an epoch went away".to_owned()))?;
-        let row = self.tables.recall(&transaction, of).await;
-        let row = row.map_err(|error| self.broken(error))?;
-        let mut memory = self.remembered(of, core::Recalled { heard, row });
+        let heard = heard.ok_or_else(|| Error::Odd("the row of an epoch is missing".to_owned()))?;
+        let row = self.tables.lock_step(&transaction, of).await;
+        let row = row.map_err(|error| self.to_error(error))?;
+        let mut memory = self.load_barrier(of, core::Recalled { heard, row });
         let output = match memory.admit(of) {
             Admission::Run(output) => output,
             Admission::Replay(answer) => {
@@ -253,73 +251,74 @@ impl Barrier {
             }
         };
         let point = transaction.transaction().await;
-        let mut point = point.map_err(|error| self.broken(error))?;
+        let mut point = point.map_err(|error| self.to_error(error))?;
         let (answer, reply) = match effect(&mut point, output).await {
             Ok(value) => {
-                let answer = Answer::Done(encoded(&value)?);
+                let answer = Answer::Done(encode_output(&value)?);
                 point.commit().await.map_err(Error::Database)?;
                 (answer, Guarded::Done(value))
             }
             Err(Abort::Rejected(cause)) => {
                 point.rollback().await.map_err(Error::Database)?;
-                let answer = Answer::Rejected(kept(&cause));
+                let answer = Answer::Rejected(truncate_cause(&cause));
                 (answer.clone(), replayed(of.key.op, answer))
             }
             Err(Abort::Failed(error)) => return Err(error),
         };
         memory.finish(of, Some(answer));
         self.commit(transaction, &memory, of).await?;
-        self.forget(client, of, heard).await;
+        self.delete_ended(client, of, heard).await;
         Ok(reply)
     }
 
     async fn begin<'a>(
         &self,
         client: &'a mut Client,
-        settings: Settings,
+        limits: Limits,
     ) -> Result<Transaction<'a>, Error> {
         let builder = client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
         let begun = builder.read_only(false).start().await;
-        let transaction = begun.map_err(|error| self.broken(error))?;
-        bound(&transaction, settings).await.map_err(|error| self.broken(error))?;
+        let transaction = begun.map_err(|error| self.to_error(error))?;
+        limits.set(&transaction).await.map_err(|error| self.to_error(error))?;
         Ok(transaction)
     }
 
-    async fn heard(
+    async fn read_epoch(
         &self,
         transaction: &Transaction<'_>,
         of: Request,
     ) -> Result<Option<core::Heard>, Error> {
-        let heard = self.tables.heard(transaction, of.coordinator).await;
-        heard.map_err(|error| self.broken(error))
+        let heard = self.tables.read_epoch(transaction, of.coordinator).await;
+        heard.map_err(|error| self.to_error(error))
     }
 
-    async fn raise(&self, client: &mut Client, of: Request) -> Result<(), Error> {
-        let transaction = self.begin(client, self.settings).await?;
-        self.tables.raise(&transaction, of).await.map_err(|error| self.broken(error))?;
+    async fn raise_epoch(&self, client: &mut Client, of: Request) -> Result<(), Error> {
+        let transaction = self.begin(client, self.limits).await?;
+        self.tables.raise_epoch(&transaction, of).await.map_err(|error| self.to_error(error))?;
         transaction.commit().await.map_err(Error::Commit)
     }
 
-    /// Deletes the rows of sagas that have ended, once there are enough. The step is done by then.
-    /// Where a step under way takes too long to wait for, a later saga tries again.
-    async fn forget(&self, client: &mut Client, of: Request, heard: core::Heard) {
+    /// Deletes the rows of ended sagas, once there are enough of them. The step is already
+    /// committed at this point. If the deletion would have to wait too long for a step that is
+    /// under way, a later saga tries again.
+    async fn delete_ended(&self, client: &mut Client, of: Request, heard: core::Heard) {
         let few = of.age.oldest.0 < heard.oldest.0.saturating_add(FORGOTTEN_AT_ONCE);
         if few || !of.key.saga.0.is_multiple_of(TRIED_BY_ONE_OF) {
             return;
         }
-        let patience = self.settings.patience / FORGETTING_PATIENCE;
+        let patience = self.limits.patience / FORGETTING_PATIENCE;
         let forgotten = async {
-            let transaction = self.begin(client, Settings { patience, ..self.settings }).await?;
-            let done = self.tables.forget(&transaction, of).await;
-            done.map_err(|error| self.broken(error))?;
+            let transaction = self.begin(client, Limits { patience, ..self.limits }).await?;
+            let done = self.tables.delete_ended(&transaction, of).await;
+            done.map_err(|error| self.to_error(error))?;
             transaction.commit().await.map_err(Error::Commit)
         };
         if let Err(error) = forgotten.await {
-            tracing::debug!("what sagas have done that ended is not forgotten yet: {error}");
+            tracing::debug!("cannot delete the rows of ended sagas yet: {error}");
         }
     }
 
-    fn remembered(&self, of: Request, known: core::Recalled) -> core::Barrier {
+    fn load_barrier(&self, of: Request, known: core::Recalled) -> core::Barrier {
         let memory = core::Barrier::recall(of, known);
         #[cfg(feature = "mutants")]
         if let Some(mutant) = self.mutant {
@@ -328,7 +327,7 @@ impl Barrier {
         memory
     }
 
-    /// Writes what is known of a step from now on, and makes all of the transaction durable.
+    /// Writes the new state of a step, and commits the transaction.
     async fn commit(
         &self,
         transaction: Transaction<'_>,
@@ -336,22 +335,22 @@ impl Barrier {
         of: Request,
     ) -> Result<(), Error> {
         if let Some(row) = memory.row(of) {
-            let noted = self.tables.note(&transaction, of, row).await;
-            noted.map_err(|error| self.broken(error))?;
+            let noted = self.tables.update_step(&transaction, of, row).await;
+            noted.map_err(|error| self.to_error(error))?;
         }
         transaction.commit().await.map_err(Error::Commit)
     }
 
-    fn broken(&self, error: impl Into<Broken>) -> Error {
+    fn to_error(&self, error: impl Into<StatementError>) -> Error {
         match error.into() {
-            Broken::Database(error) => Error::of_ours(error, self.settings.patience),
-            Broken::Odd(what) => Error::Odd(what),
+            StatementError::Database(error) => Error::of_statement(error, self.limits.patience),
+            StatementError::Odd(what) => Error::Odd(what),
         }
     }
 }
 
-/// Returns what a step brings as it is kept, and as the log of its saga takes it.
-fn encoded<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, Error> {
+/// Encodes the output of a step, if it fits into the log of the saga.
+fn encode_output<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, Error> {
     let bytes = encode(value).map_err(|error| Error::Unencodable(error.to_string()))?;
     if bytes.len() > PAYLOAD_BYTES_MAX {
         return Err(Error::TooLarge(bytes.len()));

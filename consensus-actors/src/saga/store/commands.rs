@@ -1,4 +1,4 @@
-//! What is said to the book of sagas, and what it answers.
+//! The commands and queries of the `SagaStore`, and its replies.
 
 use bytes::Bytes;
 use consensus_core::saga::{
@@ -6,7 +6,7 @@ use consensus_core::saga::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::super::holds::Holds;
+use super::super::lock_keys::LockKeys;
 
 /// How a saga ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,11 +21,12 @@ pub(in crate::saga) enum Ending {
 pub(in crate::saga) struct Note {
     pub(in crate::saga) step: Option<String>,
     pub(in crate::saga) cause: String,
-    /// Whether it would where its definition is registered.
+    /// Whether the only cause is that its definition is not registered on the node that carries out
+    /// the sagas.
     pub(in crate::saga) is_unknown: bool,
 }
 
-/// What an operator wants of a saga.
+/// A command of an operator for a saga.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::saga) struct OperatorCommand {
     pub(in crate::saga) saga: SagaId,
@@ -33,23 +34,23 @@ pub(in crate::saga) struct OperatorCommand {
     pub(in crate::saga) reason: String,
 }
 
-/// What the executor has to say.
+/// A fact that the executor writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::saga) enum Fact {
     Entry(SagaId, Entry),
-    /// It is stuck, or no longer.
+    /// The saga is stuck for this reason; without a note, it is no longer stuck.
     Stuck(SagaId, Option<Note>),
     Ended(SagaId, Ending),
-    /// A wish was carried out, or refused for this reason.
+    /// An operator's command was carried out, or refused for this reason.
     Granted(u64, Option<String>),
 }
 
 impl Fact {
-    /// Returns about how many bytes it takes.
-    pub(in crate::saga) fn weight(&self) -> usize {
+    /// Returns the approximate size in bytes.
+    pub(in crate::saga) fn approx_size(&self) -> usize {
         let of = match self {
-            Self::Entry(_, entry) => weight(entry),
-            Self::Ended(_, ending) => ending.weight(),
+            Self::Entry(_, entry) => approx_size(entry),
+            Self::Ended(_, ending) => ending.approx_size(),
             Self::Stuck(_, note) => note.as_ref().map_or(0, |note| note.cause.len()),
             Self::Granted(_, refusal) => refusal.as_ref().map_or(0, String::len),
         };
@@ -58,7 +59,7 @@ impl Fact {
 }
 
 impl Ending {
-    pub(in crate::saga) fn weight(&self) -> usize {
+    pub(in crate::saga) fn approx_size(&self) -> usize {
         match self {
             Self::Completed(output) => output.len(),
             Self::Compensated { failed, cause } => {
@@ -69,8 +70,8 @@ impl Ending {
     }
 }
 
-/// Returns about how many bytes a record takes.
-pub(super) fn weight(entry: &Entry) -> usize {
+/// Returns the approximate size of a record in bytes.
+pub(super) fn approx_size(entry: &Entry) -> usize {
     let payload = match &entry.record {
         Record::Begun { input, .. } => input.len(),
         Record::Done { output, .. } => output.len(),
@@ -85,44 +86,44 @@ pub(super) fn weight(entry: &Entry) -> usize {
     64 + payload
 }
 
-/// A saga that is to be carried out.
+/// A saga that is to be started.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::saga) struct Begin {
     pub(in crate::saga) definition: String,
     pub(in crate::saga) digest: u128,
     pub(in crate::saga) input: Bytes,
-    pub(in crate::saga) holds: Holds,
+    pub(in crate::saga) holds: LockKeys,
     pub(in crate::saga) parent: Option<Parent>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::saga) enum Command {
-    /// A saga is to be carried out.
+    /// Starts a saga.
     Begin(SagaId, Begin),
-    /// An executor begins an epoch; the first gives the coordinator its id.
+    /// Begins the epoch of an executor. The first claim sets the id of the coordinator.
     Claim(CoordinatorId),
-    /// The executor of an epoch says what happened.
+    /// Writes facts of the executor of this epoch.
     Write { epoch: Epoch, facts: Vec<Fact> },
-    /// An operator steps in.
+    /// Sends a command of an operator.
     Want(OperatorCommand),
 }
 
-/// Why something is not taken in.
+/// Why a command is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::saga) enum Refusal {
-    /// There are too many.
+    /// The limit is reached.
     Busy(usize),
     /// The id was used with another input or definition.
     Reused,
     /// There is no such saga.
     Unknown,
-    /// It has ended.
+    /// The saga has ended.
     Over,
-    /// A saga holds this key.
+    /// Another saga holds this key.
     Held(String, SagaId),
-    /// A saga that it would wait for waits for it.
+    /// The saga would wait for a saga that waits for it.
     Circle,
-    /// The saga whose step it is asks for that step no more.
+    /// The parent no longer requests the step that this saga is.
     Late,
 }
 
@@ -136,12 +137,12 @@ impl From<StartError> for Refusal {
     }
 }
 
-/// What an executor has claimed.
+/// The claim of an executor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::saga) struct Claimed {
     pub(in crate::saga) coordinator: CoordinatorId,
     pub(in crate::saga) epoch: Epoch,
-    /// The saga that was begun last before.
+    /// The place of the saga that was started last before the claim.
     pub(in crate::saga) begun: Place,
 }
 
@@ -150,27 +151,28 @@ pub(in crate::saga) enum Reply {
     Begun(Result<(), Refusal>),
     Claimed(Claimed),
     Written(Result<(), AppendError>),
-    /// The number of the wish.
+    /// The number of the operator's command.
     Wanted(Result<u64, Refusal>),
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::saga) enum Query {
-    /// Records from a place on, of all sagas or of one.
+    /// Records from a position on, of all sagas or only of this one.
     Records { from: (SagaId, Seq), only: bool },
-    /// What has happened that this node waits for.
-    News { sagas: Vec<SagaId>, wishes: Vec<u64>, execute: Option<After> },
-    /// The sagas behind one, those that are stuck or all.
+    /// News about these sagas and operators' commands, and for an executor all that is new.
+    News { sagas: Vec<SagaId>, wishes: Vec<u64>, execute: Option<ReadPosition> },
+    /// The sagas after this one: only the stuck ones, or all that have not ended.
     List { after: Option<SagaId>, stuck: bool },
     /// One saga.
     Look(SagaId),
-    /// What sagas that have not ended rest on.
+    /// The definitions that unfinished sagas need.
     Needs,
 }
 
-/// What an executor knows already: sagas that were begun up to here, wishes up to there.
+/// How far an executor knows the store: the place of the last saga, and the number of the last
+/// operator's command.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(in crate::saga) struct After {
+pub(in crate::saga) struct ReadPosition {
     pub(in crate::saga) begun: Place,
     pub(in crate::saga) wish: u64,
 }
@@ -184,36 +186,37 @@ pub(in crate::saga) enum Answer {
     Needs(Vec<Need>),
 }
 
-/// A definition that sagas rest on which have not ended.
+/// A definition that unfinished sagas need.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::saga) struct Need {
     pub(in crate::saga) digest: u128,
     pub(in crate::saga) definition: String,
     pub(in crate::saga) sagas: usize,
-    /// Whether some are stuck because who carries them out does not know it.
+    /// Whether some of them are stuck because the node that carries out the sagas lacks the
+    /// definition.
     pub(in crate::saga) is_unknown: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::saga) struct News {
-    /// How those stand that were asked for and are not simply under way.
+    /// The states of the requested sagas, except those that are simply under way.
     pub(in crate::saga) told: Vec<(SagaId, Standing)>,
     pub(in crate::saga) granted: Vec<(u64, Option<String>)>,
-    /// Sagas that were begun, in their order, with their first records.
+    /// New sagas with their first records, in order.
     pub(in crate::saga) begun: Vec<(Place, SagaId, Entry)>,
     pub(in crate::saga) wishes: Vec<(u64, OperatorCommand)>,
-    /// Whether there is more than makes a page.
+    /// Whether there is more than fits into one page.
     pub(in crate::saga) more: bool,
 }
 
-/// How a saga stands.
+/// The state of a saga.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::saga) enum Standing {
     Unknown,
     UnderWay,
     Stuck(Note),
     Ended(Ending),
-    /// It has ended, and how is kept no more.
+    /// It has ended, and its result is no longer kept.
     EndedLongAgo,
 }
 
@@ -224,6 +227,6 @@ pub(in crate::saga) struct Row {
     pub(in crate::saga) definition: String,
     pub(in crate::saga) records: u64,
     pub(in crate::saga) standing: Standing,
-    /// A key that it waits for before it begins, and who holds it.
+    /// A key that the saga waits for before it begins, and the saga that holds the key.
     pub(in crate::saga) waits: Option<(String, SagaId)>,
 }

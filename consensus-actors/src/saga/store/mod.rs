@@ -1,12 +1,12 @@
-//! The replicated state behind sagas: their logs, how those that ended did, what is stuck, what
-//! waits for what others hold, and what operators wish.
+//! The replicated state behind sagas: their logs, the results of those that ended, notes about
+//! stuck sagas, sagas that wait for keys, and commands of operators.
 //!
-//! Anybody may begin a saga or wish something; all else is written by the executor of the latest
-//! epoch, as [`Ledger`] demands.
+//! Any node may start a saga or send an operator's command. Everything else is written by the
+//! executor of the latest epoch, as [`Ledger`] requires.
 
 mod commands;
-mod family;
-mod past;
+mod ended_logs;
+mod endings;
 mod start_keys;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,106 +14,112 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use consensus_core::{
     Cx, Interface, Operation, StateMachine, WallTime,
-    saga::{AppendError, CoordinatorId, Entry, Epoch, Families, Ledger, Place, SagaId, Seq, Start},
+    saga::{
+        AppendError, CoordinatorId, Entry, Epoch, Ledger, NestedSagas, Place, SagaId, Seq, Start,
+    },
 };
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::commands::{
-    After, Answer, Begin, Claimed, Command, Ending, Fact, Need, News, Note, OperatorCommand, Query,
-    Refusal, Reply, Row, Standing,
+    Answer, Begin, Claimed, Command, Ending, Fact, Need, News, Note, OperatorCommand, Query,
+    ReadPosition, Refusal, Reply, Row, Standing,
 };
-pub(super) use self::start_keys::drawn;
+pub(super) use self::start_keys::random_id;
 use self::{
-    past::Past,
-    start_keys::{StartKeys, is_drawn},
+    ended_logs::EndedLogs,
+    start_keys::{StartKeys, is_random},
 };
 use crate::{client::Client, replicated::Replicated};
 
-/// How many sagas may be under way, besides those that are stuck.
+/// The maximum number of sagas under way, not counting stuck ones.
 pub(super) const ACTIVE_MAX: usize = 16_384;
-/// How many sagas there may be that have not ended.
+/// The maximum number of sagas that have not ended.
 pub(super) const HELD_MAX: usize = 65_536;
-/// How many wishes of operators may wait for the executor.
+/// The maximum number of operators' commands that wait for the executor.
 const WISHES_MAX: usize = 1_024;
-/// How many answers to wishes are kept.
+/// The maximum number of answers to operators' commands that are kept.
 const GRANTED_MAX: usize = 1_024;
-/// How many sagas that ended are remembered with how they did, and how many bytes of what they
-/// brought.
+/// The maximum number of ended sagas whose results are kept, and the maximum size of these results
+/// in bytes.
 const ENDED_MAX: usize = 65_536;
 const ENDED_BYTES_MAX: usize = 32 << 20;
-/// How many bytes of a log are read at a time; a reply holds more than twice that.
+/// The maximum size of a page of records, in bytes. A reply has room for more than twice as much.
 const PAGE_BYTES: usize = 512 << 10;
-/// The version from which on the start key of a saga outlives what is kept of its end.
+/// The first version that keeps the start key of a saga longer than its result.
 const START_KEYS_FROM: u32 = 2;
-/// How many rows a list has.
+/// The maximum number of rows in a list.
 const ROWS_MAX: usize = 1_024;
 
-/// What is kept of a saga besides its log.
+/// The data of a saga besides its log.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct SagaMeta {
     definition: String,
     digest: u128,
-    /// Tells another input from its own.
+    /// A hash of the definition and the input. It shows whether an id is reused with another input.
     print: u128,
     note: Option<Note>,
-    /// How it ended, if it is kept because the saga whose step it is may turn back.
+    /// How the saga ended, if it is kept because its parent may still be undone.
     ending: Option<Ending>,
 }
 
-/// What is kept of a saga that has ended.
+/// The data that is kept of an ended saga.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct FinishedSaga {
     definition: String,
     print: u128,
     ending: Ending,
-    /// When it ended, in milliseconds of the log's time; zero where that was not noted.
+    /// When the saga ended, in milliseconds of the log's time; zero if that was not recorded.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     ended_at: u64,
-    /// Whether it was a step of another, and so had no key; not noted by the first version.
+    /// Whether the saga was a step of another, and so had no start key. Not recorded by the first
+    /// version.
     #[serde(default, skip_serializing_if = "crate::is_default")]
     was_step: bool,
 }
 
-/// The state.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct SagaStore {
-    /// From what its first executor's node has drawn, so that a group that is made anew under its
-    /// old name, and counts from one again, is not taken for itself as it was.
+    /// The id comes from the node of the first executor. If a group is created again under the same
+    /// name, it counts from one again, but has another id. So participants do not mistake it for
+    /// the old group.
     coordinator: Option<CoordinatorId>,
     ledger: Ledger,
+    /// The data of the sagas that have not ended, or that are kept for their parents.
     covers: BTreeMap<SagaId, SagaMeta>,
-    /// How many are stuck, and how many have ended and are kept.
+    /// The number of stuck sagas, and the number of ended sagas that are kept for their parents.
     stuck: usize,
     kept: usize,
-    families: Families,
+    families: NestedSagas,
     ended: BTreeMap<SagaId, FinishedSaga>,
     /// The oldest first.
     ended_order: VecDeque<SagaId>,
     ended_bytes: usize,
-    /// The logs of the last of them.
-    past: Past,
-    /// The keys of others.
+    /// The logs of the sagas that ended last.
+    past: EndedLogs,
+    /// The start keys of ended sagas whose results are no longer kept.
     #[serde(default, skip_serializing_if = "StartKeys::is_empty")]
     start_keys: StartKeys,
-    /// The time of the present command, in a group that keeps start keys.
+    /// The time of the current command, if the group keeps start keys.
     #[serde(skip)]
     now: Option<u64>,
+    /// The operators' commands that wait for the executor, by log index.
     wishes: BTreeMap<u64, OperatorCommand>,
+    /// The answers to operators' commands: the reason if a command was refused.
     granted: BTreeMap<u64, Option<String>>,
 }
 
-/// Returns what tells an input and its definition from others.
-fn print(digest: u128, input: &Bytes) -> u128 {
+/// Returns a hash of a definition and an input.
+fn fingerprint(digest: u128, input: &Bytes) -> u128 {
     twox_hash::XxHash3_128::oneshot_with_seed(digest as u64 ^ (digest >> 64) as u64, input)
 }
 
 impl SagaStore {
     fn begin(&mut self, saga: SagaId, begin: Begin) -> Result<(), Refusal> {
         let Begin { definition, digest, input, holds, parent } = begin;
-        let print = print(digest, &input);
+        let print = fingerprint(digest, &input);
         let known = self.covers.get(&saga).map(|cover| cover.print);
         let known = known.or_else(|| Some(self.ended.get(&saga)?.print));
-        if let Some(known) = known.or_else(|| self.start_keys.print(saga)) {
+        if let Some(known) = known.or_else(|| self.start_keys.fingerprint(saga)) {
             return if known == print { Ok(()) } else { Err(Refusal::Reused) };
         }
         if self.covers.len() >= HELD_MAX {
@@ -138,17 +144,17 @@ impl SagaStore {
             match fact {
                 Fact::Entry(saga, entry) => {
                     self.families.append(&mut self.ledger, saga, entry)?;
-                    self.look_back(saga);
+                    self.reopen(saga);
                 }
-                Fact::Stuck(saga, note) => self.note(saga, note),
+                Fact::Stuck(saga, note) => self.set_note(saga, note),
                 Fact::Ended(saga, ending) => self.end(saga, epoch, ending)?,
-                Fact::Granted(wish, refusal) => self.grant(wish, refusal),
+                Fact::Granted(wish, refusal) => self.answer_command(wish, refusal),
             }
         }
         Ok(())
     }
 
-    fn note(&mut self, saga: SagaId, note: Option<Note>) {
+    fn set_note(&mut self, saga: SagaId, note: Option<Note>) {
         let Some(cover) = self.covers.get_mut(&saga) else { return };
         match (cover.note.is_some(), note.is_some()) {
             (false, true) => self.stuck += 1,
@@ -158,16 +164,17 @@ impl SagaStore {
         cover.note = note;
     }
 
-    /// Remembers how a saga ended. Where there is too much of that, its key is left.
-    fn remember(&mut self, saga: SagaId, finished: FinishedSaga) {
-        self.ended_bytes += finished.ending.weight();
+    /// Stores how a saga ended. If there are too many results, the oldest is removed, and only its
+    /// start key is kept.
+    fn keep_result(&mut self, saga: SagaId, finished: FinishedSaga) {
+        self.ended_bytes += finished.ending.approx_size();
         self.ended.insert(saga, finished);
         self.ended_order.push_back(saga);
         while self.ended_order.len() > ENDED_MAX || self.ended_bytes > ENDED_BYTES_MAX {
             let Some(oldest) = self.ended_order.pop_front() else { break };
             self.past.forget(oldest);
             let Some(ended) = self.ended.remove(&oldest) else { continue };
-            self.ended_bytes = self.ended_bytes.saturating_sub(ended.ending.weight());
+            self.ended_bytes = self.ended_bytes.saturating_sub(ended.ending.approx_size());
             if let Some(now) = self.now.filter(|_| !ended.was_step) {
                 let ended_at = if ended.ended_at == 0 { now } else { ended.ended_at };
                 self.start_keys.keep(oldest, ended.print, ended_at);
@@ -175,14 +182,14 @@ impl SagaStore {
         }
     }
 
-    fn want(&mut self, number: u64, wish: OperatorCommand) -> Result<u64, Refusal> {
+    fn add_command(&mut self, number: u64, wish: OperatorCommand) -> Result<u64, Refusal> {
         if !self.covers.contains_key(&wish.saga) {
             let over = self.ended.contains_key(&wish.saga);
             return Err(if over { Refusal::Over } else { Refusal::Unknown });
         }
         if self.families.is_waiting(wish.saga) {
-            let refusal = self.want_of_waiting(wish.saga, &wish.order);
-            self.grant(number, refusal);
+            let refusal = self.apply_to_waiting(wish.saga, &wish.order);
+            self.answer_command(number, refusal);
             return Ok(number);
         }
         if self.wishes.len() >= WISHES_MAX {
@@ -192,7 +199,7 @@ impl SagaStore {
         Ok(number)
     }
 
-    fn grant(&mut self, number: u64, refusal: Option<String>) {
+    fn answer_command(&mut self, number: u64, refusal: Option<String>) {
         self.wishes.remove(&number);
         self.granted.insert(number, refusal);
         if self.granted.len() > GRANTED_MAX {
@@ -209,10 +216,10 @@ impl SagaStore {
         });
         let entries = entries.filter(|(saga, _, entry)| *saga != from || entry.seq >= seq);
         let entries = entries.map(|(saga, place, entry)| (saga, place, entry.clone()));
-        paged(entries, |(_, _, entry)| commands::weight(entry)).0
+        take_page(entries, |(_, _, entry)| commands::approx_size(entry)).0
     }
 
-    /// Returns the log of a saga, also of one that has ended if it is kept.
+    /// Returns the log of a saga. The saga may have ended, if its log is still kept.
     fn log(&self, saga: SagaId) -> &[Entry] {
         match self.ledger.log(saga) {
             [] => self.past.log(saga),
@@ -220,11 +227,11 @@ impl SagaStore {
         }
     }
 
-    fn news(&self, sagas: Vec<SagaId>, wishes: Vec<u64>, execute: Option<After>) -> News {
+    fn news(&self, sagas: Vec<SagaId>, wishes: Vec<u64>, execute: Option<ReadPosition>) -> News {
         let told = sagas.into_iter().map(|saga| (saga, self.standing(saga)));
         let told = told.filter(|(_, standing)| *standing != Standing::UnderWay);
-        let (told, more) = paged(told, |(_, standing)| match standing {
-            Standing::Ended(ending) => 64 + ending.weight(),
+        let (told, more) = take_page(told, |(_, standing)| match standing {
+            Standing::Ended(ending) => 64 + ending.approx_size(),
             Standing::Stuck(_)
             | Standing::Unknown
             | Standing::UnderWay
@@ -232,16 +239,17 @@ impl SagaStore {
         });
         let granted = |wish: u64| Some((wish, self.granted.get(&wish)?.clone()));
         let granted = wishes.into_iter().filter_map(granted).collect();
-        let Some(After { begun, wish }) = execute else {
+        let Some(ReadPosition { begun, wish }) = execute else {
             return News { told, granted, more, ..News::default() };
         };
         let first = |(place, saga)| Some((place, saga, self.ledger.log(saga).first()?.clone()));
         let begun = self.ledger.behind(begun).filter_map(first);
-        let (begun, more_begun) = paged(begun, |(_, _, entry)| commands::weight(entry));
-        // A wish may be about a saga that was begun just before it.
+        let (begun, more_begun) = take_page(begun, |(_, _, entry)| commands::approx_size(entry));
+        // A command may concern a saga that was started just before it, so the sagas have to be
+        // sent first.
         let wishes = self.wishes.range(wish.saturating_add(1)..).filter(|_| !more_begun);
         let wishes = wishes.map(|(number, wish)| (*number, wish.clone()));
-        let (wishes, more_wishes) = paged(wishes, |(_, wish)| 128 + wish.reason.len());
+        let (wishes, more_wishes) = take_page(wishes, |(_, wish)| 128 + wish.reason.len());
         News { told, granted, begun, wishes, more: more || more_begun || more_wishes }
     }
 
@@ -253,12 +261,12 @@ impl SagaStore {
             Some(SagaMeta { ending: Some(ending), .. }) => Standing::Ended(ending.clone()),
             Some(SagaMeta { note: Some(note), .. }) => Standing::Stuck(note.clone()),
             Some(_) => Standing::UnderWay,
-            None if self.start_keys.print(saga).is_some() => Standing::EndedLongAgo,
+            None if self.start_keys.fingerprint(saga).is_some() => Standing::EndedLongAgo,
             None => Standing::Unknown,
         }
     }
 
-    fn look(&self, saga: SagaId) -> Option<Row> {
+    fn row(&self, saga: SagaId) -> Option<Row> {
         let definition = match self.covers.get(&saga) {
             Some(cover) => cover.definition.clone(),
             None => self.ended.get(&saga)?.definition.clone(),
@@ -275,12 +283,12 @@ impl SagaStore {
             true => cover.note.is_some(),
             false => cover.ending.is_none(),
         });
-        wanted.take(ROWS_MAX).filter_map(|(saga, _)| self.look(*saga)).collect()
+        wanted.take(ROWS_MAX).filter_map(|(saga, _)| self.row(*saga)).collect()
     }
 }
 
-/// Adds a saga to what is needed.
-fn need(needs: &mut BTreeMap<u128, Need>, cover: &SagaMeta) {
+/// Counts a saga for the definition that it needs.
+fn count_need(needs: &mut BTreeMap<u128, Need>, cover: &SagaMeta) {
     let SagaMeta { digest, definition, note, .. } = cover;
     let need = needs.entry(*digest).or_insert_with(|| Need {
         digest: *digest,
@@ -292,11 +300,12 @@ fn need(needs: &mut BTreeMap<u128, Need>, cover: &SagaMeta) {
     need.is_unknown |= note.as_ref().is_some_and(|note| note.is_unknown);
 }
 
-/// Takes as many as make a page, and at least one if there is any; tells whether there are more.
-fn paged<T>(all: impl Iterator<Item = T>, weight: impl Fn(&T) -> usize) -> (Vec<T>, bool) {
+/// Returns the items that fit into one page, but at least one if there is any. Also returns whether
+/// there are more.
+fn take_page<T>(all: impl Iterator<Item = T>, size_of: impl Fn(&T) -> usize) -> (Vec<T>, bool) {
     let (mut page, mut bytes) = (Vec::new(), 0);
     for it in all {
-        bytes += weight(&it);
+        bytes += size_of(&it);
         if bytes > PAGE_BYTES && !page.is_empty() {
             return (page, true);
         }
@@ -317,17 +326,17 @@ impl StateMachine for SagaStore {
 
     const INTERFACE: Interface = Interface {
         commands: &[
-            operation("Begin", "Begins a saga; `node.sagas` does."),
-            operation("Claim", "Begins an executor's epoch; executors do."),
-            operation("Write", "Says what happened; executors do."),
-            operation("Want", "Steps in; `Sagas::cancel` and its siblings do."),
+            operation("Begin", "Starts a saga. Used by `Sagas::start`."),
+            operation("Claim", "Begins the epoch of an executor. Used by executors."),
+            operation("Write", "Writes records and results. Used by executors."),
+            operation("Want", "Sends an operator's command. Used by `Sagas::cancel` and others."),
         ],
         queries: &[
-            operation("Records", "Reads records; executors do."),
-            operation("News", "Tells what happened; `node.sagas` asks."),
-            operation("List", "Lists sagas that have not ended; `Sagas::list` does."),
-            operation("Look", "Tells how a saga stands; `Sagas::show` does."),
-            operation("Needs", "Tells what sagas rest on; `node.sagas` asks."),
+            operation("Records", "Returns log records. Used by executors."),
+            operation("News", "Returns changes since the last query. Used by `node.sagas`."),
+            operation("List", "Lists sagas that have not ended. Used by `Sagas::list`."),
+            operation("Look", "Returns the state of a saga. Used by `Sagas::show`."),
+            operation("Needs", "Returns the definitions that sagas need. Used by `node.sagas`."),
         ],
     };
 
@@ -346,7 +355,7 @@ impl StateMachine for SagaStore {
                 Reply::Claimed(Claimed { coordinator, epoch, begun })
             }
             Command::Write { epoch, facts } => Reply::Written(self.write(epoch, facts)),
-            Command::Want(wish) => Reply::Wanted(self.want(cx.index(), wish)),
+            Command::Want(wish) => Reply::Wanted(self.add_command(cx.index(), wish)),
         }
     }
 
@@ -356,7 +365,7 @@ impl StateMachine for SagaStore {
 
     fn brings_key(&self, command: &Command) -> bool {
         let Command::Begin(saga, begin) = command else { return false };
-        begin.parent.is_none() && !is_drawn(*saga) && self.standing(*saga) == Standing::Unknown
+        begin.parent.is_none() && !is_random(*saga) && self.standing(*saga) == Standing::Unknown
     }
 
     fn answer(&self, query: Query) -> Answer {
@@ -366,10 +375,10 @@ impl StateMachine for SagaStore {
                 Answer::News(self.news(sagas, wishes, execute))
             }
             Query::List { after, stuck } => Answer::Rows(self.list(after, stuck)),
-            Query::Look(saga) => Answer::Row(self.look(saga)),
+            Query::Look(saga) => Answer::Row(self.row(saga)),
             Query::Needs => {
                 let mut needs = BTreeMap::new();
-                self.covers.values().for_each(|cover| need(&mut needs, cover));
+                self.covers.values().for_each(|cover| count_need(&mut needs, cover));
                 Answer::Needs(needs.into_values().collect())
             }
         }

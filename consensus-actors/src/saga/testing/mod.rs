@@ -1,23 +1,23 @@
-//! The test of a saga: its real steps, asked by the planner of production, while everything goes
-//! wrong that can.
+//! The test of a saga. It runs the real steps with the planner of production, and injects each
+//! fault that is possible.
 //!
-//! It has no node, no network and no clock. What is played in its runs is said by `script.rs`,
-//! which of them there are by `runs.rs`; `stage.rs` is a saga in one of them.
+//! It uses no node, no network and no clock. `script.rs` defines the faults of a run, `runs.rs`
+//! selects the runs, and `test_run.rs` plays one run.
 
 mod case;
-mod caught;
-mod given;
+mod fixtures;
+mod panics;
 mod profile;
 mod report;
 mod runs;
 mod script;
-mod stage;
 mod story;
+mod test_run;
 
 use std::{collections::BTreeSet, fmt, future::IntoFuture, pin::Pin};
 
-use self::{case::Case, given::Given};
-use super::{definition::SagaDefinition, handle::Saga};
+use self::{case::Case, fixtures::Fixtures};
+use super::{definition::SagaDefinition, listed::Saga};
 
 pub use self::{
     report::{Broken, Report, Trial},
@@ -26,9 +26,9 @@ pub use self::{
 
 /// The test of a saga, about to be run: `.await` runs it.
 ///
-/// Each of its runs carries the saga out with new values, by the planner that carries it out in
-/// production, and asks its real steps; then it must have ended as it has to, and what is checked
-/// must hold. Nothing is random: a run has a name, and is the same each time.
+/// Each run of the test carries out the saga with new values. It uses the planner of production and
+/// calls the real steps. Then the saga must have ended as expected, and the checks must hold.
+/// Nothing is random: a run has a name, and is the same each time.
 ///
 /// ```
 /// use std::sync::Mutex;
@@ -106,103 +106,107 @@ pub use self::{
 /// ```
 ///
 /// # What goes wrong
-/// Every test has the plain run, in which nothing does: it must complete. Each of these adds runs:
+/// Every test has the plain run, in which nothing goes wrong. It must complete. Each of these
+/// methods adds runs:
 ///
 /// | | |
 /// | --- | --- |
-/// | [`fail_each_step`](Self::fail_each_step) | a step is refused, is not reached, or is not heard of |
-/// | [`repeat_each_step`](Self::repeat_each_step) | requests come twice, and late |
-/// | [`lose_each_reply`](Self::lose_each_reply) | a step is carried out and asked for again |
-/// | [`crash_after_each_record`](Self::crash_after_each_record) | another executor goes on |
-/// | [`fail_each_undo`](Self::fail_each_undo) | a compensation fails, until an operator helps |
+/// | [`fail_each_step`](Self::fail_each_step) | a step is refused, or its messages are lost |
+/// | [`repeat_each_step`](Self::repeat_each_step) | requests arrive twice, and late |
+/// | [`lose_each_reply`](Self::lose_each_reply) | a step is carried out and requested again |
+/// | [`crash_after_each_record`](Self::crash_after_each_record) | another executor continues |
+/// | [`fail_each_undo`](Self::fail_each_undo) | a compensation fails until an operator acts |
 ///
-/// A step may answer a request with [`Outcome::Unknown`](super::Outcome::Unknown) whenever it is
-/// repeated or late; but what it answers under one key must be one answer.
+/// A step may always answer a repeated or late request with
+/// [`Outcome::Unknown`](super::Outcome::Unknown). All its other answers under one key must be
+/// equal.
 ///
 /// # What it does not do
-/// * Steps are asked one at a time: what waits for another step without an edge waits in vain.
+/// * Steps run one at a time. A step must not wait for another step unless the graph has an edge
+///   between them.
 /// * Pauses between attempts take no time, and there are no deadlines. Steps have their timeouts,
-///   on tokio's clock, and eight attempts at most.
-/// * Of each kind there are [`RUNS_MAX`] runs at most.
-/// * Nothing comes about at the same time. That is what the simulator of sagas plays
-///   (`consensus sim --protocol saga`), with participants of its own.
+///   measured by tokio's clock, and at most eight attempts.
+/// * There are at most [`RUNS_MAX`] runs of each kind.
+/// * Nothing happens concurrently. The simulator of sagas tests that
+///   (`consensus sim --protocol saga`), with its own participants.
 #[must_use = "a test is run once this is awaited"]
 pub struct SagaTest<S> {
     input: S,
-    given: Given,
+    fixtures: Fixtures,
     trials: BTreeSet<Trial>,
 }
 
 impl<S: SagaDefinition> SagaTest<S> {
     pub(super) fn new(input: S) -> Self {
-        Self { input, given: Given::default(), trials: BTreeSet::new() }
+        Self { input, fixtures: Fixtures::default(), trials: BTreeSet::new() }
     }
 
-    /// Gives steps a value, as [`HostingSagas::with`](super::HostingSagas::with) does: a new one
-    /// for each run.
+    /// Gives steps a value, like [`HostingSagas::with`](super::HostingSagas::with). Each run gets a
+    /// new value.
     pub fn with<T: Send + Sync + 'static>(mut self, make: impl AsyncFn() -> T + 'static) -> Self {
-        self.given.add_value(make);
+        self.fixtures.add_value(make);
         self
     }
 
-    /// Says what must hold when a saga has ended, completed or compensated: of one of the values
-    /// that steps are given, by its type. It is looked at when the saga has ended and, where
-    /// requests come late, again behind each of them. What panics does not hold either.
+    /// Adds a check of one of the values that steps are given, selected by its type. It runs when
+    /// the saga has ended, completed or compensated. If requests arrive late, it runs again after
+    /// each of them. A check that panics has failed.
     ///
-    /// A test checks something; it may check several values.
+    /// A test needs at least one check, and may have several.
     pub fn check<V: 'static>(
         mut self,
         check: impl AsyncFn(&V, &Saga<S::Output>) -> Result<(), String> + 'static,
     ) -> Self {
-        self.given.add_check(check);
+        self.fixtures.add_check(check);
         self
     }
 
-    /// Has each step fail, in three ways.
+    /// Makes each step fail, in three ways.
     ///
-    /// * It is refused, and its method is not called. The saga must be undone because of it; one
-    ///   that is retriable is refused twice (or as often as there are attempts but one), and the
+    /// * The step is refused, and its method is not called. The saga must be undone because of the
+    ///   step. A retriable step is refused twice, or less often if it has too few attempts, and the
     ///   saga must complete.
-    /// * No request for it arrives, however often it is asked for. The saga must be undone because
-    ///   of it, and what undoes the step is called though the step was not; then the requests
-    ///   arrive after all, too late. Nothing is undone because of the pivot, or what is behind it:
-    ///   the saga must get stuck there, and complete when an operator has it tried again.
-    /// * It is carried out each time, and no reply arrives. The same must come of it.
+    /// * All requests for the step are lost. The saga must be undone because of the step, and the
+    ///   compensation is called although the step was not. Afterwards the requests arrive, too
+    ///   late. The saga cannot be undone because of the pivot or a later step. It must get stuck
+    ///   there, and complete when an operator retries it.
+    /// * The step is carried out each time, and all replies are lost. The result must be the same.
     pub fn fail_each_step(self) -> Self {
         self.having(Trial::FailEachStep)
     }
 
-    /// Has each request come twice, one right behind the other, those for compensations too; and
-    /// when the saga has ended, all that it had asked for comes once more: steps behind their
-    /// compensations.
+    /// Makes each request arrive twice in a row, also requests for compensations. After the saga
+    /// has ended, all its requests arrive once more, so steps arrive after their compensations.
     ///
-    /// There is a run for each request of the plain run, of those in which a step is refused, and
-    /// of one in which everything is undone.
+    /// There is a run for each request of the plain run, of the runs in which a step is refused,
+    /// and of one run in which everything is undone.
     pub fn repeat_each_step(self) -> Self {
         self.having(Trial::RepeatEachStep)
     }
 
-    /// Has each request of these runs carried out and its first reply lost, so that it is made
-    /// again. Requests that are made once at most are left to the others.
+    /// Carries out each request of these runs and loses its first reply, so that it is sent again.
+    /// Requests that are sent at most once are left out, because other runs cover them.
     pub fn lose_each_reply(self) -> Self {
         self.having(Trial::LoseEachReply)
     }
 
-    /// Has the executor stop behind each record of the log, in each of these runs, with what it had
-    /// asked for lost, or carried out and not heard of. Another goes on from the log; when the saga
-    /// has ended, all requests of the former come once more, in its epoch.
+    /// Stops the executor after each record of the log, in each of these runs. Its requests in
+    /// flight are either lost, or carried out without a reply. Another executor continues from the
+    /// log. After the saga has ended, all requests of the first executor arrive once more, with its
+    /// epoch.
     pub fn crash_after_each_record(self) -> Self {
         self.having(Trial::CrashAfterEachRecord)
     }
 
-    /// Has each compensation fail, in two ways: it is refused without being called, or carried out
-    /// and not heard of, however often it is asked for. The saga must get stuck there, with all
-    /// else undone, and be undone when an operator has it tried again: as another effect.
+    /// Makes each compensation fail, in two ways: it is refused without being called, or it is
+    /// carried out and all replies are lost. The saga must get stuck there, with everything else
+    /// undone. When an operator retries the compensation, which counts as another effect, the saga
+    /// must be undone.
     pub fn fail_each_undo(self) -> Self {
         self.having(Trial::FailEachUndo)
     }
 
-    /// Has all of that go wrong, each in a run of its own.
+    /// Adds all these faults, each in its own run.
     pub fn all(self) -> Self {
         self.fail_each_step()
             .repeat_each_step()
@@ -225,13 +229,13 @@ impl<S> fmt::Debug for SagaTest<S> {
 
 impl<S: SagaDefinition> IntoFuture for SagaTest<S> {
     type Output = Result<Report, Broken>;
-    /// It stays on its thread, as what users give may.
+    /// The future stays on its thread, because the values and checks of users may not be `Send`.
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output>>>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let case = Case::new(&self.input, self.given)?;
-            runs::play_all(&case, &self.trials).await
+            let case = Case::new(&self.input, self.fixtures)?;
+            runs::run_all(&case, &self.trials).await
         })
     }
 }

@@ -1,21 +1,22 @@
-//! What happens in a run in which nothing goes wrong but its course: what others can make go wrong.
+//! The records and requests of a run in which only its scenario goes wrong. Other runs are derived
+//! from them.
 
 use super::script::Effect;
 
-/// How a run went.
+/// The records and requests of a run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Profile {
-    /// Of each record, whether requests were on their way when it was durable.
+    /// For each record, whether requests were in flight when it became durable.
     pub(super) records: Vec<bool>,
-    /// What participants were asked for, in order, each once, with whether a reply was heard.
+    /// The requests to participants, in order and without repetitions, and whether a reply arrived.
     pub(super) requests: Vec<(Effect, bool)>,
 }
 
 impl Profile {
-    /// A participant is asked.
-    pub(super) fn asked(&mut self, effect: Effect, is_unheard: bool) {
+    /// Adds a request to a participant.
+    pub(super) fn add_request(&mut self, effect: Effect, is_reply_lost: bool) {
         if !self.requests.iter().any(|(asked, _)| *asked == effect) {
-            self.requests.push((effect, !is_unheard));
+            self.requests.push((effect, !is_reply_lost));
         }
     }
 }

@@ -1,15 +1,15 @@
-//! What is said of a test: how many runs there were, or which one shows what is wrong.
+//! The result of a test: the number of runs, or the run that found an error.
 
 use std::{collections::BTreeMap, fmt};
 
-/// The most lines of a run that are shown; the last are.
+/// The maximum number of lines of a run that are shown. Earlier lines are left out.
 const LINES_MAX: usize = 80;
 
-/// A kind of runs in the test of a saga.
+/// A kind of run in the test of a saga.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Trial {
-    /// Nothing goes wrong: one run, in every test.
+    /// Nothing goes wrong. Every test has one such run.
     Plain,
     /// [`SagaTest::fail_each_step`](super::SagaTest::fail_each_step).
     FailEachStep,
@@ -36,11 +36,11 @@ impl fmt::Display for Trial {
     }
 }
 
-/// How many runs a saga has passed.
+/// The number of runs that a saga has passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Report {
     saga: String,
-    /// Of each kind, with how many there would have been besides.
+    /// For each kind, how many runs were played, and how many were left out.
     runs: BTreeMap<Trial, (usize, usize)>,
 }
 
@@ -67,7 +67,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "saga {} holds in all runs:", self.saga)?;
+        write!(f, "saga {} passed all runs:", self.saga)?;
         for (trial, (played, left_out)) in &self.runs {
             write!(f, "\n{played:>6}  {trial}")?;
             if *left_out > 0 {
@@ -78,9 +78,9 @@ impl fmt::Display for Report {
     }
 }
 
-/// What a saga, or one of its participants, does wrong, and the run that shows it.
+/// An error of a saga or of one of its participants, and the run that found it.
 ///
-/// Its text has all of it: the run, what was to be and what came, and what happened until then.
+/// Its text contains the run, the expected and the actual result, and the events of the run.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 pub struct Broken {
     pub(super) saga: String,
@@ -91,23 +91,23 @@ pub struct Broken {
 }
 
 impl Broken {
-    /// Returns the name of the run: the same each time, as is the run.
+    /// Returns the name of the run. A run with the same name is always the same.
     pub fn run(&self) -> &str {
         &self.run
     }
 
-    /// Returns what was to be.
+    /// Returns the expected result.
     pub fn expected(&self) -> &str {
         &self.expected
     }
 
-    /// Returns what came instead.
+    /// Returns the actual result.
     pub fn came(&self) -> &str {
         &self.came
     }
 
-    /// Returns what happened until then: the records of the log, numbered, and between them what
-    /// was asked for and what was answered.
+    /// Returns the events of the run: the numbered records of the log, and between them the
+    /// requests and their answers.
     pub fn story(&self) -> &[String] {
         &self.story
     }
@@ -116,21 +116,21 @@ impl Broken {
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { saga, run, expected, came, story } = self;
-        write!(f, "saga {saga} does not hold in the run: {run}")?;
-        write!(f, "\n  expected: {expected}\n  came:     {came}")?;
+        write!(f, "saga {saga} failed in the run: {run}")?;
+        write!(f, "\n  expected: {expected}\n  actual:   {came}")?;
         if story.is_empty() {
             return Ok(());
         }
-        f.write_str("\nits records, numbered, and what was asked for:")?;
+        f.write_str("\nlog records (numbered) and requests:")?;
         let earlier = story.len().saturating_sub(LINES_MAX);
         if earlier > 0 {
-            write!(f, "\n  .. {earlier} lines, and then")?;
+            write!(f, "\n  .. {earlier} earlier lines are left out")?;
         }
         story.iter().skip(earlier).try_for_each(|line| write!(f, "\n  {line}"))
     }
 }
 
-/// As it is shown to users, since it is what `unwrap` prints.
+/// The same text as for users, because `unwrap` prints it.
 impl fmt::Debug for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")

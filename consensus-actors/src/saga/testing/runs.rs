@@ -1,4 +1,4 @@
-//! Which runs a test has, and that they are played.
+//! Selects the runs of a test, and plays them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,23 +8,24 @@ use super::{
     case::Case,
     profile::Profile,
     report::{Broken, Report, Trial},
-    script::{Course, Fault, Script, attempts_max},
-    stage::play,
+    script::{Fault, Scenario, Script, attempts_max},
+    test_run::run_script,
 };
 
-/// The most runs of a kind in the test of a saga; what is beyond is left out evenly.
+/// The maximum number of runs of one kind in the test of a saga. If there are more, some are left
+/// out evenly.
 ///
 /// A saga of `n` steps has up to `3n` runs in which a step fails, and two for each step that can be
-/// undone. Of requests that are repeated, of replies that are lost and of records behind which
-/// there is a crash there are some `n` for each step that is refused. So sagas of a dozen steps
-/// have all of their runs, and the kinds that name each step have them always.
+/// undone. For repeated requests, for lost replies and for crashes after a record, there are about
+/// `n` runs for each step that is refused. So sagas of a dozen steps have all of their runs. The
+/// runs in which a step or a compensation fails are never left out.
 pub const RUNS_MAX: usize = 1_024;
 
 /// The runs of a test.
 pub(super) struct Runs<'a> {
     case: &'a Case,
-    /// How the runs went that others are derived from.
-    profiles: BTreeMap<Course, Profile>,
+    /// The profiles from which other runs are derived.
+    profiles: BTreeMap<Scenario, Profile>,
     played: u64,
     report: Report,
 }
@@ -32,11 +33,11 @@ pub(super) struct Runs<'a> {
 /// Plays all runs of these kinds.
 ///
 /// # Errors
-/// [`Broken`] with the first that is not as it must be.
-pub(super) async fn play_all(case: &Case, trials: &BTreeSet<Trial>) -> Result<Report, Broken> {
+/// [`Broken`] for the first run that fails.
+pub(super) async fn run_all(case: &Case, trials: &BTreeSet<Trial>) -> Result<Report, Broken> {
     let report = Report::new(case.graph.to_string());
     let mut runs = Runs { case, profiles: BTreeMap::new(), played: 0, report };
-    runs.profile(Course::Plain).await?;
+    runs.profile(Scenario::Plain).await?;
     runs.report.add(Trial::Plain, (1, 0));
     for trial in trials {
         let scripts = match trial {
@@ -51,80 +52,82 @@ pub(super) async fn play_all(case: &Case, trials: &BTreeSet<Trial>) -> Result<Re
         let scripts = thinned(scripts, RUNS_MAX);
         runs.report.add(*trial, (scripts.len(), all - scripts.len()));
         for script in scripts {
-            runs.play(script).await?;
+            runs.run(script).await?;
         }
     }
     Ok(runs.report)
 }
 
 impl Runs<'_> {
-    /// Plays a run, unless it was played as a course already.
-    async fn play(&mut self, script: Script) -> Result<(), Broken> {
+    /// Plays a run, unless it was already played for the profile of its scenario.
+    async fn run(&mut self, script: Script) -> Result<(), Broken> {
         if script.fault == Fault::None {
-            return self.profile(script.course).await.map(drop);
+            return self.profile(script.scenario).await.map(drop);
         }
-        self.play_now(script).await.map(drop)
+        self.run_now(script).await.map(drop)
     }
 
-    async fn play_now(&mut self, script: Script) -> Result<Profile, Broken> {
+    async fn run_now(&mut self, script: Script) -> Result<Profile, Broken> {
         self.played += 1;
-        play(self.case, script, self.played).await
+        run_script(self.case, script, self.played).await
     }
 
-    /// Returns how a run goes in which nothing but a step goes wrong.
-    async fn profile(&mut self, course: Course) -> Result<Profile, Broken> {
-        if let Some(profile) = self.profiles.get(&course) {
+    /// Returns the profile of the run in which only this scenario goes wrong.
+    async fn profile(&mut self, scenario: Scenario) -> Result<Profile, Broken> {
+        if let Some(profile) = self.profiles.get(&scenario) {
             return Ok(profile.clone());
         }
-        let profile = self.play_now(Script { course, ..Script::PLAIN }).await?;
-        self.profiles.insert(course, profile.clone());
+        let profile = self.run_now(Script { scenario, ..Script::PLAIN }).await?;
+        self.profiles.insert(scenario, profile.clone());
         Ok(profile)
     }
 
-    /// Each step, which is refused, or not reached, or not heard of.
+    /// Returns the runs in which a step is refused, its requests are lost, or its replies are lost.
     fn failing(&self) -> Vec<Script> {
         let graph = &self.case.graph;
-        let courses = graph.steps().flat_map(|(step, _)| {
-            [Course::Refused(step), Course::Missing(step), Course::Unheard(step)]
+        let scenarios = graph.steps().flat_map(|(step, _)| {
+            [Scenario::Refused(step), Scenario::RequestsLost(step), Scenario::RepliesLost(step)]
         });
-        courses.map(|course| Script { course, ..Script::PLAIN }).collect()
+        scenarios.map(|scenario| Script { scenario, ..Script::PLAIN }).collect()
     }
 
-    /// Each request of each course twice.
+    /// Returns the runs in which a request of a scenario arrives twice.
     async fn repeating(&mut self) -> Result<Vec<Script>, Broken> {
         let mut scripts = Vec::new();
-        for course in self.courses().await? {
-            let profile = self.profile(course).await?;
+        for scenario in self.scenarios().await? {
+            let profile = self.profile(scenario).await?;
             let faults = profile.requests.iter().map(|(effect, _)| Fault::Twice(*effect));
-            scripts.extend(faults.map(|fault| Script { course, fault }));
+            scripts.extend(faults.map(|fault| Script { scenario, fault }));
         }
         Ok(scripts)
     }
 
-    /// Each reply of each course that is heard, where its step is asked for again.
+    /// Returns the runs in which a reply of a scenario is lost, if its step is then requested
+    /// again.
     async fn losing(&mut self) -> Result<Vec<Script>, Broken> {
         let mut scripts = Vec::new();
-        for course in self.courses().await? {
-            let profile = self.profile(course).await?;
+        for scenario in self.scenarios().await? {
+            let profile = self.profile(scenario).await?;
             for (effect, is_heard) in profile.requests {
                 if is_heard && attempts_max(&self.case.graph, effect.0) > 1 {
-                    scripts.push(Script { course, fault: Fault::Lost(effect) });
+                    scripts.push(Script { scenario, fault: Fault::ReplyLost(effect) });
                 }
             }
         }
         Ok(scripts)
     }
 
-    /// Each record of each course, with what was asked for by then lost, or carried out.
+    /// Returns the runs in which the executor stops after a record of a scenario. Its requests in
+    /// flight are lost or carried out.
     async fn crashing(&mut self) -> Result<Vec<Script>, Broken> {
         let mut scripts = Vec::new();
-        for course in self.courses().await? {
-            let profile = self.profile(course).await?;
+        for scenario in self.scenarios().await? {
+            let profile = self.profile(scenario).await?;
             for (after, asks) in (1..).map(Seq).zip(profile.records) {
                 for delivers in [false, true] {
                     if asks || !delivers {
                         let fault = Fault::Crash { after, delivers };
-                        scripts.push(Script { course, fault });
+                        scripts.push(Script { scenario, fault });
                     }
                 }
             }
@@ -132,45 +135,45 @@ impl Runs<'_> {
         Ok(scripts)
     }
 
-    /// Each compensation, which is refused, or not heard of.
+    /// Returns the runs in which a compensation is refused, or its replies are lost.
     async fn undoing(&mut self) -> Result<Vec<Script>, Broken> {
-        let course = self.turning().await?;
+        let scenario = self.turning().await?;
         let steps = self.case.graph.steps();
         let undone = steps.filter(|(_, step)| step.class == Class::Compensatable);
         let faults =
-            undone.flat_map(|(step, _)| [Fault::UndoRefused(step), Fault::UndoUnheard(step)]);
-        Ok(faults.map(|fault| Script { course, fault }).collect())
+            undone.flat_map(|(step, _)| [Fault::UndoRefused(step), Fault::UndoRepliesLost(step)]);
+        Ok(faults.map(|fault| Script { scenario, fault }).collect())
     }
 
-    /// Returns the courses in which other things go wrong: the plain one, those in which a step is
-    /// refused before all is decided, and the one in which everything is undone.
-    async fn courses(&mut self) -> Result<Vec<Course>, Broken> {
+    /// Returns the scenarios that are combined with other faults: the plain one, those in which a
+    /// step up to the pivot is refused, and the one in which everything is undone.
+    async fn scenarios(&mut self) -> Result<Vec<Scenario>, Broken> {
         let turning = self.turning().await?;
         let steps = self.case.graph.steps();
         let refused = steps.filter(|(_, step)| step.class != Class::Retriable);
-        let mut courses = vec![Course::Plain];
-        courses.extend(refused.map(|(step, _)| Course::Refused(step)));
-        if !courses.contains(&turning) {
-            courses.push(turning);
+        let mut scenarios = vec![Scenario::Plain];
+        scenarios.extend(refused.map(|(step, _)| Scenario::Refused(step)));
+        if !scenarios.contains(&turning) {
+            scenarios.push(turning);
         }
-        Ok(courses)
+        Ok(scenarios)
     }
 
-    /// Returns the course in which everything is done that can be undone, and then undone.
-    async fn turning(&mut self) -> Result<Course, Broken> {
+    /// Returns the scenario in which all steps that can be undone are done, and then undone.
+    async fn turning(&mut self) -> Result<Scenario, Broken> {
         if let Some(pivot) = self.case.graph.pivot() {
-            return Ok(Course::Refused(pivot));
+            return Ok(Scenario::Refused(pivot));
         }
-        let plain = self.profile(Course::Plain).await?;
+        let plain = self.profile(Scenario::Plain).await?;
         let mut actions = plain.requests.iter().filter(|((_, op), _)| *op == Op::Action);
         let ((last, _), _) = actions.next_back().expect("a saga that completes has asked");
         let class = self.case.graph.step(*last).map(|step| step.class);
         let is_undone = class == Some(Class::Compensatable);
-        Ok(if is_undone { Course::Unheard(*last) } else { Course::Refused(*last) })
+        Ok(if is_undone { Scenario::RepliesLost(*last) } else { Scenario::Refused(*last) })
     }
 }
 
-/// Returns at most so many of them, evenly spread, with the first and the last.
+/// Returns at most `most` of the runs, evenly spread, with the first and the last.
 fn thinned(scripts: Vec<Script>, most: usize) -> Vec<Script> {
     let all = scripts.len();
     if all <= most {
@@ -185,12 +188,15 @@ mod tests {
 
     use super::*;
 
-    // Goal: of too many runs as many are left as may be, from the first to the last, each once.
+    // Goal: if there are too many runs, the maximum number is kept, evenly spread from the first to
+    // the last and without repetitions.
     #[test]
     fn runs_are_left_out_evenly() {
         let scripts = |count: u16| -> Vec<Script> {
             let steps = (0..count).map(StepId);
-            steps.map(|step| Script { course: Course::Refused(step), ..Script::PLAIN }).collect()
+            steps
+                .map(|step| Script { scenario: Scenario::Refused(step), ..Script::PLAIN })
+                .collect()
         };
         for count in [0, 1, 9, 10] {
             assert_eq!(thinned(scripts(count), 10), scripts(count));

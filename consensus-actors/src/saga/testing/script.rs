@@ -1,215 +1,232 @@
-//! What befalls a saga in one run of its test, and what must come of it.
+//! The faults in one run of a saga's test, and the expected result.
 
 use consensus_core::saga::{Class, Graph, Op, Seq, StepId};
 
-/// How often a step is refused that is tried until it succeeds.
+/// How often a retriable step is refused before it succeeds.
 const REFUSALS: u32 = 2;
-/// Until an operator has helped, if one is needed.
+/// For all requests, until an operator has acted if one is needed.
 const ALWAYS: u32 = u32::MAX;
 
-/// What is asked for: a step, or that it be undone.
+/// A step or its compensation.
 pub(super) type Effect = (StepId, Op);
 
-/// What goes wrong with a step.
+/// The fault of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Course {
-    /// Nothing.
+pub(super) enum Scenario {
+    /// No fault.
     Plain,
-    /// It is refused.
+    /// The step is refused.
     Refused(StepId),
-    /// No request for it arrives in time.
-    Missing(StepId),
-    /// It is carried out, and no reply arrives.
-    Unheard(StepId),
+    /// All requests for the step are lost. They may arrive after the saga has ended.
+    RequestsLost(StepId),
+    /// The step is carried out, and all replies are lost.
+    RepliesLost(StepId),
 }
 
-/// What goes wrong besides.
+/// A fault in addition to the scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// Nothing.
+    /// No fault.
     None,
-    /// Each request for this comes twice; and afterwards all requests come once more.
+    /// Each request for this effect arrives twice. After the saga has ended, all requests arrive
+    /// once more.
     Twice(Effect),
-    /// The first reply to this is lost.
-    Lost(Effect),
-    /// The executor stops when a record is durable. What it had asked for until then is lost, or
-    /// carried out with nobody to hear of it.
+    /// The first reply for this effect is lost.
+    ReplyLost(Effect),
+    /// The executor stops when this record is durable. Its requests in flight are lost, or carried
+    /// out without a reply.
     Crash { after: Seq, delivers: bool },
-    /// It cannot be undone.
+    /// The compensation is refused.
     UndoRefused(StepId),
-    /// It is undone, and no reply arrives.
-    UndoUnheard(StepId),
+    /// The compensation is carried out, and all replies are lost.
+    UndoRepliesLost(StepId),
 }
 
-/// What becomes of a request that meets a fault.
+/// What happens to a request that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
-    /// It is answered with a refusal, and nobody is asked.
+pub(super) enum RequestFault {
+    /// It is refused without a call to the participant.
     Refused,
-    /// It does not arrive.
-    Missing,
+    /// It is lost.
+    RequestLost,
     /// It is carried out, and the reply is lost.
-    Unheard,
+    ReplyLost,
 }
 
-/// A fate, of how many requests for what.
+/// A fault that affects a number of requests for one effect.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Strike {
+pub(super) struct FaultRule {
     pub(super) effect: Effect,
-    pub(super) fate: Fate,
+    pub(super) fault: RequestFault,
     pub(super) times: u32,
-    /// How many it has befallen.
-    pub(super) met: u32,
+    /// How many requests it has affected so far.
+    pub(super) hits: u32,
 }
 
-/// Which requests come once more when the saga has ended.
+/// Which requests arrive once more after the saga has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Late {
     None,
-    /// Those that had not arrived.
-    Missing,
-    /// Those of an executor that was replaced.
-    Former,
+    /// The requests that were lost.
+    Lost,
+    /// The requests of an executor that was replaced.
+    OfFormerExecutor,
     All,
 }
 
-/// How a saga is to end.
+/// The expected end of a saga.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ends {
+pub(super) enum ExpectedEnd {
     Completed,
-    /// Because of this step.
+    /// Undone because of this step.
     Compensated(StepId),
 }
 
-/// A run.
+/// The script of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Script {
-    pub(super) course: Course,
+    pub(super) scenario: Scenario,
     pub(super) fault: Fault,
 }
 
 impl Script {
-    /// Nothing goes wrong.
-    pub(super) const PLAIN: Self = Self { course: Course::Plain, fault: Fault::None };
+    /// The run without faults.
+    pub(super) const PLAIN: Self = Self { scenario: Scenario::Plain, fault: Fault::None };
 
-    /// Returns what becomes of which requests.
-    pub(super) fn strikes(&self, graph: &Graph) -> Vec<Strike> {
-        let strike = |effect, fate, times| Some(Strike { effect, fate, times, met: 0 });
-        let course = match self.course {
-            Course::Plain => None,
-            Course::Refused(step) => {
+    /// Returns which faults affect which requests.
+    pub(super) fn fault_rules(&self, graph: &Graph) -> Vec<FaultRule> {
+        let rule = |effect, fault, times| Some(FaultRule { effect, fault, times, hits: 0 });
+        let scenario = match self.scenario {
+            Scenario::Plain => None,
+            Scenario::Refused(step) => {
                 let times = match class(graph, step) {
                     Class::Retriable => REFUSALS.min(attempts_max(graph, step) - 1).max(1),
                     Class::NoEffect | Class::Compensatable | Class::Pivot => ALWAYS,
                 };
-                strike((step, Op::Action), Fate::Refused, times)
+                rule((step, Op::Action), RequestFault::Refused, times)
             }
-            Course::Missing(step) => strike((step, Op::Action), Fate::Missing, ALWAYS),
-            Course::Unheard(step) => strike((step, Op::Action), Fate::Unheard, ALWAYS),
+            Scenario::RequestsLost(step) => {
+                rule((step, Op::Action), RequestFault::RequestLost, ALWAYS)
+            }
+            Scenario::RepliesLost(step) => {
+                rule((step, Op::Action), RequestFault::ReplyLost, ALWAYS)
+            }
         };
         let fault = match self.fault {
             Fault::None | Fault::Twice(_) | Fault::Crash { .. } => None,
-            Fault::Lost(effect) => strike(effect, Fate::Unheard, 1),
-            Fault::UndoRefused(step) => strike((step, Op::Undo), Fate::Refused, ALWAYS),
-            Fault::UndoUnheard(step) => strike((step, Op::Undo), Fate::Unheard, ALWAYS),
+            Fault::ReplyLost(effect) => rule(effect, RequestFault::ReplyLost, 1),
+            Fault::UndoRefused(step) => rule((step, Op::Undo), RequestFault::Refused, ALWAYS),
+            Fault::UndoRepliesLost(step) => rule((step, Op::Undo), RequestFault::ReplyLost, ALWAYS),
         };
-        course.into_iter().chain(fault).collect()
+        scenario.into_iter().chain(fault).collect()
     }
 
-    /// Returns the step that nothing but an operator can help.
-    pub(super) fn stuck(&self, graph: &Graph) -> Option<StepId> {
-        if let Fault::UndoRefused(step) | Fault::UndoUnheard(step) = self.fault {
+    /// Returns the step at which the saga must get stuck until an operator acts.
+    pub(super) fn stuck_step(&self, graph: &Graph) -> Option<StepId> {
+        if let Fault::UndoRefused(step) | Fault::UndoRepliesLost(step) = self.fault {
             return Some(step);
         }
-        match self.course {
-            Course::Plain => None,
-            Course::Refused(step) => {
+        match self.scenario {
+            Scenario::Plain => None,
+            Scenario::Refused(step) => {
                 let gives_up = class(graph, step) == Class::Retriable;
                 (gives_up && attempts_max(graph, step) == 1).then_some(step)
             }
-            // Behind what may have decided nobody turns back.
-            Course::Missing(step) | Course::Unheard(step) => match class(graph, step) {
-                Class::Pivot | Class::Retriable => Some(step),
-                Class::NoEffect | Class::Compensatable => None,
-            },
-        }
-    }
-
-    /// Returns how it is to end, after an operator has helped if one is needed.
-    pub(super) fn ends(&self, graph: &Graph) -> Ends {
-        match self.course {
-            Course::Plain => Ends::Completed,
-            Course::Refused(step) => match class(graph, step) {
-                Class::Retriable => Ends::Completed,
-                Class::NoEffect | Class::Compensatable | Class::Pivot => Ends::Compensated(step),
-            },
-            Course::Missing(step) | Course::Unheard(step) => match class(graph, step) {
-                Class::Pivot | Class::Retriable => Ends::Completed,
-                Class::NoEffect | Class::Compensatable => Ends::Compensated(step),
-            },
-        }
-    }
-
-    /// Returns which requests come late.
-    pub(super) fn late(&self) -> Late {
-        match (self.fault, self.course) {
-            (Fault::Twice(_), _) => Late::All,
-            (Fault::Crash { .. }, _) => Late::Former,
-            (Fault::None, Course::Missing(_)) => Late::Missing,
-            (Fault::None | Fault::Lost(_) | Fault::UndoRefused(_) | Fault::UndoUnheard(_), _) => {
-                Late::None
+            // Once the pivot may have been carried out, the saga cannot be undone.
+            Scenario::RequestsLost(step) | Scenario::RepliesLost(step) => {
+                match class(graph, step) {
+                    Class::Pivot | Class::Retriable => Some(step),
+                    Class::NoEffect | Class::Compensatable => None,
+                }
             }
         }
     }
 
-    /// Names the run; `record` is what the record says behind which there is a crash.
+    /// Returns how the saga must end, after an operator has acted if one is needed.
+    pub(super) fn expected_end(&self, graph: &Graph) -> ExpectedEnd {
+        match self.scenario {
+            Scenario::Plain => ExpectedEnd::Completed,
+            Scenario::Refused(step) => match class(graph, step) {
+                Class::Retriable => ExpectedEnd::Completed,
+                Class::NoEffect | Class::Compensatable | Class::Pivot => {
+                    ExpectedEnd::Compensated(step)
+                }
+            },
+            Scenario::RequestsLost(step) | Scenario::RepliesLost(step) => {
+                match class(graph, step) {
+                    Class::Pivot | Class::Retriable => ExpectedEnd::Completed,
+                    Class::NoEffect | Class::Compensatable => ExpectedEnd::Compensated(step),
+                }
+            }
+        }
+    }
+
+    /// Returns which requests arrive once more after the saga has ended.
+    pub(super) fn late(&self) -> Late {
+        match (self.fault, self.scenario) {
+            (Fault::Twice(_), _) => Late::All,
+            (Fault::Crash { .. }, _) => Late::OfFormerExecutor,
+            (Fault::None, Scenario::RequestsLost(_)) => Late::Lost,
+            (
+                Fault::None
+                | Fault::ReplyLost(_)
+                | Fault::UndoRefused(_)
+                | Fault::UndoRepliesLost(_),
+                _,
+            ) => Late::None,
+        }
+    }
+
+    /// Returns the name of the run. `record` describes the record after which the executor stops.
     pub(super) fn name(&self, graph: &Graph, record: &str) -> String {
-        let named = |step| name(graph, step);
-        let course = match self.course {
-            Course::Plain => None,
-            Course::Refused(step) => Some(format!("{} is refused", named(step))),
-            Course::Missing(step) => Some(format!("no request for {} arrives", named(step))),
-            Course::Unheard(step) => Some(format!("no reply of {} arrives", named(step))),
+        let named = |step| step_name(graph, step);
+        let scenario = match self.scenario {
+            Scenario::Plain => None,
+            Scenario::Refused(step) => Some(format!("{} is refused", named(step))),
+            Scenario::RequestsLost(step) => Some(format!("no request for {} arrives", named(step))),
+            Scenario::RepliesLost(step) => Some(format!("no reply of {} arrives", named(step))),
         };
         let fault = match self.fault {
-            Fault::None => return course.unwrap_or_else(|| "plain".to_owned()),
-            Fault::Twice(effect) => format!("{} comes twice", told(graph, effect)),
-            Fault::Lost(effect) => format!("the first reply of {} is lost", told(graph, effect)),
+            Fault::None => return scenario.unwrap_or_else(|| "plain".to_owned()),
+            Fault::Twice(effect) => format!("{} is requested twice", effect_name(graph, effect)),
+            Fault::ReplyLost(effect) => {
+                format!("the first reply of {} is lost", effect_name(graph, effect))
+            }
             Fault::Crash { after, delivers } => {
                 let record = if record.is_empty() { "" } else { &format!(" ({record})") };
-                let requests = if delivers { ", its requests unheard" } else { "" };
+                let requests = if delivers { ", replies to its requests lost" } else { "" };
                 format!("crash after record {}{record}{requests}", after.0)
             }
             Fault::UndoRefused(step) => format!("undo of {} is refused", named(step)),
-            Fault::UndoUnheard(step) => format!("no reply of undo of {} arrives", named(step)),
+            Fault::UndoRepliesLost(step) => format!("no reply of undo of {} arrives", named(step)),
         };
-        match course {
-            Some(course) => format!("{fault}, where {course}"),
+        match scenario {
+            Some(scenario) => format!("{fault}, where {scenario}"),
             None => fault,
         }
     }
 }
 
 /// Returns the name of a step.
-pub(super) fn name(graph: &Graph, step: StepId) -> &str {
+pub(super) fn step_name(graph: &Graph, step: StepId) -> &str {
     graph.step(step).map_or("?", |step| step.name.as_str())
 }
 
-/// Returns what is asked for, like `goods` or `undo of goods`.
-pub(super) fn told(graph: &Graph, (step, op): Effect) -> String {
-    let name = name(graph, step);
+/// Returns the name of an effect, like `goods` or `undo of goods`.
+pub(super) fn effect_name(graph: &Graph, (step, op): Effect) -> String {
+    let name = step_name(graph, step);
     match op {
         Op::Action => name.to_owned(),
         Op::Undo => format!("undo of {name}"),
     }
 }
 
-/// Returns what is done about a step.
+/// Returns the class of a step.
 pub(super) fn class(graph: &Graph, step: StepId) -> Class {
     graph.step(step).expect("a script names steps of its graph").class
 }
 
-/// Returns how often a step is asked for.
+/// Returns the maximum number of attempts at a step.
 pub(super) fn attempts_max(graph: &Graph, step: StepId) -> u32 {
     let step = graph.step(step).expect("a script names steps of its graph");
     step.retry.attempts_max.max(1)

@@ -1,65 +1,65 @@
-//! What happened in a run, a line each.
+//! The events of a run, one line each.
 
 use bytes::Bytes;
 use consensus_core::saga::{Entry, Graph, Outcome};
 use serde_json::Value;
 
-use super::script::told;
+use super::script::effect_name;
 use crate::saga::{Saga, executor::Attempt, json};
 
-/// What happened.
+/// The events of a run.
 #[derive(Default)]
 pub(super) struct Story(Vec<String>);
 
 impl Story {
-    /// A record is durable.
+    /// Adds a record that is durable.
     pub(super) fn record(&mut self, entry: &Entry, graph: &Graph) {
         let told = json::one(entry, Some(graph));
         let detail = match &told["detail"] {
             Value::Null => String::new(),
             detail => format!(" {detail}"),
         };
-        self.0.push(format!("{:>4}  {}{detail}", entry.seq.0, Self::record_told(entry, graph)));
+        self.0.push(format!("{:>4}  {}{detail}", entry.seq.0, Self::record_name(entry, graph)));
     }
 
-    /// Returns what a record says, like `goods done`.
-    pub(super) fn record_told(entry: &Entry, graph: &Graph) -> String {
+    /// Returns a record as text, like `goods done`.
+    pub(super) fn record_name(entry: &Entry, graph: &Graph) -> String {
         let told = json::one(entry, Some(graph));
         let words = ["step", "record"].map(|word| told[word].as_str().unwrap_or_default());
         words.join(" ").trim_start().replace('_', " ")
     }
 
-    /// Something happens.
+    /// Adds a remark.
     pub(super) fn note(&mut self, text: &str) {
         self.0.push(format!("      ({text})"));
     }
 
-    /// A request comes to nobody.
-    pub(super) fn unasked(&mut self, attempt: &Attempt, graph: &Graph, why: &str) {
-        self.0.push(format!("      ask for {}: {why}", Self::asked(attempt, graph)));
+    /// Adds a request that did not reach a participant.
+    pub(super) fn not_delivered(&mut self, attempt: &Attempt, graph: &Graph, why: &str) {
+        self.0.push(format!("      request {}: {why}", Self::request_name(attempt, graph)));
     }
 
-    /// A participant answers.
+    /// Adds the answer of a participant.
     pub(super) fn answered(
         &mut self,
         (attempt, graph): (&Attempt, &Graph),
         (outcome, why): (&Outcome, Option<String>),
-        is_unheard: bool,
+        is_reply_lost: bool,
     ) {
-        let (asked, outcome) = (Self::asked(attempt, graph), Self::outcome(outcome));
+        let (asked, outcome) = (Self::request_name(attempt, graph), Self::outcome(outcome));
         let why = why.map(|why| format!(", {why}")).unwrap_or_default();
-        let heard = if is_unheard { " (nobody hears of it)" } else { "" };
-        self.0.push(format!("      ask for {asked}: {outcome}{why}{heard}"));
+        let heard = if is_reply_lost { " (reply lost)" } else { "" };
+        self.0.push(format!("      request {asked}: {outcome}{why}{heard}"));
     }
 
-    fn asked(attempt: &Attempt, graph: &Graph) -> String {
+    fn request_name(attempt: &Attempt, graph: &Graph) -> String {
         let call = &attempt.call;
-        let what = told(graph, (call.key.step, call.key.op));
+        let what = effect_name(graph, (call.key.step, call.key.op));
         let epoch = call.epoch.0;
         if epoch > 1 { format!("{what} in epoch {epoch}") } else { what }
     }
 
-    /// Returns what came of a request.
+    /// Returns the outcome of a request as text.
     pub(super) fn outcome(outcome: &Outcome) -> String {
         match outcome {
             Outcome::Done(output) if output.is_empty() => "done".to_owned(),
@@ -69,7 +69,7 @@ impl Story {
         }
     }
 
-    /// Returns how a saga ended.
+    /// Returns the end of a saga as text.
     pub(super) fn ending(ended: &Saga<Bytes>) -> String {
         match ended {
             Saga::Completed(_) => "has completed".to_owned(),
@@ -82,7 +82,7 @@ impl Story {
         }
     }
 
-    /// Returns all of it.
+    /// Returns all lines.
     pub(super) fn lines(self) -> Vec<String> {
         self.0
     }

@@ -1,8 +1,8 @@
-//! How old requests say that their sagas are, which is what participants forget by.
+//! Tests of the ages in requests, by which participants forget sagas.
 
 use super::*;
 
-/// Draws numbers, the same for the same seed.
+/// Generates random numbers, the same ones for the same seed.
 struct Draw(u64);
 
 impl Draw {
@@ -13,26 +13,26 @@ impl Draw {
     }
 }
 
-// Goal: a request says that the sagas before a place have ended when that is durable, and never
-// before: the next executor may have to go on with them. It does say so in the end.
-// Method: sagas whose requests are answered, lost and repeated in any order, while writes are under
-// way for as long as it happens.
+// Goal: a request reports that the sagas before a place have ended only when that is durable,
+// because the next executor may have to continue them. In the end it does report it.
+// Method: the requests of sagas are answered, lost and repeated in any order, while writes are in
+// flight for varying times.
 #[test]
-fn what_has_ended_is_said_once_it_is_durable() {
+fn end_of_a_saga_is_reported_only_when_durable() {
     let mut latest = 0;
     for seed in 0..200 {
-        let (mut stage, mut draw) = (Stage::new(true), Draw(seed));
+        let (mut setup, mut draw) = (Setup::new(true), Draw(seed));
         for number in 1..5 {
-            assert_eq!(stage.begin(SagaId(number), draw.below(3) == 0), Reply::Begun(Ok(())));
+            assert_eq!(setup.begin(SagaId(number), draw.below(3) == 0), Reply::Begun(Ok(())));
         }
-        let (mut executor, mut asked, mut writing) = (stage.claim(), Vec::new(), false);
+        let (mut executor, mut asked, mut writing) = (setup.claim(), Vec::new(), false);
         for _ in 0..400 {
             for attempt in executor.take_attempts() {
                 let Age { place, oldest } = attempt.cx.request().age;
                 assert!(place >= oldest);
                 latest = oldest.0.max(latest);
                 for before in (1..oldest.0).map(|number| SagaId(u128::from(number))) {
-                    let Answer::Row(Some(row)) = stage.store.answer(Query::Look(before)) else {
+                    let Answer::Row(Some(row)) = setup.store.answer(Query::Look(before)) else {
                         panic!("{before:?} began")
                     };
                     let has_ended = matches!(row.standing, Standing::Ended(_));
@@ -42,27 +42,29 @@ fn what_has_ended_is_said_once_it_is_durable() {
             }
             match draw.below(4) {
                 0 if writing => {
-                    executor.written(stage.now);
+                    executor.handle_written(setup.now);
                     writing = false;
                 }
                 0 => {
                     if let Some(facts) = executor.next_write() {
-                        // Who writes knows of it only later.
-                        assert_eq!(stage.write(executor.epoch, facts), Ok(()));
+                        // The executor learns only later that its write is durable.
+                        assert_eq!(setup.write(executor.epoch, facts), Ok(()));
                         writing = true;
                     }
                 }
                 1 => {
-                    stage.now = stage.now + Duration::from_millis(500);
-                    executor.tick(stage.now);
+                    setup.now = setup.now + Duration::from_millis(500);
+                    executor.tick(setup.now);
                 }
                 _ if asked.is_empty() => {}
                 lost => {
                     let attempt = asked.remove(draw.below(asked.len()));
                     let call = attempt.call.clone();
-                    let came = stage.run(attempt);
-                    let came = if lost == 2 && draw.below(3) == 0 { Came::Unknown } else { came };
-                    executor.replied(&call, came, stage.now);
+                    let mut outcome = setup.run(attempt);
+                    if lost == 2 && draw.below(3) == 0 {
+                        outcome = StepOutcome::Unknown;
+                    }
+                    executor.handle_reply(&call, outcome, setup.now);
                 }
             }
         }

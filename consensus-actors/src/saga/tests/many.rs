@@ -6,7 +6,7 @@ use crate::{
     saga::store::{HELD_MAX, Row},
 };
 
-/// A saga that is refused, and of which one step cannot be undone.
+/// A saga with a refused step and with a step that cannot be undone.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Stubborn;
 
@@ -38,7 +38,7 @@ impl SagaDefinition for Stubborn {
     }
 }
 
-/// A saga that no node knows.
+/// A saga whose definition is registered on no node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Foreign;
 
@@ -60,7 +60,7 @@ impl SagaDefinition for Foreign {
     }
 }
 
-impl Stage {
+impl Setup {
     fn standing(&self, saga: SagaId) -> Standing {
         match self.store.answer(Query::Look(saga)) {
             Answer::Row(Some(Row { standing, .. })) => standing,
@@ -68,120 +68,121 @@ impl Stage {
         }
     }
 
-    /// Has an executor do all that it can.
+    /// Runs an executor until it has nothing left to do.
     fn finish(&mut self, executor: &mut ExecutorState) {
-        assert!(!self.carry_on(executor, AWAKE).0);
+        assert!(!self.run_executor(executor, NO_PAUSE).0);
     }
 }
 
-// Goal: one saga that cannot be gone on with, because its definition is unknown or its log
-// contradicts it, is stuck; the other 999 all end, by the same executor.
+// Goal: a saga that cannot be continued, because its definition is unknown or its log is
+// inconsistent, is stuck. The other 999 all end, with the same executor.
 #[test]
-fn s09_one_beyond_recovery_stops_none_of_999() {
+fn s09_broken_saga_does_not_stop_999_others() {
     for is_known in [true, false] {
-        let mut stage = Stage::new(true);
+        let mut setup = Setup::new(true);
         let bad = SagaId(500);
         for number in 1..=1_000 {
             let begun = match SagaId(number) == bad && !is_known {
-                true => stage.begin_with(bad, &Foreign),
-                false => stage.begin(SagaId(number), false),
+                true => setup.begin_with(bad, &Foreign),
+                false => setup.begin(SagaId(number), false),
             };
             assert_eq!(begun, Reply::Begun(Ok(())));
         }
         if is_known {
-            // What nobody asked for was done, as its log has it.
-            let epoch = stage.claimed().epoch;
+            // This log is inconsistent: it says that a step is done which was never requested.
+            let epoch = setup.claimed().epoch;
             let record = Record::Done { step: StepId(2), output: Bytes::new(), attempts: 0 };
             let entry = Entry { seq: Seq(2), epoch, spent: Duration::ZERO, record };
-            assert_eq!(stage.write(epoch, vec![Fact::Entry(bad, entry)]), Ok(()));
+            assert_eq!(setup.write(epoch, vec![Fact::Entry(bad, entry)]), Ok(()));
         }
-        let mut executor = stage.claim();
-        stage.finish(&mut executor);
+        let mut executor = setup.claim();
+        setup.finish(&mut executor);
         for number in 1..=1_000 {
-            let standing = stage.standing(SagaId(number));
+            let standing = setup.standing(SagaId(number));
             match SagaId(number) == bad {
                 true => assert!(matches!(&standing, Standing::Stuck(note) if note.step.is_none())),
                 false => assert_eq!(standing, Standing::Ended(completed()), "saga {number}"),
             }
         }
-        let Answer::Needs(needs) = stage.store.answer(Query::Needs) else { panic!("needs") };
+        let Answer::Needs(needs) = setup.store.answer(Query::Needs) else { panic!("needs") };
         let needs = needs.iter().map(|need| (need.sagas, need.is_unknown)).collect::<Vec<_>>();
         assert_eq!(needs, [(1, !is_known)]);
     }
 }
 
-// Goal: ten thousand sagas that are stuck cost no write, no timer and no byte more while they wait,
-// whoever takes them over; new ones end among them, and at the bound they are refused.
+// Goal: ten thousand stuck sagas cause no write, no timer and no more bytes while they wait, also
+// after another executor has taken over. New sagas still end, and are refused at the limit.
 #[test]
-fn s32_stuck_sagas_starve_nobody() {
+fn s32_stuck_sagas_do_not_block_others() {
     const STUCK: u128 = 10_000;
-    let mut stage = Stage::new(true);
+    let mut setup = Setup::new(true);
     for number in 0..STUCK {
-        assert_eq!(stage.begin_with(SagaId(number), &Stubborn), Reply::Begun(Ok(())));
+        assert_eq!(setup.begin_with(SagaId(number), &Stubborn), Reply::Begun(Ok(())));
     }
-    let mut executor = stage.claim();
-    stage.finish(&mut executor);
+    let mut executor = setup.claim();
+    setup.finish(&mut executor);
     let cause = "the door is locked".to_owned();
     let note = Note { step: Some("keep".to_owned()), cause, is_unknown: false };
     for number in 0..STUCK {
-        assert_eq!(stage.standing(SagaId(number)), Standing::Stuck(note.clone()));
+        assert_eq!(setup.standing(SagaId(number)), Standing::Stuck(note.clone()));
     }
 
-    let logs = stage.logs();
+    let logs = setup.logs();
     for _ in 0..3 {
-        let mut executor = stage.claim();
-        stage.finish(&mut executor);
+        let mut executor = setup.claim();
+        setup.finish(&mut executor);
         assert_eq!((executor.due(), executor.take_attempts().len()), (None, 0));
-        assert!(stage.logs() == logs, "they are as they were");
+        assert!(setup.logs() == logs, "they are as they were");
     }
 
     let fresh = |number: u128| SagaId(STUCK + number);
-    let mut executor = stage.claim();
+    let mut executor = setup.claim();
     for number in 0..100 {
-        assert_eq!(stage.begin(fresh(number), number % 2 == 0), Reply::Begun(Ok(())));
+        assert_eq!(setup.begin(fresh(number), number % 2 == 0), Reply::Begun(Ok(())));
     }
-    stage.finish(&mut executor);
+    setup.finish(&mut executor);
     for number in 0..100 {
-        assert!(matches!(stage.standing(fresh(number)), Standing::Ended(_)), "saga {number}");
+        assert!(matches!(setup.standing(fresh(number)), Standing::Ended(_)), "saga {number}");
     }
 
     let mut reached = STUCK;
     while reached < HELD_MAX as u128 {
         let saga = SagaId(1 << 100 | reached);
-        assert_eq!(stage.begin_with(saga, &Stubborn), Reply::Begun(Ok(())));
-        let epoch = stage.claimed().epoch;
-        assert_eq!(stage.write(epoch, vec![Fact::Stuck(saga, Some(note.clone()))]), Ok(()));
+        assert_eq!(setup.begin_with(saga, &Stubborn), Reply::Begun(Ok(())));
+        let epoch = setup.claimed().epoch;
+        assert_eq!(setup.write(epoch, vec![Fact::Stuck(saga, Some(note.clone()))]), Ok(()));
         reached += 1;
     }
     let busy = Reply::Begun(Err(Refusal::Busy(HELD_MAX)));
-    assert_eq!(stage.begin(fresh(100), false), busy);
+    assert_eq!(setup.begin(fresh(100), false), busy);
 }
 
-// Goal: ten thousand sagas that are under way at once all end, those that are refused undone.
+// Goal: ten thousand sagas that are under way at once all end. Those with a refused step are
+// undone.
 #[test]
 fn s32_ten_thousand_at_once_all_end() {
-    let mut stage = Stage::new(true);
+    let mut setup = Setup::new(true);
     for number in 0..10_000 {
-        assert_eq!(stage.begin(SagaId(number), number % 4 == 0), Reply::Begun(Ok(())));
+        assert_eq!(setup.begin(SagaId(number), number % 4 == 0), Reply::Begun(Ok(())));
     }
-    let mut executor = stage.claim();
-    stage.finish(&mut executor);
+    let mut executor = setup.claim();
+    setup.finish(&mut executor);
     for number in 0..10_000 {
-        let standing = stage.standing(SagaId(number));
+        let standing = setup.standing(SagaId(number));
         let Standing::Ended(ending) = standing else { panic!("saga {number}: {standing:?}") };
         assert_eq!(ending == completed(), number % 4 != 0, "saga {number}");
     }
-    let purse = lock(&stage.purse);
+    let purse = lock(&setup.purse);
     let (taken, put_back): (u32, u32) = (purse.taken.values().sum(), purse.put_back.values().sum());
     assert_eq!((taken, put_back), (7_500 * 3 + 2_500 * 2, 2_500 * 2));
-    assert!(stage.logs().is_empty());
+    assert!(setup.logs().is_empty());
 }
 
-// Goal: a participant whose mailbox is full has refused nothing: what came of the step is unknown,
-// and it is asked for again.
+// Goal: if the mailbox of a participant is full, that is not a refusal. The outcome of the step is
+// unknown, and it is requested again.
 #[test]
 fn s20_full_mailbox_is_unknown() {
-    let full = || Err::<Guarded<u16>, _>(Error::no_place(8_192));
+    let full = || Err::<Guarded<u16>, _>(Error::too_many_waiting(8_192));
     assert_eq!(Outcome::<u16>::from(full()), Outcome::Unknown);
     assert_eq!(Outcome::<u16>::called(full().map(|_| 0)), Outcome::Unknown);
     assert_eq!(Undo::from(full().map(|_| Guarded::Done(()))), Undo::Unknown);

@@ -297,7 +297,7 @@ class Drawing {
         this.moment(model.seen, "broken", "the check fails here", [2, 3]);
       }
     }
-    if (model.mended !== Infinity) this.moment(model.mended, "apply", "all is mended", [6, 4]);
+    if (model.mended !== Infinity) this.moment(model.mended, "apply", "all faults repaired", [6, 4]);
   }
 
   moment(time, color, text, dash) {

@@ -15,9 +15,9 @@ function fillHead(model, go) {
   const failure = run.failure;
   document.title = failure ? `${failure.flaw}: ${run.title}` : run.title;
   element("title").textContent = run.title;
-  element("flaw").textContent = failure ? failure.flaw : "holds";
+  element("flaw").textContent = failure ? failure.flaw : "passed";
   element("flaw").classList.toggle("holds", !failure);
-  element("what").textContent = failure ? failure.what : "Nothing broke in this run.";
+  element("what").textContent = failure ? failure.what : "All checks passed in this run.";
   element("when").textContent = failure ? whenSeen(model, failure) : "";
   for (const one of model.evidence) {
     const item = make("li");
@@ -37,7 +37,7 @@ function fillHead(model, go) {
 }
 
 function whenSeen(model, failure) {
-  const seen = `seen at ${milliseconds(failure.at)}`;
+  const seen = `found at ${milliseconds(failure.at)}`;
   return model.contradicted === null || model.contradicted === model.seen
     ? seen : `happened by ${milliseconds(model.contradicted)}, ${seen}`;
 }

@@ -142,7 +142,7 @@ function drawBands(drawing) {
       ctx.strokeRect(left, middle - BAND / 2, right - left, BAND);
       // Behind the band's own text.
       const start = right - left > 220 ? left + 110 : left;
-      bandText(drawing, "stands still", "text", { left: start, right, middle });
+      bandText(drawing, "paused", "text", { left: start, right, middle });
     }
   });
 }
@@ -159,7 +159,7 @@ function drawBand(drawing, band, middle) {
     ctx.fillRect(left, top, wide, BAND);
     ctx.fillStyle = palette.hatch(ctx, "down");
     ctx.fillRect(left, top, wide, BAND);
-    bandText(drawing, band.lost ? "down for good" : "down", "text", { left, right, middle });
+    bandText(drawing, band.lost ? "down permanently" : "down", "text", { left, right, middle });
     return;
   }
   const [color, onColor] = palette.role(band.role);

@@ -73,7 +73,7 @@ class Model {
     const last = lane.bands.at(-1);
     if (role === "down" && last?.role === "down") {
       // It ends, and then cannot start: one time of being down, told by what came last.
-      Object.assign(last, { event, lost: event.text.startsWith("for good") });
+      Object.assign(last, { event, lost: event.text.startsWith("it cannot start again") });
       return;
     }
     this.close(lane, event.time);
@@ -226,15 +226,15 @@ class Model {
       case "role": return this.describeRole(event);
       case "send": return this.describeSend(event);
       case "receive": return this.describeReceive(event);
-      case "persist": return `record ${event.token} handed to the disk: ${event.text}`;
+      case "persist": return `record ${event.token} passed to the disk: ${event.text}`;
       case "durable": return `records up to ${event.upto} are durable`;
       case "apply": return `entry ${event.index} applied: ${event.text}`;
-      case "call": return `process ${event.process} asks ${at}: ${event.text}`;
+      case "call": return `process ${event.process} calls ${at}: ${event.text}`;
       case "return": return this.describeReturn(event);
       case "fault": return `${event.fault}: ${event.text}`;
-      case "down": return `${at} goes down: ${event.text}`;
-      case "up": return `${at} starts with ${event.text}`;
-      case "mended": return "all faults end, everything is mended";
+      case "down": return `${at} is down: ${event.text}`;
+      case "up": return `${at} starts: ${event.text}`;
+      case "mended": return "all faults are repaired";
       default: return event.text;
     }
   }
@@ -245,7 +245,7 @@ class Model {
     const others = this.lanes.flatMap((lane, place) => {
       const band = this.roleAt(place + 1, event.time);
       const leads = place + 1 !== event.node && band?.role === "leader" && lane;
-      return leads ? [`node ${place + 1} still takes itself for leader of term ${band.term}`] : [];
+      return leads ? [`node ${place + 1} still acts as leader of term ${band.term}`] : [];
     });
     return [own, ...others].join("; ");
   }
@@ -257,15 +257,15 @@ class Model {
 
   describeReceive(event) {
     const text = event.sending?.event.text ?? "a message";
-    return `node ${event.node} takes from node ${event.from}: ${text}`;
+    return `node ${event.node} receives from node ${event.from}: ${text}`;
   }
 
   describeFate(message) {
     if (message.fate === "lost") return " (lost)";
-    if (message.fate === "unheard") return " (nobody there to take it)";
-    if (message.fate === "under way") return " (still under way)";
-    const copies = message.received.length > 1 ? ", taken more than once" : "";
-    return ` (taken after ${milliseconds(message.end - message.sent)}${copies})`;
+    if (message.fate === "unheard") return " (not received)";
+    if (message.fate === "under way") return " (still in transit)";
+    const copies = message.received.length > 1 ? ", received more than once" : "";
+    return ` (received after ${milliseconds(message.end - message.sent)}${copies})`;
   }
 
   describeReturn(event) {

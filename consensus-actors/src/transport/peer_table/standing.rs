@@ -1,24 +1,25 @@
-//! How a node stands in its cluster.
+//! The standing of a node in its cluster.
 
-/// Whether this node takes part.
+/// Whether this node is a member of its cluster, and if not, why.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     /// It is a member of some group.
     Member,
-    /// It has no part in any group yet, and waits to be added.
+    /// It is not a member of any group yet, and waits to be added.
     Waiting,
-    /// It was removed, by what its own groups say or a peer.
+    /// It was removed, as its own groups or a peer report.
     Removed,
-    /// A peer takes it for somebody else.
+    /// A peer refuses it as another incarnation.
     Refused(String),
-    /// Another process of it is running.
+    /// Another process of the same node is running.
     Copy(String),
-    /// It lacks what it had acknowledged, as a peer said once, and takes part never again.
+    /// Its disk has lost something that it had acknowledged, as a peer reported. It must never take
+    /// part again.
     OldDisk(String),
 }
 
 impl Standing {
-    /// Returns its name for tools.
+    /// Returns the name of the standing for tools.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Member => "member",
@@ -28,7 +29,7 @@ impl Standing {
         }
     }
 
-    /// Returns why it is refused, if it is.
+    /// Returns why the node is refused, if it is.
     pub(crate) fn refusal(&self) -> Option<&str> {
         match self {
             Self::Refused(reason) | Self::Copy(reason) | Self::OldDisk(reason) => Some(reason),

@@ -1,14 +1,14 @@
-//! What a peer table makes of what it is told.
+//! Tests of what a peer table learns, and which nodes it refuses.
 
 use consensus_core::{Change, Members};
 
 use super::*;
 
-/// What was stored last.
+/// The table that was stored last.
 #[derive(Clone, Default)]
-struct Kept(Arc<Mutex<BTreeMap<NodeId, Peer>>>);
+struct RecordingStore(Arc<Mutex<BTreeMap<NodeId, Peer>>>);
 
-impl Store for Kept {
+impl Store for RecordingStore {
     fn store(&mut self, peers: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
         lock(&self.0).clone_from(peers);
         Ok(())
@@ -23,10 +23,10 @@ fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("tests use positive ids")
 }
 
-/// Takes a caller in as the handshake does.
-fn recognize(peer_table: &PeerTable, caller: &Claim) -> Result<(), PeerRejection> {
-    peer_table.identify(caller)?;
-    peer_table.locate(caller);
+/// Accepts a caller as the handshake does.
+fn accept(peer_table: &PeerTable, caller: &Claim) -> Result<(), PeerRejection> {
+    peer_table.check_member(caller)?;
+    peer_table.update_address(caller);
     Ok(())
 }
 
@@ -34,116 +34,120 @@ fn claim(number: u64, incarnation: u128, address: &str) -> Claim {
     Claim { node: node(number), incarnation, address: Some(address.to_owned()) }
 }
 
-/// The peer table of node 1, and the membership of three.
-fn three() -> (PeerTable, Kept, Membership) {
-    let kept = Kept::default();
-    let peer_table = PeerTable::new(node(1), true, BTreeMap::new(), Box::new(kept.clone()));
+/// Returns the peer table of node 1, its store, and a membership of three nodes.
+fn three_nodes() -> (PeerTable, RecordingStore, Membership) {
+    let store = RecordingStore::default();
+    let peer_table = PeerTable::new(node(1), true, BTreeMap::new(), Box::new(store.clone()));
     let members = Members::new((1..=3).map(node)).expect("tests have members");
     let membership = Membership::from(members);
     let membership = membership.with_contact(node(2), "b:2").with_contact(node(3), "c:3");
-    peer_table.publish(GroupId(1), &membership);
-    (peer_table, kept, membership)
+    peer_table.update_membership(GroupId(1), &membership);
+    (peer_table, store, membership)
 }
 
 fn address(peer_table: &PeerTable, number: u64) -> Option<String> {
     peer_table.reachable().remove(&node(number))
 }
 
-// Goal: a membership says where its members are; who has moved is where it says, and stays there
-// however often the membership repeats what it said; a new contact counts again.
+// Goal: the table takes addresses from a membership. If a node reports a new address, the table
+// keeps that one, however often the membership repeats the old one. A new contact in the membership
+// counts again.
 #[test]
-fn repeated_addresses_are_no_news() {
-    let (peer_table, kept, membership) = three();
+fn reported_addresses_replace_repeated_ones() {
+    let (peer_table, store, membership) = three_nodes();
     assert_eq!(address(&peer_table, 2).as_deref(), Some("b:2"));
-    recognize(&peer_table, &claim(2, 22, "b:9")).expect("it is a member");
-    peer_table.publish(GroupId(1), &membership);
+    accept(&peer_table, &claim(2, 22, "b:9")).expect("it is a member");
+    peer_table.update_membership(GroupId(1), &membership);
     assert_eq!(address(&peer_table, 2).as_deref(), Some("b:9"));
-    assert_eq!(lock(&kept.0)[&node(2)].address, "b:9", "it is durable");
+    assert_eq!(lock(&store.0)[&node(2)].address, "b:9", "it is durable");
     let moved = membership.with_contact(node(2), "b:10");
-    peer_table.publish(GroupId(1), &moved);
+    peer_table.update_membership(GroupId(1), &moved);
     assert_eq!(address(&peer_table, 2).as_deref(), Some("b:10"));
 }
 
-// Goal: S1, RAFT-P15: who comes as another incarnation is refused, and what it says is not noted.
+// Goal: S1, RAFT-P15: a node with another incarnation is refused, and the address that it reports
+// is ignored.
 #[test]
 fn another_incarnation_is_refused() {
-    let (peer_table, _, _) = three();
-    recognize(&peer_table, &claim(2, 22, "b:2")).expect("it is a member");
-    let refused = recognize(&peer_table, &claim(2, 23, "b:7")).expect_err("it lost its disk");
+    let (peer_table, _, _) = three_nodes();
+    accept(&peer_table, &claim(2, 22, "b:2")).expect("it is a member");
+    let refused = accept(&peer_table, &claim(2, 23, "b:7")).expect_err("it lost its disk");
     assert_eq!(refused.cause, Cause::Wiped);
     assert!(refused.reason.contains("replace 2 NEW ADDRESS"), "{refused}");
     assert!(!refused.reason.contains("16"), "no incarnation is told: {refused}");
     assert_eq!(address(&peer_table, 2).as_deref(), Some("b:2"));
 }
 
-// Goal: S2: who was removed is refused for ever, unless the removal was never decided and is
-// taken back; and this node knows when it is the one.
+// Goal: S2: a removed node is refused for ever, unless its removal was never committed and is
+// rolled back. A node also knows when it was removed itself.
 #[test]
 fn removed_nodes_stay_removed() {
-    let (peer_table, kept, membership) = three();
+    let (peer_table, store, membership) = three_nodes();
     let without = |number| {
         let change = Change::Remove { node: node(number) };
         change.apply(&membership).expect("two are left")
     };
-    peer_table.publish(GroupId(1), &without(3));
+    peer_table.update_membership(GroupId(1), &without(3));
     assert_eq!(address(&peer_table, 3), None);
-    let refused = recognize(&peer_table, &claim(3, 33, "c:3")).expect_err("it was removed");
+    let refused = accept(&peer_table, &claim(3, 33, "c:3")).expect_err("it was removed");
     assert_eq!(refused.cause, Cause::Removed);
-    let refused = peer_table.consider(&claim(3, 34, "c:3")).expect_err("nor as a new node");
+    let refused = peer_table.check_applicant(&claim(3, 34, "c:3")).expect_err("nor as a new node");
     assert_eq!(refused.cause, Cause::Removed);
-    let peers = lock(&kept.0).clone();
-    let later = PeerTable::new(node(1), true, peers, Box::new(Kept::default()));
-    assert!(recognize(&later, &claim(3, 33, "c:3")).is_err(), "after a restart, too");
+    let peers = lock(&store.0).clone();
+    let later = PeerTable::new(node(1), true, peers, Box::new(RecordingStore::default()));
+    assert!(accept(&later, &claim(3, 33, "c:3")).is_err(), "after a restart, too");
 
-    peer_table.publish(GroupId(1), &membership);
-    recognize(&peer_table, &claim(3, 33, "c:3")).expect("the removal was rolled back");
-    peer_table.publish(GroupId(1), &without(1));
+    peer_table.update_membership(GroupId(1), &membership);
+    accept(&peer_table, &claim(3, 33, "c:3")).expect("the removal was rolled back");
+    peer_table.update_membership(GroupId(1), &without(1));
     assert_eq!(peer_table.standing(), Standing::Removed);
 }
 
-// Goal: a stranger is refused and remembered as one that waits, until it is a member; hearsay
-// fills gaps and overwrites nothing.
+// Goal: an unknown node is refused and remembered as waiting, until it is a member. Reports about
+// other nodes add missing information, and overwrite nothing.
 #[test]
-fn strangers_wait() {
-    let (peer_table, _, membership) = three();
-    let refused = recognize(&peer_table, &claim(4, 44, "d:4")).expect_err("it is a stranger");
+fn unknown_nodes_wait_to_be_added() {
+    let (peer_table, _, membership) = three_nodes();
+    let refused = accept(&peer_table, &claim(4, 44, "d:4")).expect_err("it is a stranger");
     assert_eq!(refused.cause, Cause::Unknown);
     assert_eq!(peer_table.waiting(), BTreeMap::from([(node(4), "d:4".to_owned())]));
-    let told = |number, address: &str, incarnation| Told {
+    let peer_info = |number, address: &str, incarnation| PeerInfo {
         node: node(number),
         address: address.to_owned(),
         incarnation: Some(incarnation),
     };
-    recognize(&peer_table, &claim(2, 22, "b:2")).expect("it is a member");
-    peer_table.introduce(vec![told(2, "x:1", 99), told(5, "e:5", 55), told(1, "x:2", 11)]);
+    accept(&peer_table, &claim(2, 22, "b:2")).expect("it is a member");
+    let reported = vec![peer_info(2, "x:1", 99), peer_info(5, "e:5", 55), peer_info(1, "x:2", 11)];
+    peer_table.add_reported_peers(reported);
     assert_eq!(address(&peer_table, 2).as_deref(), Some("b:2"));
-    recognize(&peer_table, &claim(2, 22, "b:2")).expect("who was seen first is believed");
-    assert!(recognize(&peer_table, &claim(5, 56, "e:5")).is_err(), "others know it otherwise");
+    accept(&peer_table, &claim(2, 22, "b:2")).expect("who was seen first is believed");
+    assert!(accept(&peer_table, &claim(5, 56, "e:5")).is_err(), "others know it otherwise");
     assert_eq!(address(&peer_table, 1), None, "nobody needs to tell a node of itself");
     let change = Change::AddVoter { node: node(4), contact: "d:4".to_owned() };
-    peer_table.publish(GroupId(1), &change.apply(&membership).expect("there is room"));
+    peer_table.update_membership(GroupId(1), &change.apply(&membership).expect("there is room"));
     assert!(peer_table.waiting().is_empty());
-    recognize(&peer_table, &claim(4, 44, "d:4")).expect("it is a member");
+    accept(&peer_table, &claim(4, 44, "d:4")).expect("it is a member");
 }
 
-// Goal: a node that joins waits until a group counts it, and takes a peer's word that it is not
-// wanted; what it thinks of peers itself is another matter.
+// Goal: a node that joins waits until a group has it as a member. If a peer refuses the node, its
+// standing changes. If the node refuses a peer, it does not.
 #[test]
-fn standing_is_what_groups_and_peers_say() {
-    let joining = PeerTable::new(node(4), false, BTreeMap::new(), Box::new(Kept::default()));
-    joining.publish(GroupId(1), &Membership::default());
+fn standing_depends_on_groups_and_peers() {
+    let store = Box::new(RecordingStore::default());
+    let joining = PeerTable::new(node(4), false, BTreeMap::new(), store);
+    joining.update_membership(GroupId(1), &Membership::default());
     assert_eq!(joining.standing(), Standing::Waiting);
-    let (_, _, membership) = three();
+    let (_, _, membership) = three_nodes();
     let change = Change::AddLearner { node: node(4), contact: "d:4".to_owned() };
-    joining.publish(GroupId(1), &change.apply(&membership).expect("there is room"));
+    joining.update_membership(GroupId(1), &change.apply(&membership).expect("there is room"));
     assert_eq!(joining.standing(), Standing::Member);
     let ours = PeerRejection::new(Cause::Wiped, "another incarnation");
-    assert!(joining.refused(node(2), &ours));
+    assert!(joining.record_refusal(node(2), &ours));
     assert_eq!(joining.standing(), Standing::Member);
-    let theirs = PeerRejection::of_this(Cause::Removed, "removed".to_owned());
-    assert!(joining.refused(node(2), &theirs));
+    let theirs = PeerRejection::by_peer(Cause::Removed, "removed".to_owned());
+    assert!(joining.record_refusal(node(2), &theirs));
     assert_eq!(joining.standing(), Standing::Removed);
-    assert!(!joining.refused(node(2), &theirs), "it is no news");
-    joining.connected(node(2), "b:2");
+    assert!(!joining.record_refusal(node(2), &theirs), "it is no news");
+    joining.record_connected(node(2), "b:2");
     assert_eq!(joining.standing(), Standing::Member);
 }

@@ -1,6 +1,7 @@
 use consensus_actors::prelude::*;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String)]
 struct Counter {
     value: i64,
 }

@@ -1,7 +1,7 @@
 use consensus_actors::prelude::*;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(keyed = String, snapshot(every = 0, keeps = 2))]
+#[replica(shards = 4, snapshot(every = 0, keeps = 2))]
 struct Counter {
     value: i64,
 }

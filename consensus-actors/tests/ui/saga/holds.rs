@@ -1,6 +1,6 @@
 use consensus_actors::{
     prelude::*,
-    saga::{Holds, Outcome},
+    saga::{LockKeys, Outcome},
 };
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -8,8 +8,8 @@ struct PlaceOrder;
 
 #[saga(holds = kyes)]
 impl PlaceOrder {
-    fn keys(&self) -> Holds {
-        Holds::waiting(["stock"])
+    fn keys(&self) -> LockKeys {
+        LockKeys::waiting(["stock"])
     }
 
     #[step(no_effect)]
@@ -23,8 +23,8 @@ struct Pay;
 
 #[saga(holds = keys)]
 impl Pay {
-    async fn keys(&self) -> Holds {
-        Holds::nothing()
+    async fn keys(&self) -> LockKeys {
+        LockKeys::nothing()
     }
 
     #[step(no_effect)]

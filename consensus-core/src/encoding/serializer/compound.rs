@@ -11,7 +11,7 @@ use serde::{
 };
 
 use super::{
-    super::error::{EncodeError, Part},
+    super::error::{EncodeError, PathPart},
     Entries, Fields, Items, Key, Variant, Written,
 };
 
@@ -67,7 +67,7 @@ impl<W: Write> SerializeTupleVariant for Variant<Items<'_, W>> {
     #[inline]
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         let variant = self.variant;
-        self.data.item(value).map_err(|error| error.within(Part::Name(variant)))
+        self.data.item(value).map_err(|error| error.within(PathPart::Name(variant)))
     }
 
     #[inline]
@@ -88,7 +88,7 @@ impl<W: Write> SerializeMap for Entries<'_, W> {
     #[inline]
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         let place = self.0.count.saturating_sub(1);
-        self.0.write(value).map_err(|error| error.within(Part::Item(place)))
+        self.0.write(value).map_err(|error| error.within(PathPart::Item(place)))
     }
 
     #[inline]
@@ -98,14 +98,14 @@ impl<W: Write> SerializeMap for Entries<'_, W> {
         value: &V,
     ) -> Written {
         let written = self.0.write(key).and_then(|()| self.0.write(value));
-        written.map_err(|error| error.within(Part::Key(Key(key).to_string())))
+        written.map_err(|error| error.within(PathPart::Key(Key(key).to_string())))
     }
 
     #[inline]
     fn end(self) -> Written {
         match self.0.unsized_part {
             None => Ok(()),
-            // Keys count as values do.
+            // The count includes the keys.
             Some(part) => part.finish(self.0.out, |out, count| out.map(count / 2)),
         }
     }
@@ -133,7 +133,7 @@ impl<W: Write> SerializeStructVariant for Variant<Fields<'_, W>> {
     #[inline]
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Written {
         let variant = self.variant;
-        self.data.field(name, value).map_err(|error| error.within(Part::Name(variant)))
+        self.data.field(name, value).map_err(|error| error.within(PathPart::Name(variant)))
     }
 
     #[inline]

@@ -1,36 +1,39 @@
-//! Loyalty: for how long an acceptor keeps out of other ballots, for the leader that it hears of.
+//! Leader stickiness ("loyalty"): for how long an acceptor refuses other ballots after a message
+//! from a leader.
 //!
-//! Leases rest on it (rule 9 of the leader's reads), and whoever is cut off for a while disturbs
-//! nobody when it comes back.
+//! Leases depend on it (rule 9 of the leader's reads). It also keeps a node that was cut off for a
+//! while from disturbing the leader when it returns.
 
 use crate::{
     multi_paxos::{ballot::Ballot, config::Config, mutant::Mutant},
     time::Time,
 };
 
-/// Of whom an acceptor has heard last.
+/// The leader from which an acceptor has received a message last, and when.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Loyalty {
+pub(super) struct LeaderStickiness {
     heard: Option<(Ballot, Time)>,
 }
 
-impl Loyalty {
-    /// Begins a life: of what the last one has promised to whom, no more is known than the ballot,
-    /// and that it was just now (MPX-P06).
+impl LeaderStickiness {
+    /// Starts after a restart. What the previous run promised to which leader is unknown, except
+    /// for the last ballot. So the acceptor assumes that it has just received a message from that
+    /// ballot's leader (MPX-P06).
     pub(super) fn begin(config: &Config, promised: Option<Ballot>, now: Time) -> Self {
         let forgets = config.has_bug(Mutant::LoyaltyForgottenOnRestart);
         let heard = promised.filter(|_| !forgets).map(|ballot| (ballot, now));
         Self { heard }
     }
 
-    /// Notes that the leader of a ballot was heard of.
-    pub(super) fn hear(&mut self, ballot: Ballot, now: Time) {
+    /// Notes a message from the leader of a ballot.
+    pub(super) fn note_leader(&mut self, ballot: Ballot, now: Time) {
         self.heard = Some((ballot, now));
     }
 
-    /// Tells whether to keep out of a ballot: the leader of another node's was heard of within the
-    /// shortest election timeout, and none of a later ballot than `transfer` has told to campaign.
-    pub(super) fn binds(
+    /// Returns whether to refuse a ballot. That is so if a message from another node's leader came
+    /// within the shortest election timeout. The exception is a campaign that this leader or a
+    /// later one has requested: `transfer` is that leader's ballot.
+    pub(super) fn refuses(
         &self,
         config: &Config,
         ballot: Ballot,
@@ -39,7 +42,7 @@ impl Loyalty {
     ) -> bool {
         let Some((heard, at)) = self.heard else { return false };
         let any = config.has_bug(Mutant::TransferOfEarlierLeader);
-        let freed = transfer.is_some_and(|told| told >= heard || any);
-        heard.node != ballot.node && !freed && now < at + config.election_timeout()
+        let is_ordered = transfer.is_some_and(|told| told >= heard || any);
+        heard.node != ballot.node && !is_ordered && now < at + config.election_timeout()
     }
 }

@@ -1,17 +1,17 @@
-//! The Acceptor: one promise for all slots, and what it has accepted in each (3).
+//! The acceptor: one promise for all slots, and the accepted value of each slot (3).
 
 mod leader_stickiness;
 mod retained_records;
 
-use self::{leader_stickiness::Loyalty, retained_records::Footing};
+use self::{leader_stickiness::LeaderStickiness, retained_records::RetainedRecords};
 use super::{
+    Control, Role,
     ballot::Ballot,
-    chosen_watermarks::Marks,
+    chosen_watermarks::ChosenWatermarks,
     config::Config,
     message::{Message, Vote},
     mutant::Mutant,
     record::Record,
-    role::{Control, Role},
     values::Values,
     votes::Votes,
 };
@@ -22,24 +22,24 @@ use crate::{
     time::Time,
 };
 
-/// Who accepts values, and promises not to.
+/// The acceptor of a node. It promises ballots and accepts values.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
     config: Config,
-    /// The latest ballot that it has promised itself to, in all slots.
+    /// The latest promised ballot. It applies to all slots.
     promised: Option<Ballot>,
     votes: Votes,
-    /// Under these ballots all slots up to here are chosen.
-    chosen: Marks,
-    loyalty: Loyalty,
+    /// For recent ballots, the slot up to which all slots are chosen.
+    chosen: ChosenWatermarks,
+    stickiness: LeaderStickiness,
     storage_full: bool,
-    /// Up to where the node's learner knows what is chosen.
+    /// The slot up to which the node's learner knows all chosen values.
     known: Index,
-    retained: Footing,
+    retained: RetainedRecords,
 }
 
 impl Acceptor {
-    /// Rebuilds the role from what was durable.
+    /// Rebuilds the role from its durable records.
     pub(super) fn recover(
         config: Config,
         now: Time,
@@ -49,16 +49,16 @@ impl Acceptor {
             config,
             promised: None,
             votes: Votes::default(),
-            chosen: Marks::default(),
-            loyalty: Loyalty::default(),
+            chosen: ChosenWatermarks::default(),
+            stickiness: LeaderStickiness::default(),
             storage_full: false,
             known: Index::ZERO,
-            retained: Footing::default(),
+            retained: RetainedRecords::default(),
         };
         for (token, record) in records {
             acceptor.replay(token, record)?;
         }
-        acceptor.loyalty = Loyalty::begin(&acceptor.config, acceptor.promised, now);
+        acceptor.stickiness = LeaderStickiness::begin(&acceptor.config, acceptor.promised, now);
         Ok(acceptor)
     }
 
@@ -68,11 +68,11 @@ impl Acceptor {
             Record::Promised(ballot) | Record::Accepted { ballot, .. } => Some(*ballot),
             Record::Forgotten { promised, .. } => *promised,
             Record::Round(_) | Record::Snapshot(_) => {
-                return contradiction("it is no record of an acceptor");
+                return contradiction("it is not a record of an acceptor");
             }
         };
         if promised < self.promised {
-            return contradiction("an acceptor took part in less than it had promised");
+            return contradiction("an acceptor promised an earlier ballot than before");
         }
         let forgets = self.config.has_bug(Mutant::PromiseNotBroughtBack);
         self.promised = promised.filter(|_| !forgets);
@@ -94,13 +94,13 @@ impl Acceptor {
         Ok(())
     }
 
-    /// Returns the latest ballot that it has promised itself to.
+    /// Returns the latest promised ballot.
     pub fn promised(&self) -> Option<Ballot> {
         self.promised
     }
 
-    /// Returns the ballot in which it has accepted something last in a slot, unless that was let
-    /// go.
+    /// Returns the ballot in which it has accepted the last value of a slot; `None` if there is
+    /// none, or it was discarded.
     pub fn accepted(&self, slot: Index) -> Option<Ballot> {
         self.votes.ballot(slot)
     }
@@ -109,8 +109,9 @@ impl Acceptor {
     pub(super) fn step(&mut self, now: Time, input: Input<Role>, out: &mut Effects<Role>) {
         match input {
             Input::Receive { from, message } => {
-                // Whoever asks: who takes part is for proposers to know, and this node may not have
-                // heard yet. What it says counts where it is one of those that are asked.
+                // The sender need not be a member: only proposers check the membership, and this
+                // node may not know the latest one. A proposer counts answers from its own
+                // configuration only.
                 if message.is_plausible(from, self.config.id()) {
                     self.on_receive(now, message, out);
                 }
@@ -118,21 +119,21 @@ impl Acceptor {
             Input::Persisted { upto } => self.compact(upto, out),
             Input::Control(Control::StorageFull(full)) => self.storage_full = full,
             Input::Control(Control::MakeRoom) => self.rewrite(self.votes.base(), out),
-            // It says nothing of its own accord.
+            // An acceptor sends nothing on its own initiative.
             Input::Tick => self.votes.on_tick(),
             Input::Submit(_) | Input::Snapshot(_) | Input::Control(_) => {
-                unreachable!("proposers and learners are asked for that")
+                unreachable!("only proposers and learners receive this input")
             }
         }
     }
 
-    /// Tells whether records are given up once those up to `upto` are durable.
-    pub(super) fn awaits(&self, upto: Token) -> bool {
+    /// Returns whether records can be released once those up to `upto` are durable.
+    pub(super) fn can_release_records(&self, upto: Token) -> bool {
         self.retained.needed(upto).is_some()
     }
 
-    /// Adds what operators are told of this role.
-    pub(super) fn tell(&self, status: &mut Status) {
+    /// Adds this role's part of the status for operators.
+    pub(super) fn add_status(&self, status: &mut Status) {
         if status.role.is_empty() {
             status.role = "acceptor";
         }
@@ -154,25 +155,27 @@ impl Acceptor {
             Message::Recall { first } => self.on_recall(first, out),
             Message::Abreast { upto } => self.known = self.known.max(upto),
             Message::Forget { upto } => self.on_forget(upto, out),
-            // They are for proposers and learners.
+            // These are for proposers and learners.
             _ => {}
         }
     }
 
-    /// Says whether it would promise. Nothing comes of it: the Prepare may never follow.
+    /// Answers whether it would promise the ballot. This changes no state, since the Prepare may
+    /// never follow.
     fn on_canvass(&self, now: Time, ballot: Ballot, out: &mut Effects<Role>) {
         if let Some(promised) = self.promised.filter(|promised| *promised >= ballot) {
             return self.refuse(ballot, promised, out);
         }
-        if self.loyalty.binds(&self.config, ballot, None, now) {
+        if self.stickiness.refuses(&self.config, ballot, None, now) {
             return;
         }
-        let chosen = self.chosen.reach();
+        let chosen = self.chosen.highest();
         let message = Message::Support { ballot, chosen: chosen.max(self.votes.base()) };
         out.push(Effect::Send { to: self.proposer_of(ballot), message, after: None });
     }
 
-    /// Phase 1b, for all slots: keeps out of earlier ballots, and tells what it has accepted.
+    /// Phase 1b, for all slots: rejects earlier ballots from now on, and reports the accepted
+    /// values.
     fn on_prepare(
         &mut self,
         now: Time,
@@ -186,21 +189,21 @@ impl Acceptor {
         {
             self.refuse(ballot, promised, out);
             if promised.era > ballot.era {
-                self.recount(ballot, first, out);
+                self.report_ended_era(ballot, first, out);
             }
             return;
         }
-        let disloyal = self.config.has_bug(Mutant::PrepareBreaksLoyalty);
-        if self.loyalty.binds(&self.config, ballot, transfer, now) && !disloyal {
+        let ignores_leader = self.config.has_bug(Mutant::PrepareBreaksLoyalty);
+        if self.stickiness.refuses(&self.config, ballot, transfer, now) && !ignores_leader {
             return;
         }
-        // A ballot that comes again is answered again: the answer may be lost.
+        // A repeated Prepare is answered again, since the first answer may be lost.
         if self.promised != Some(ballot) {
             self.promised = Some(ballot);
             let token = self.persist(Record::Promised(ballot), out);
             self.retained.promise(token);
         }
-        // Who has much to tell is asked part by part.
+        // A Promise contains as many votes as fit into a message. The proposer requests the rest.
         let to = self.config.proposer(self.config.id());
         out.push(Effect::Send { to, message: Message::Promised { ballot }, after: None });
         let base = self.votes.base();
@@ -209,14 +212,15 @@ impl Acceptor {
         let hides = self.config.has_bug(Mutant::ForgottenNotSaid);
         let base = if hides { Index::ZERO } else { base };
         let message = Message::Promise { ballot, first, votes, upto, last, base };
-        let hasty = self.config.has_bug(Mutant::PromiseNotDurable);
-        self.answer(self.proposer_of(ballot), message, hasty, out);
+        let skips_durability = self.config.has_bug(Mutant::PromiseNotDurable);
+        self.answer(self.proposer_of(ballot), message, skips_durability, out);
     }
 
-    /// Tells what it has accepted in an era that is over, to somebody who does not know that yet.
-    /// Perhaps nobody knows any more what was chosen in it, but all of it was: a quorum tells. It
-    /// is a promise like any other, and is kept: the one that was made before forbids more.
-    fn recount(&self, ballot: Ballot, first: Index, out: &mut Effects<Role>) {
+    /// Reports the accepted values of an era that is over, to a proposer that does not know so yet.
+    /// Perhaps no node remembers what was chosen in that era, but all its slots were chosen, so the
+    /// votes of a quorum show the values. The answer is a promise like any other, and it is kept:
+    /// the acceptor has already promised a later ballot.
+    fn report_ended_era(&self, ballot: Ballot, first: Index, out: &mut Effects<Role>) {
         let (votes, upto) = self.votes.page(first, self.config.accept_bytes_max());
         let of_era = |vote: &Vote| vote.ballot.era == ballot.era;
         if let Some(later) = votes.iter().find(|it| of_era(it) && it.ballot >= ballot) {
@@ -229,7 +233,7 @@ impl Acceptor {
         self.answer(self.proposer_of(ballot), message, false, out);
     }
 
-    /// Phase 2b: accepts, unless it has promised itself to a later ballot.
+    /// Phase 2b: accepts the values, unless it has promised a later ballot.
     fn on_accept(
         &mut self,
         now: Time,
@@ -243,14 +247,15 @@ impl Acceptor {
         {
             return self.refuse(ballot, promised, out);
         }
-        self.loyalty.hear(ballot, now);
+        self.stickiness.note_leader(ballot, now);
         if self.storage_full || values.is_empty() {
             return;
         }
 
         let last = last_of(first, &values);
         self.note_chosen(ballot, chosen);
-        // What comes again is answered again. What was let go is chosen, and need not be kept.
+        // Repeated values are acknowledged again. Discarded slots are chosen, and need not be
+        // stored.
         let has = |ballot| self.votes.has(ballot, first, last);
         let of_any = self.config.has_bug(Mutant::RepeatedInAnyBallot);
         let former = if of_any { self.votes.ballot(first) } else { None };
@@ -265,7 +270,7 @@ impl Acceptor {
             self.votes.accept(ballot, first, Values::clone(&values));
             self.retained.accept(token, last);
         } else if self.promised < Some(ballot) {
-            // Nothing is left of it to accept, and the ballot is later all the same.
+            // All slots of this message were discarded, but its ballot is later than the promise.
             self.promised = Some(ballot);
             let token = self.persist(Record::Promised(ballot), out);
             self.retained.promise(token);
@@ -273,12 +278,13 @@ impl Acceptor {
         let own = self.config.learner(self.config.id());
         let voted = Message::Voted { ballot, first, values, chosen };
         out.push(Effect::Send { to: own, message: voted, after: None });
-        let hasty = self.config.has_bug(Mutant::AcceptedNotDurable);
+        let skips_durability = self.config.has_bug(Mutant::AcceptedNotDurable);
         let accepted = Message::Accepted { ballot, first, last };
-        self.answer(self.proposer_of(ballot), accepted, hasty, out);
+        self.answer(self.proposer_of(ballot), accepted, skips_durability, out);
     }
 
-    /// The leader is there: it takes part in no earlier ballot, and lets the other roles know.
+    /// Handles a heartbeat: rejects earlier ballots from now on, and notifies the node's other
+    /// roles.
     fn on_heartbeat(
         &mut self,
         now: Time,
@@ -292,7 +298,7 @@ impl Acceptor {
         {
             return self.refuse(ballot, promised, out);
         }
-        self.loyalty.hear(ballot, now);
+        self.stickiness.note_leader(ballot, now);
         if self.promised < Some(ballot) && !self.config.has_bug(Mutant::HeartbeatLeavesPromise) {
             self.promised = Some(ballot);
             let token = self.persist(Record::Promised(ballot), out);
@@ -303,17 +309,18 @@ impl Acceptor {
         let promise = self.config.lease().then(|| self.config.lease_length());
         let (known, base) = (self.known, self.votes.base());
         let reply = Message::HeartbeatReply { ballot, round, promise, known, base };
-        // It says that nothing later is promised: of what waits for the disk only the promise
-        // itself matters.
+        // The reply states that no later ballot is promised. So it waits only for the record of the
+        // promise, not for later records.
         let after = self.retained.promised();
         out.push(Effect::Send { to: self.proposer_of(ballot), message: reply, after });
         let (learner, proposer) = (self.config.learner(id), self.config.proposer(id));
-        let told = Message::Chosen { ballot, upto: chosen };
-        out.push(Effect::Send { to: learner, message: told, after: None });
+        let notice = Message::Chosen { ballot, upto: chosen };
+        out.push(Effect::Send { to: learner, message: notice, after: None });
         out.push(Effect::Send { to: proposer, message: Message::Heard { ballot }, after: None });
     }
 
-    /// Tells the learner of its node what it has, and what of it is known to be chosen.
+    /// Sends the node's learner the accepted values from `first` on, and up to where they are known
+    /// to be chosen.
     fn on_recall(&self, first: Index, out: &mut Effects<Role>) {
         let to = self.config.learner(self.config.id());
         for run in self.votes.from(first) {
@@ -324,18 +331,20 @@ impl Acceptor {
         }
     }
 
-    /// Lets go of what the node has in a snapshot.
+    /// Discards the slots that a snapshot of the node covers.
     fn on_forget(&mut self, upto: Index, out: &mut Effects<Role>) {
         if upto > self.votes.base() {
             self.rewrite(upto, out);
         }
     }
 
-    /// Lets go of all up to `upto`, and writes anew what the records of it have said besides.
+    /// Discards all slots up to `upto`, and writes a record with the other facts from the records
+    /// of these slots.
     fn rewrite(&mut self, upto: Index, out: &mut Effects<Role>) {
         self.votes.forget(upto);
-        // One at the least stays: others are told how far this node knows.
-        let latest = self.chosen.reach();
+        // At least one pair stays, since answers to other nodes contain the slot up to which this
+        // node knows all slots to be chosen.
+        let latest = self.chosen.highest();
         self.chosen.forget(upto.min(latest.previous()));
         let chosen = self.chosen.iter().collect();
         let promised = self.promised.filter(|_| !self.config.has_bug(Mutant::PromiseForgotten));
@@ -346,8 +355,7 @@ impl Acceptor {
         }
     }
 
-    /// Has the records given up that nothing rests on any more, once those up to `upto` are
-    /// durable.
+    /// Releases the records that are no longer needed once those up to `upto` are durable.
     fn compact(&mut self, upto: Token, out: &mut Effects<Role>) {
         if let Some(before) = self.retained.on_persisted(upto) {
             out.push(Effect::Compact { before });
@@ -360,9 +368,10 @@ impl Acceptor {
         }
     }
 
-    /// Says that it takes no part, which rests on nothing: who hears it begins anew.
+    /// Refuses a ballot. The answer waits for no record: the proposer merely starts again with a
+    /// later ballot.
     fn refuse(&self, ballot: Ballot, promised: Ballot, out: &mut Effects<Role>) {
-        // A ballot that it would have had to hear of already is only late.
+        // A request for the promised ballot itself is only late, and needs no answer.
         if ballot == promised {
             return;
         }
@@ -380,9 +389,16 @@ impl Acceptor {
         token
     }
 
-    /// Says what rests on all that it has written: a crash must not take it back.
-    fn answer(&self, to: Address, message: Message, hasty: bool, out: &mut Effects<Role>) {
-        let after = Some(self.retained.written()).filter(|_| !hasty);
+    /// Sends an answer once all records written so far are durable, so that a crash cannot make it
+    /// wrong.
+    fn answer(
+        &self,
+        to: Address,
+        message: Message,
+        skips_durability: bool,
+        out: &mut Effects<Role>,
+    ) {
+        let after = Some(self.retained.written()).filter(|_| !skips_durability);
         out.push(Effect::Send { to, message, after });
     }
 }

@@ -1,35 +1,35 @@
-//! Which records an acceptor rests on: those without which a restart would not find what it has.
+//! Tracks which records an acceptor needs to restore its state after a restart.
 
 use std::collections::VecDeque;
 
 use crate::{log::Index, process::Token};
 
-/// The records of what was accepted, of the promise, and of what was let go.
+/// The records of accepted values, of the promise, and of discarded slots.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Footing {
+pub(super) struct RetainedRecords {
     written: Token,
     promised: Token,
-    /// The record that says what was let go.
+    /// The latest record of discarded slots.
     forgotten: Option<Token>,
-    /// Records of what was accepted, each with its last slot, by ascending token.
+    /// The records of accepted values, each with its last slot, by ascending token.
     accepted: VecDeque<(Token, Index)>,
-    /// What came before was given up.
-    kept: Token,
+    /// All records before this one were released.
+    released_before: Token,
 }
 
-impl Footing {
+impl RetainedRecords {
     /// Returns the number of the next record.
     pub(super) fn write(&mut self) -> Token {
         self.written = self.written.next();
         self.written
     }
 
-    /// Returns the youngest record.
+    /// Returns the latest record.
     pub(super) fn written(&self) -> Token {
         self.written
     }
 
-    /// Returns the record that the promise rests on, if there is one.
+    /// Returns the record of the present promise, if there is one.
     pub(super) fn promised(&self) -> Option<Token> {
         Some(self.promised).filter(|token| *token > Token::default())
     }
@@ -45,26 +45,26 @@ impl Footing {
         self.accepted.push_back((token, last));
     }
 
-    /// Notes a record that says that all up to `upto` was let go, and what was promised.
+    /// Notes a record that all slots up to `upto` were discarded. It contains the promise, too.
     pub(super) fn forget(&mut self, token: Token, upto: Index) {
         self.promise(token);
         self.forgotten = Some(token);
         while self.accepted.pop_front_if(|(_, last)| *last <= upto).is_some() {}
     }
 
-    /// Returns the record before which all may be given up, once those up to `upto` are durable, if
-    /// that is news.
+    /// Returns the first record that is still needed once those up to `upto` are durable; `None` if
+    /// no more records can be released than before.
     pub(super) fn needed(&self, upto: Token) -> Option<Token> {
         let forgotten = self.forgotten.filter(|token| *token <= upto)?;
         let first = self.accepted.front().map(|(token, _)| *token);
         let needed = first.map_or(forgotten, |first| first.min(forgotten));
-        Some(needed).filter(|needed| *needed > self.kept)
+        Some(needed).filter(|needed| *needed > self.released_before)
     }
 
-    /// Returns the record before which all are given up now, if that is news.
+    /// As [`Self::needed`], and notes that the records before the returned one are released.
     pub(super) fn on_persisted(&mut self, upto: Token) -> Option<Token> {
         let needed = self.needed(upto)?;
-        self.kept = needed;
+        self.released_before = needed;
         Some(needed)
     }
 }
@@ -73,11 +73,11 @@ impl Footing {
 mod tests {
     use super::*;
 
-    // Goal: records go when what they say was let go, and that is durable; one that has a slot
-    // beyond keeps those that follow it, and the promise is never lost with them.
+    // Goal: a record is released once its slots are discarded and that fact is durable. A record
+    // with a later slot keeps all records after it, and the promise is never lost.
     #[test]
-    fn a_record_goes_when_its_slots_do() {
-        let mut retained = Footing::default();
+    fn record_is_released_with_its_slots() {
+        let mut retained = RetainedRecords::default();
         for last in [3, 6, 9] {
             let token = retained.write();
             retained.accept(token, Index(last));
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(retained.on_persisted(Token(3)), None);
         let token = retained.write();
         retained.forget(token, Index(7));
-        assert_eq!(retained.on_persisted(Token(3)), None, "what was let go may come back");
+        assert_eq!(retained.on_persisted(Token(3)), None, "the discarded slots may come back");
         assert_eq!(retained.on_persisted(Token(4)), Some(Token(3)));
         assert_eq!(retained.on_persisted(Token(4)), None);
         let token = retained.write();

@@ -1,5 +1,5 @@
-//! Catching up: a learner that has missed what is chosen asks others, who answer with values, or
-//! with a snapshot where they have let go of them.
+//! Catching up: a learner that lacks chosen values requests them from other learners. They answer
+//! with the values, or with a snapshot if they have discarded them.
 
 use super::Learner;
 use crate::{
@@ -10,15 +10,15 @@ use crate::{
     time::Time,
 };
 
-/// What a learner lacks, and whom it asks.
+/// What a learner lacks, and when it asks for it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CatchUp {
     /// The last slot that is known to be chosen.
     wanted: Index,
-    /// When to ask next; `None` while nothing is missing, as far as is known.
+    /// When to send the next request; `None` if no slot is known to be missing.
     ask_at: Option<Time>,
-    /// How often in a row nothing came of it.
-    fruitless: usize,
+    /// The number of requests in a row without a useful answer.
+    unanswered_asks: usize,
 }
 
 impl CatchUp {
@@ -29,16 +29,17 @@ impl CatchUp {
 
     /// Notes that slots up to `chosen` are known.
     pub(super) fn progress(&mut self, chosen: Index, now: Time) {
-        self.fruitless = 0;
+        self.unanswered_asks = 0;
         self.ask_at = self.ask_at.filter(|_| chosen < self.wanted).map(|at| at.max(now));
     }
 }
 
 impl Learner {
-    /// Asks others for what is missing, after a short wait: it may be on its way.
+    /// Requests missing slots from other learners. It waits a little first, since the values may
+    /// already be in flight.
     pub(super) fn catch_up(&mut self, now: Time, out: &mut Effects<Role>) {
         let lacks = self.catch_up.wanted > self.chosen || self.snapshots.is_lost();
-        let lacks = lacks || self.is_forsaken(now);
+        let lacks = lacks || self.has_lost_leader(now);
         if !lacks || self.behind {
             self.catch_up.ask_at = None;
             return;
@@ -55,27 +56,27 @@ impl Learner {
         if let Some(other) = self.next_to_ask() {
             self.ask(other, out);
         }
-        self.catch_up.fruitless += 1;
+        self.catch_up.unanswered_asks += 1;
     }
 
-    /// Tells whether this node does not vote and hears of no leader: it may have become a voter
-    /// without having heard so, and the only one, so that nobody else can campaign and tell it.
-    fn is_forsaken(&self, now: Time) -> bool {
+    /// Returns whether this node is not a voter and receives nothing from a leader. Perhaps it has
+    /// become the only voter without knowing it. Then no other node can campaign and tell it.
+    fn has_lost_leader(&self, now: Time) -> bool {
         !self.membership.is_voter(self.config.id())
-            && now.since(self.heard) >= 2 * self.config.election_timeout()
+            && now.since(self.last_leader_report) >= 2 * self.config.election_timeout()
     }
 
-    /// Returns whom to ask: the leader that knows most first, then the others in turn.
+    /// Returns the node to ask: first the leader that knows most, then the other nodes in turn.
     fn next_to_ask(&self) -> Option<NodeId> {
         let own = self.config.id();
-        let knows = self.watermarks.farthest();
+        let knows = self.watermarks.highest_with_ballot();
         let leader = knows.map(|(ballot, _)| ballot.node).filter(|node| *node != own);
-        // Nobody else may be left of those that this node knows of.
+        // Includes the leader, since all other known members may be gone.
         let others: Vec<NodeId> =
             self.membership.members().chain(leader).filter(|node| *node != own).collect();
-        match leader.filter(|_| self.catch_up.fruitless == 0) {
+        match leader.filter(|_| self.catch_up.unanswered_asks == 0) {
             Some(leader) => Some(leader),
-            None => others.get(self.catch_up.fruitless % others.len().max(1)).copied(),
+            None => others.get(self.catch_up.unanswered_asks % others.len().max(1)).copied(),
         }
     }
 
@@ -85,7 +86,7 @@ impl Learner {
         out.push(Effect::Send { to: self.config.learner(other), message, after: None });
     }
 
-    /// Tells another learner what is chosen from `first` on, or offers a snapshot.
+    /// Sends another learner the chosen values from `first` on, or offers a snapshot.
     pub(super) fn on_learn(
         &mut self,
         now: Time,
@@ -104,7 +105,7 @@ impl Learner {
         out.push(Effect::Send { to: self.config.learner(from), message, after: None });
     }
 
-    /// Returns the values that are chosen from `first` on, as far as they fill a message.
+    /// Returns the chosen values from `first` on that fit into a message.
     fn values_from(&self, first: Index) -> Values {
         let (mut values, mut bytes) = (Vec::new(), 0);
         let bytes_max = self.config.accept_bytes_max();
@@ -120,7 +121,7 @@ impl Learner {
         values.into()
     }
 
-    /// Takes what another learner knows, and asks on where there is more.
+    /// Handles chosen values from another learner, and requests more if there are more.
     pub(super) fn on_learned(
         &mut self,
         now: Time,
@@ -134,7 +135,7 @@ impl Learner {
         }
         let before = self.chosen;
         self.learn(now, first, values, out);
-        // It knows the slots that it tells, and says that it knows others.
+        // The values themselves are certain. `chosen` is only a claim, and leads to more requests.
         if chosen.0 < u64::MAX {
             self.catch_up.want(chosen);
         }
@@ -143,7 +144,7 @@ impl Learner {
                 self.catch_up.ask_at = Some(now + self.config.heartbeat());
                 self.ask(from, out);
             } else {
-                self.tell_proposer(out);
+                self.report_progress(out);
             }
         }
     }

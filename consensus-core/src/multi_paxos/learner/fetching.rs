@@ -1,5 +1,5 @@
-//! Fetching a snapshot from another learner, part by part, by its name: whoever has the same one
-//! can go on with it.
+//! Fetches a snapshot from another learner, part by part. Snapshots have an id, so a fetch can
+//! continue at any node with the same snapshot.
 
 use bytes::Bytes;
 
@@ -18,29 +18,29 @@ use crate::{
 pub(super) struct Fetching {
     from: NodeId,
     snapshot: SnapshotId,
-    /// The first part that was not asked for.
-    asked: u32,
-    /// When something of it came last.
-    moved: Time,
+    /// The first part that was not requested yet.
+    next_part: u32,
+    /// When the last part was stored.
+    last_progress: Time,
 }
 
 impl Fetching {
-    /// Tells whether it reaches no further than `index`.
+    /// Returns whether the snapshot contains no slot after `index`.
     pub(super) fn is_covered_by(&self, index: Index) -> bool {
         self.snapshot.index <= index
     }
 }
 
 impl Learner {
-    /// Tells whether a snapshot is on its way; one that has stood still for an election timeout is
-    /// given up.
+    /// Returns whether a snapshot is being fetched. A fetch without progress for an election
+    /// timeout is given up.
     pub(super) fn is_fetching(&mut self, now: Time) -> bool {
         let patience = self.config.election_timeout();
-        self.fetching.take_if(|fetching| now >= fetching.moved + patience);
+        self.fetching.take_if(|fetching| now >= fetching.last_progress + patience);
         self.fetching.is_some()
     }
 
-    /// Offers the newest snapshot; where there is none that would do, one is taken.
+    /// Offers the newest snapshot. If it is missing or too old, a new one is taken.
     pub(super) fn offer(&mut self, now: Time, to: NodeId, first: Index, out: &mut Effects<Role>) {
         match self.snapshots.sendable().map(|saved| saved.id) {
             Some(snapshot) if snapshot.index.next() >= first => {
@@ -52,7 +52,7 @@ impl Learner {
         }
     }
 
-    /// Begins to fetch a snapshot that reaches further than this learner.
+    /// Starts to fetch a snapshot with slots that this learner lacks.
     pub(super) fn on_offer(
         &mut self,
         now: Time,
@@ -65,23 +65,23 @@ impl Learner {
         if !helps || self.is_fetching(now) || snapshot.index.0 == u64::MAX {
             return;
         }
-        self.fetching = Some(Fetching { from, snapshot, asked: 0, moved: now });
+        self.fetching = Some(Fetching { from, snapshot, next_part: 0, last_progress: now });
         self.fetch(0, out);
     }
 
-    /// Asks for the parts from `next` on, as many as may be on their way.
+    /// Requests the parts from `next` on, as many as may be in flight.
     fn fetch(&mut self, next: u32, out: &mut Effects<Role>) {
         let Some(fetching) = &mut self.fetching else { return };
         let upto = next.saturating_add(self.config.snapshot_window());
         let (to, snapshot) = (self.config.learner(fetching.from), fetching.snapshot);
-        for part in fetching.asked.max(next)..upto {
+        for part in fetching.next_part.max(next)..upto {
             let message = Message::Fetch { snapshot, part };
             out.push(Effect::Send { to, message, after: None });
         }
-        fetching.asked = fetching.asked.max(upto);
+        fetching.next_part = fetching.next_part.max(upto);
     }
 
-    /// Has a part read for another learner.
+    /// Lets the host read a part for another learner.
     pub(super) fn on_fetch(
         &mut self,
         now: Time,
@@ -91,13 +91,14 @@ impl Learner {
     ) {
         let parts = self.snapshots.serve(from, snapshot, now);
         if parts.is_some_and(|parts| part >= parts) {
-            // It does not know how many there are, and asks beyond the last.
+            // The other learner does not know the number of parts, and requests some after the
+            // last.
             return;
         }
         out.push(Effect::Snapshot(Order::Fetch { to: from, snapshot, part }));
     }
 
-    /// Sends a part that was read.
+    /// Sends a part that the host has read.
     pub(super) fn on_fetched(
         &mut self,
         to: NodeId,
@@ -106,13 +107,13 @@ impl Learner {
         out: &mut Effects<Role>,
     ) {
         if bytes.is_none() {
-            self.snapshots.miss(snapshot);
+            self.snapshots.forget_missing(snapshot);
         }
         let message = Message::Part { snapshot, part, bytes };
         out.push(Effect::Send { to: self.config.learner(to), message, after: None });
     }
 
-    /// Keeps a part that came, or gives the snapshot up where it is gone.
+    /// Stores a part that has arrived. If the sender no longer has the snapshot, the fetch ends.
     pub(super) fn on_part(
         &mut self,
         from: NodeId,
@@ -132,7 +133,7 @@ impl Learner {
         }
     }
 
-    /// Goes on with what is missing.
+    /// Requests the next parts after one was stored.
     pub(super) fn on_stored(
         &mut self,
         now: Time,
@@ -144,10 +145,10 @@ impl Learner {
         if (fetching.from, fetching.snapshot) != (from, snapshot) {
             return;
         }
-        fetching.moved = now;
-        if next < fetching.asked.saturating_sub(self.config.snapshot_window()) {
-            // What was there turned out to be damaged: it begins anew.
-            fetching.asked = next;
+        fetching.last_progress = now;
+        if next < fetching.next_part.saturating_sub(self.config.snapshot_window()) {
+            // The stored parts were damaged, so the fetch starts again.
+            fetching.next_part = next;
         }
         self.fetch(next, out);
     }

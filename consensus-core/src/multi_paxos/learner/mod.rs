@@ -1,7 +1,9 @@
-//! The Learner: finds out what is chosen in each slot, and hands it out in their order (3).
+//! The learner: finds out which value is chosen in each slot, and hands the values to the replica
+//! in slot order (3).
 //!
-//! What the node's acceptor accepts reaches it at once, and counts for nothing until somebody says
-//! how far all is chosen under the very ballot that it was accepted in (MPX-P01).
+//! The node's acceptor sends it all accepted values at once. The learner uses them only when it
+//! knows that their slots are chosen under the same ballot in which the values were accepted
+//! (MPX-P01).
 
 mod catching_up;
 mod fetching;
@@ -11,13 +13,13 @@ use std::collections::VecDeque;
 
 use self::{catching_up::CatchUp, fetching::Fetching, snapshots::Snapshots};
 use super::{
+    Control, Role,
     ballot::Ballot,
-    chosen_watermarks::Marks,
+    chosen_watermarks::ChosenWatermarks,
     config::Config,
     message::{Message, Value},
     mutant::Mutant,
     record::Record,
-    role::{Control, Role},
     values::Values,
     votes::Votes,
 };
@@ -32,42 +34,45 @@ use crate::{
     time::Time,
 };
 
-/// After how many heartbeat intervals a snapshot of the configuration is asked for again.
-const SETTLE_PAUSE: u32 = 5;
+/// After how many heartbeat intervals the learner tries again to take the snapshot of a new
+/// configuration.
+const CONFIGURATION_SNAPSHOT_PAUSE: u32 = 5;
 
-/// Who learns what is chosen, and has it applied.
+/// The learner of a node. It learns the chosen values and hands them to the replica.
 #[derive(Clone, Debug)]
 pub struct Learner {
     config: Config,
-    /// Up to `chosen` what is chosen; beyond, what the node's acceptor has accepted last.
+    /// The chosen values of slots up to `chosen`, and after that the values that the node's
+    /// acceptor has accepted last.
     slots: Votes,
-    /// The last slot of the prefix that is known and handed out.
+    /// All slots up to here are known, and their values were handed to the replica.
     chosen: Index,
-    /// Who takes part behind `chosen`, and the slot that says so.
+    /// The membership that applies after `chosen`, and its slot.
     membership: Membership,
     era: Index,
-    /// Under these ballots all slots up to here are chosen.
-    watermarks: Marks,
-    /// The submissions that slots answer.
+    /// For recent ballots, the slot up to which all slots are chosen.
+    watermarks: ChosenWatermarks,
+    /// The tickets of submitted commands, by slot.
     tickets: VecDeque<(Index, Ticket)>,
     snapshots: Snapshots,
     catch_up: CatchUp,
-    /// When a leader was heard of last, by the node's acceptor or proposer.
-    heard: Time,
+    /// When the node's acceptor or proposer last reported a leader.
+    last_leader_report: Time,
     fetching: Option<Fetching>,
-    /// Whether the replica has more to apply than it may.
+    /// Whether the replica has too many slots to apply.
     behind: bool,
-    /// Whether the node's acceptor was asked what it has, in this life.
+    /// Whether the learner has requested the acceptor's values since the start of the process.
     has_recalled: bool,
-    /// What the node's proposer was told last.
-    told: (Index, Index),
-    /// When to have a snapshot of the configuration taken, if there is none.
-    settle_due: Time,
+    /// The slots that were last reported to the node's proposer: `chosen`, and the last slot in a
+    /// durable snapshot.
+    reported: (Index, Index),
+    /// When to take a snapshot of the configuration, if there is none yet.
+    configuration_snapshot_due: Time,
     written: Token,
 }
 
 impl Learner {
-    /// Rebuilds the role from what was durable.
+    /// Rebuilds the role from its durable records.
     pub(super) fn recover(
         config: Config,
         now: Time,
@@ -78,12 +83,12 @@ impl Learner {
             let contradiction =
                 |reason| Err(RecoverError::Contradiction { token: token.0, reason });
             let Record::Snapshot(cut) = record else {
-                return contradiction("it is no record of a learner");
+                return contradiction("it is not a record of a learner");
             };
             if cut.index < snapshots.covered() {
-                return contradiction("a learner rests on an older snapshot than before");
+                return contradiction("a learner recorded an older snapshot than before");
             }
-            snapshots.rest_on(cut);
+            snapshots.start_after(cut);
             written = token;
         }
         let chosen = snapshots.covered();
@@ -98,21 +103,21 @@ impl Learner {
             chosen,
             membership,
             era,
-            watermarks: Marks::default(),
+            watermarks: ChosenWatermarks::default(),
             tickets: VecDeque::new(),
             snapshots,
             catch_up: CatchUp::default(),
-            heard: now,
+            last_leader_report: now,
             fetching: None,
             behind: false,
             has_recalled: false,
-            told: (Index::ZERO, Index::ZERO),
-            settle_due: Time::default(),
+            reported: (Index::ZERO, Index::ZERO),
+            configuration_snapshot_due: Time::default(),
             written,
         })
     }
 
-    /// Returns the point that the log rests on: the state there is in a snapshot.
+    /// Returns the point after which the log starts. The state at that point is in a snapshot.
     pub fn snapshot(&self) -> Option<Cut> {
         self.snapshots.cut().cloned()
     }
@@ -122,8 +127,8 @@ impl Learner {
         match input {
             Input::Tick => self.on_tick(now, out),
             Input::Receive { from, message } => {
-                // What was chosen is true whoever tells it, and who has not heard yet that it takes
-                // part no more, or does now, is to learn so.
+                // The sender need not be a member: chosen values are correct from any node. A node
+                // that does not know yet that it was added or removed learns it this way.
                 if message.is_plausible(from, self.config.id()) {
                     self.on_receive(now, from, message, out);
                 }
@@ -131,21 +136,21 @@ impl Learner {
             Input::Persisted { upto } => self.on_persisted(now, upto, out),
             Input::Snapshot(report) => self.on_report(now, report, out),
             Input::Control(control) => match control {
-                Control::TakeSnapshot => self.take_asked_snapshot(out),
+                Control::TakeSnapshot => self.take_requested_snapshot(out),
                 Control::MakeRoom => self.make_room(out),
                 Control::Behind(behind) => self.set_behind(behind, out),
-                // Its records are few, and nobody waits for them.
+                // A learner writes few records, and no request waits for them.
                 Control::StorageFull(_) => {}
                 Control::Read(_) | Control::Admin(..) | Control::Resign(_) => {
-                    unreachable!("proposers are asked for that")
+                    unreachable!("only proposers receive this input")
                 }
             },
-            Input::Submit(_) => unreachable!("proposers are asked for that"),
+            Input::Submit(_) => unreachable!("only proposers receive this input"),
         }
     }
 
-    /// Adds what operators are told of this role.
-    pub(super) fn tell(&self, status: &mut Status) {
+    /// Adds this role's part of the status for operators.
+    pub(super) fn add_status(&self, status: &mut Status) {
         if status.role.is_empty() {
             status.role = "learner";
         }
@@ -162,21 +167,22 @@ impl Learner {
             self.recall(out);
         }
         self.catch_up(now, out);
-        if self.snapshots.settled() < self.era && now >= self.settle_due {
-            self.settle_due = now + self.config.heartbeat() * SETTLE_PAUSE;
-            // Members may leave once others have on their disks what was chosen with them.
+        if self.snapshots.durable_index() < self.era && now >= self.configuration_snapshot_due {
+            let pause = self.config.heartbeat() * CONFIGURATION_SNAPSHOT_PAUSE;
+            self.configuration_snapshot_due = now + pause;
+            // Removed members may leave once enough others have these slots in durable snapshots.
             self.take_snapshot(out);
         }
-        self.tell_proposer(out);
+        self.report_progress(out);
     }
 
-    /// Lets the node's proposer know how far this is.
-    fn tell_proposer(&mut self, out: &mut Effects<Role>) {
-        let (chosen, base) = (self.chosen, self.snapshots.settled());
-        if self.told == (chosen, base) || self.snapshots.is_lost() {
+    /// Reports the progress to the node's proposer and acceptor.
+    fn report_progress(&mut self, out: &mut Effects<Role>) {
+        let (chosen, base) = (self.chosen, self.snapshots.durable_index());
+        if self.reported == (chosen, base) || self.snapshots.is_lost() {
             return;
         }
-        self.told = (chosen, base);
+        self.reported = (chosen, base);
         let (era, membership) = (self.era, self.membership.clone());
         let to = self.config.proposer(self.config.id());
         let message = Message::Known { chosen, base, era, membership };
@@ -185,7 +191,8 @@ impl Learner {
         out.push(Effect::Send { to, message: Message::Abreast { upto: chosen }, after: None });
     }
 
-    /// Asks the node's acceptor what it has: what it holds was not told to this life, or dropped.
+    /// Requests the values that the node's acceptor holds. The learner lacks them after a start, or
+    /// after it had to drop some.
     fn recall(&self, out: &mut Effects<Role>) {
         let to = self.config.acceptor(self.config.id());
         let message = Message::Recall { first: self.chosen.next() };
@@ -202,23 +209,24 @@ impl Learner {
     fn on_receive(&mut self, now: Time, from: NodeId, message: Message, out: &mut Effects<Role>) {
         match message {
             Message::Voted { ballot, first, values, chosen } => {
-                self.heard = now;
-                // What is not applied must be bounded; it can be asked for again.
+                self.last_leader_report = now;
+                // The memory for values that are not applied must be bounded. The learner can
+                // request them again.
                 if !self.behind {
-                    self.take(ballot, first, values);
+                    self.store_accepted(ballot, first, values);
                 }
-                self.mark(ballot, chosen);
+                self.note_chosen(ballot, chosen);
                 self.advance(now, out);
             }
             Message::Chosen { ballot, upto } => {
-                self.heard = now;
-                self.mark(ballot, upto);
+                self.last_leader_report = now;
+                self.note_chosen(ballot, upto);
                 self.advance(now, out);
             }
             Message::Settled { ballot, upto, tickets } => {
-                self.heard = now;
+                self.last_leader_report = now;
                 self.tickets.extend(tickets);
-                self.mark(ballot, upto);
+                self.note_chosen(ballot, upto);
                 self.advance(now, out);
             }
             Message::Learn { first, state } => self.on_learn(now, from, (first, state), out),
@@ -230,13 +238,14 @@ impl Learner {
             Message::Part { snapshot, part, bytes } => {
                 self.on_part(from, (snapshot, part), bytes, out);
             }
-            // They are for proposers and acceptors.
+            // These are for proposers and acceptors.
             _ => {}
         }
     }
 
-    /// Takes note of what the node's acceptor has accepted, in slots of which nothing is known.
-    fn take(&mut self, ballot: Ballot, first: Index, values: Values) {
+    /// Notes values that the node's acceptor has accepted, but only in slots without a known chosen
+    /// value.
+    fn store_accepted(&mut self, ballot: Ballot, first: Index, values: Values) {
         let known = (self.chosen.0 + 1).saturating_sub(first.0);
         let known = usize::try_from(known).unwrap_or(usize::MAX);
         if known == 0 {
@@ -246,31 +255,31 @@ impl Learner {
         }
     }
 
-    /// Takes note that under a ballot all slots up to `upto` are chosen.
-    fn mark(&mut self, ballot: Ballot, upto: Index) {
+    /// Notes that all slots up to `upto` are chosen under a ballot.
+    fn note_chosen(&mut self, ballot: Ballot, upto: Index) {
         self.catch_up.want(upto);
         if upto > self.chosen {
             self.watermarks.note(ballot, upto);
         }
     }
 
-    /// Returns up to where what was accepted in a ballot is chosen.
+    /// Returns the slot up to which values that were accepted in a ballot are chosen.
     fn chosen_under(&self, ballot: Ballot) -> Index {
         if self.config.has_bug(Mutant::ChosenInAnyBallot) {
-            return self.watermarks.reach();
+            return self.watermarks.highest();
         }
         self.watermarks.under(ballot)
     }
 
-    /// Hands out what has become known to be chosen, in the order of the slots.
+    /// Hands newly chosen values to the replica, in slot order.
     fn advance(&mut self, now: Time, out: &mut Effects<Role>) {
         if self.snapshots.is_lost() {
             return;
         }
         let (mut decided, mut bytes, era) = (Vec::new(), 0, self.era);
-        // Behind all watermarks nothing is known to be chosen.
-        let reach = self.watermarks.reach();
-        while self.chosen < reach {
+        // No slot after all watermarks is known to be chosen.
+        let highest = self.watermarks.highest();
+        while self.chosen < highest {
             let first = self.chosen.next();
             let Some(run) = self.slots.at(first) else { break };
             let upto = run.last().min(self.chosen_under(run.ballot));
@@ -278,9 +287,9 @@ impl Learner {
                 break;
             }
             let mut configured = None;
-            let values = run.values_behind(self.chosen);
+            let values = run.values_after(self.chosen);
             for (index, value) in (first.0..=upto.0).map(Index).zip(values) {
-                give_up(&mut self.tickets, index.previous(), out);
+                fail_tickets(&mut self.tickets, index.previous(), out);
                 let ticket = self.tickets.pop_front_if(|(at, _)| *at == index);
                 let command = match value {
                     Value::NoOp => None,
@@ -305,13 +314,13 @@ impl Learner {
             self.take_snapshot_if_due(bytes, out);
         }
         if self.era > era {
-            // Who leads waits for it, and whoever leaves.
-            self.settle_due = now;
-            self.tell_proposer(out);
+            // The leader and removed members wait for this snapshot.
+            self.configuration_snapshot_due = now;
+            self.report_progress(out);
         }
     }
 
-    /// Hands out what others say is chosen, from the slot on that comes next.
+    /// Hands chosen values from another node to the replica. They must include the next slot.
     fn learn(&mut self, now: Time, first: Index, values: Values, out: &mut Effects<Role>) {
         if first > self.chosen.next() || values.is_empty() {
             return;
@@ -320,20 +329,20 @@ impl Learner {
         if last <= self.chosen {
             return;
         }
-        // No proposer has such a ballot.
+        // No proposer uses this ballot.
         let learned = Ballot { era: Index::ZERO, round: Round(0), node: self.config.id() };
-        self.take(learned, first, values);
+        self.store_accepted(learned, first, values);
         self.watermarks.note(learned, last);
         self.advance(now, out);
         self.watermarks.remove(learned);
     }
 
-    /// Lets everything begin behind a snapshot.
-    fn begin_behind(&mut self, index: Index, out: &mut Effects<Role>) {
+    /// Continues after a snapshot: discards everything up to `index`.
+    fn restart_after(&mut self, index: Index, out: &mut Effects<Role>) {
         self.chosen = index;
         self.slots.forget(index);
         self.watermarks.forget(index);
-        give_up(&mut self.tickets, index, out);
+        fail_tickets(&mut self.tickets, index, out);
     }
 
     fn persist(&mut self, record: Record, out: &mut Effects<Role>) -> Token {
@@ -345,8 +354,8 @@ impl Learner {
     fn on_report(&mut self, now: Time, report: Report, out: &mut Effects<Role>) {
         match report {
             Report::Saved(saved) => self.adopt(now, &saved, out),
-            Report::Failed => self.snapshots.fail(),
-            Report::Lost => self.snapshots.lose(),
+            Report::Failed => self.snapshots.end_attempt(),
+            Report::Lost => self.snapshots.mark_lost(),
             Report::Fetched { to, snapshot, part, bytes } => {
                 self.on_fetched(to, (snapshot, part), bytes, out);
             }
@@ -360,9 +369,9 @@ impl Learner {
     }
 }
 
-/// Tells those whom slots up to `upto` answer that nobody will: their commands are applied, but
-/// what came of them is in a snapshot, where whoever asks again finds it.
-fn give_up(tickets: &mut VecDeque<(Index, Ticket)>, upto: Index, out: &mut Effects<Role>) {
+/// Answers the requests for slots up to `upto` with an error. Their commands are applied, but the
+/// results are in a snapshot only. A client that repeats its request gets the result from there.
+fn fail_tickets(tickets: &mut VecDeque<(Index, Ticket)>, upto: Index, out: &mut Effects<Role>) {
     while let Some((_, ticket)) = tickets.pop_front_if(|(at, _)| *at <= upto) {
         out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });
     }

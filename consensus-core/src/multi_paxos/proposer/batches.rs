@@ -1,7 +1,7 @@
 //! The slots in which a leader has proposed values that are not chosen yet.
 //!
-//! Values that are proposed together stay together: an acceptor is always asked to accept a batch
-//! as a whole, and does so by one record.
+//! Values that are proposed together stay together: an acceptor always accepts a whole batch, with
+//! one record.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use crate::{
     multi_paxos::{Value, Values},
 };
 
-/// Values for slots that follow each other, and who has accepted them in the leader's ballot.
+/// Values for consecutive slots, and the acceptors that have accepted them in the leader's ballot.
 #[derive(Clone, Debug)]
 pub(super) struct Batch {
     pub(super) first: Index,
@@ -21,10 +21,10 @@ pub(super) struct Batch {
     accepted: Vec<NodeId>,
 }
 
-/// All batches of a tenure, without those before which everything is chosen.
+/// All batches of a ballot, except the chosen ones at the front.
 #[derive(Clone, Debug)]
 pub(super) struct Batches {
-    /// Everything up to here is chosen.
+    /// All slots up to here are chosen.
     chosen: Index,
     /// The last slot that has a value.
     last: Index,
@@ -32,16 +32,16 @@ pub(super) struct Batches {
     bytes: usize,
 }
 
-/// A value that is empty takes room all the same.
+/// The minimum that a value counts, since an empty one takes space, too.
 const VALUE_BYTES_MIN: usize = 8;
 
 impl Batches {
-    /// Begins after `chosen`.
+    /// Starts after slot `chosen`.
     pub(super) fn begin(chosen: Index) -> Self {
         Self { chosen, last: chosen, list: VecDeque::new(), bytes: 0 }
     }
 
-    /// Returns up to where everything is chosen.
+    /// Returns the slot up to which all slots are chosen.
     pub(super) fn chosen(&self) -> Index {
         self.chosen
     }
@@ -51,17 +51,17 @@ impl Batches {
         self.last
     }
 
-    /// Returns the bytes of values that are not chosen.
+    /// Returns the size in bytes of the values that are not chosen.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Tells whether everything that was proposed is chosen.
+    /// Returns whether all proposed values are chosen.
     pub(super) fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// Gives values to the slots that follow, a batch for each `bytes_max` or so.
+    /// Assigns the next slots to values. A batch ends once it has `bytes_max` bytes.
     pub(super) fn push(&mut self, values: Vec<Value>, bytes_max: usize) {
         let all: usize = values.iter().map(|value| value.size() + VALUE_BYTES_MIN).sum();
         if (1..bytes_max).contains(&all) {
@@ -89,13 +89,13 @@ impl Batches {
         self.list.push_back(Batch { first, last, values, bytes, accepted });
     }
 
-    /// Returns the batches from the one at or after `slot` on.
+    /// Returns the batches that begin at `slot` or later.
     pub(super) fn from(&self, slot: Index) -> impl Iterator<Item = &Batch> {
         let at = self.list.partition_point(|batch| batch.first < slot);
         self.list.range(at..)
     }
 
-    /// Returns the batch that begins at `first` and is not accepted by `quorum` acceptors.
+    /// Returns the batch that begins at `first`, if fewer than `quorum` acceptors have accepted it.
     pub(super) fn unchosen(&self, first: Index, quorum: usize) -> Option<&Batch> {
         let batch = self.from(first).next().filter(|batch| batch.first == first)?;
         (batch.accepted.len() < quorum).then_some(batch)
@@ -111,18 +111,18 @@ impl Batches {
         }
     }
 
-    /// Drops the batches at the front that are chosen, as `quorum` acceptors have accepted them;
-    /// returns those that `own` has not.
+    /// Removes the batches at the front that `quorum` acceptors have accepted, so that they are
+    /// chosen. Returns those that `own` has not accepted.
     pub(super) fn choose(&mut self, quorum: usize, own: NodeId) -> Vec<(Index, Values)> {
-        let mut unheard = Vec::new();
+        let mut missed = Vec::new();
         while let Some(batch) = self.list.pop_front_if(|batch| batch.accepted.len() >= quorum) {
             self.chosen = batch.last;
             self.bytes -= batch.bytes;
             if !batch.accepted.contains(&own) {
-                unheard.push((batch.first, batch.values));
+                missed.push((batch.first, batch.values));
             }
         }
-        unheard
+        missed
     }
 }
 
@@ -138,8 +138,8 @@ mod tests {
         vec![Value::Command("1234".into()); count]
     }
 
-    // Goal: a slot is chosen once enough distinct acceptors have accepted it, in whichever order,
-    // and the prefix of chosen slots ends before the first that is not.
+    // Goal: a slot is chosen once enough distinct acceptors have accepted it, in any order. The
+    // prefix of chosen slots ends before the first slot that is not chosen.
     #[test]
     fn chosen_slots_make_a_prefix() {
         let mut batches = Batches::begin(Index(10));
@@ -155,8 +155,8 @@ mod tests {
         assert!(batches.unchosen(Index(15), 2).is_some());
         batches.accept(node(2), Index(1), Index(12));
         batches.accept(node(3), Index(11), Index(13));
-        let unheard = batches.choose(2, node(1));
-        assert_eq!(unheard.iter().map(|(first, _)| first.0).collect::<Vec<_>>(), [11]);
+        let missed = batches.choose(2, node(1));
+        assert_eq!(missed.iter().map(|(first, _)| first.0).collect::<Vec<_>>(), [11]);
         assert_eq!((batches.chosen(), batches.last()), (Index(14), Index(15)));
         assert_eq!(batches.bytes(), 12);
         batches.accept(node(1), Index(14), Index(u64::MAX));

@@ -1,4 +1,4 @@
-//! Changes of the membership, as their leader carries them out: by commands that stop the log.
+//! Membership changes, as the leader carries them out: by a command that ends the ballot.
 //!
 //! ```text
 //!   slots  ..  i-2   i-1 |   i    |  i+1    i+2  ..
@@ -6,16 +6,17 @@
 //!                         stop: C_new
 //! ```
 //!
-//! The configuration that is chosen in slot i holds for all slots behind it. Who proposes it
-//! proposes nothing behind it in that ballot, and begins a ballot of the new era once it is chosen.
-//! So each slot has one configuration, and none is joint (L. Lamport, D. Malkhi, L. Zhou,
-//! "Stoppable Paxos", 2008; "Reconfiguring a State Machine", 2010).
+//! The configuration that is chosen in slot i applies to all later slots. A leader that proposes it
+//! proposes nothing after it in the same ballot. Once the configuration is chosen, the leader
+//! begins a ballot of the new era. So each slot has one configuration, and there are no joint ones
+//! (L. Lamport, D. Malkhi, L. Zhou, "Stoppable Paxos", 2008; "Reconfiguring a State Machine",
+//! 2010).
 
 use std::collections::{BTreeSet, VecDeque};
 
 use super::{leading::Leading, state::State};
 use crate::{
-    change::{Change, ChangeError, Progressed, Waiting},
+    change::{Change, ChangeError, ChangeProgress, WaitingChanges},
     error::SubmitError,
     log::Index,
     members::NodeId,
@@ -25,33 +26,34 @@ use crate::{
     time::Time,
 };
 
-/// For how many election timeouts a leader tells members that they were removed, and one that votes
-/// no more looks after what is left to do.
-const FAREWELL_TIMEOUTS: u32 = 4;
+/// For how many election timeouts a leader still sends heartbeats to removed members. A leader that
+/// is no longer a voter steps down after the same time at the latest.
+const NOTIFY_REMOVED_TIMEOUTS: u32 = 4;
 
-/// What is known of a member, by its answers to heartbeats.
+/// The state of a member, from its answers to heartbeats.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Follower {
-    heard: Time,
-    /// Up to where its node knows what is chosen.
+    last_answer: Time,
+    /// Its node knows all chosen values up to here.
     known: Index,
-    /// Up to where it has that in a durable snapshot.
+    /// Its node has a durable snapshot of the slots up to here.
     base: Index,
 }
 
-/// What a leader knows of changes that were asked for.
+/// A leader's state for requested membership changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Changes {
-    /// Who waits until there is a configuration that has what was asked for.
-    waiting: Waiting,
-    /// From when a member that was not heard of counts as down: one that runs has had the time to
-    /// answer this leader.
-    judges: Time,
-    /// Members that were removed, and until when they are told so.
-    former: BTreeSet<NodeId>,
-    farewell: Time,
-    /// When this leader, which votes no more, steps down at the latest.
-    leaving: Option<Time>,
+    /// Requests that wait for a configuration with the requested change.
+    waiting: WaitingChanges,
+    /// From then on a member that has not answered counts as down. Before, a live member may not
+    /// have had time to answer this leader.
+    members_known_from: Time,
+    /// Recently removed members. They get heartbeats until `notify_removed_until`, so that they
+    /// learn about their removal.
+    removed_members: BTreeSet<NodeId>,
+    notify_removed_until: Time,
+    /// The latest time at which this leader steps down, if it is no longer a voter.
+    steps_down_at: Option<Time>,
 }
 
 /// Commands that wait until a configuration is chosen.
@@ -61,7 +63,7 @@ pub(super) struct Queue {
     bytes: usize,
 }
 
-/// What a leader leaves to the ballot in which it goes on under a new configuration.
+/// The unfinished work of a leader, for its next ballot under a new configuration.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Handoff {
     pub(super) queue: Queue,
@@ -69,12 +71,12 @@ pub(super) struct Handoff {
 }
 
 impl Queue {
-    /// Returns how many commands wait, and of how many bytes.
+    /// Returns the number of waiting commands, and their size in bytes.
     pub(super) fn size(&self) -> (usize, usize) {
         (self.list.len(), self.bytes)
     }
 
-    /// Lets a command wait.
+    /// Adds a command.
     pub(super) fn push(&mut self, submission: Submission) {
         self.bytes += submission.command.len();
         self.list.push_back(submission);
@@ -88,7 +90,7 @@ impl Queue {
 }
 
 impl Handoff {
-    /// Lets commands wait, as many as there is room for.
+    /// Queues commands while there is space.
     pub(super) fn on_submit(
         &mut self,
         state: &State,
@@ -107,7 +109,8 @@ impl Handoff {
         }
     }
 
-    /// Answers who waits: nothing comes of it here. What was never proposed can be asked for again.
+    /// Answers all waiting requests with an error, since this node does not lead any more. The
+    /// commands were never proposed, so clients can safely repeat them.
     pub(super) fn retire(mut self, state: &State, out: &mut Effects<Role>) {
         state.refuse(self.queue.drain().into_iter().map(|it| it.ticket), out);
         for ticket in self.changes.waiting.drain() {
@@ -117,8 +120,8 @@ impl Handoff {
 }
 
 impl State {
-    /// Gives up to go on as the leader under another configuration.
-    pub(super) fn lay_down(&mut self, handoff: Handoff, out: &mut Effects<Role>) {
+    /// Gives up leadership between two configurations.
+    pub(super) fn abandon_handoff(&mut self, handoff: Handoff, out: &mut Effects<Role>) {
         if self.leader() == Some(self.config.id()) {
             self.follow(None, out);
         }
@@ -127,19 +130,20 @@ impl State {
 }
 
 impl Changes {
-    /// Goes on in a tenure in which all that run are heard of until then.
-    pub(super) fn judging_from(self, judges: Time) -> Self {
-        Self { judges, ..self }
+    /// Continues in a new ballot. From `members_known_from` on members that have not answered count
+    /// as down.
+    pub(super) fn with_members_known_from(self, members_known_from: Time) -> Self {
+        Self { members_known_from, ..self }
     }
 
-    /// Returns who was removed of late.
-    pub(super) fn former(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.former.iter().copied()
+    /// Returns the recently removed members.
+    pub(super) fn removed_members(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.removed_members.iter().copied()
     }
 }
 
 impl Leading {
-    /// Begins a change, or waits for the end of one that leads to the same.
+    /// Begins a change, or waits for the end of an equivalent one that is under way.
     pub(super) fn on_change(
         &mut self,
         state: &mut State,
@@ -148,7 +152,7 @@ impl Leading {
         out: &mut Effects<Role>,
     ) {
         let begun = self.begin_change(state, now, &change, out);
-        self.changes.waiting.take((ticket, change), begun, out);
+        self.changes.waiting.answer_or_wait((ticket, change), begun, out);
     }
 
     fn begin_change(
@@ -157,41 +161,46 @@ impl Leading {
         now: Time,
         change: &Change,
         out: &mut Effects<Role>,
-    ) -> Result<Progressed, SubmitError> {
+    ) -> Result<ChangeProgress, SubmitError> {
         if state.storage_full {
             return Err(SubmitError::StorageFull);
         }
         if let Some(to) = state.transfers_to() {
             return Err(SubmitError::Transferring { to });
         }
-        if let Some(next) = &self.next {
-            // Asked for again, it is no other change.
+        if let Some(next) = &self.next_configuration {
+            // A repeated request is not a new change.
             let same = change.is_done(next);
-            return if same { Ok(Progressed::UnderWay) } else { Err(ChangeError::Underway.into()) };
+            return if same {
+                Ok(ChangeProgress::UnderWay)
+            } else {
+                Err(ChangeError::Underway.into())
+            };
         }
-        if self.chosen() < self.begins {
+        if self.chosen() < self.first_own_slot {
             return Err(ChangeError::NotReady.into());
         }
         let present = state.config.membership().clone();
         if change.is_done(&present) {
-            return Ok(if self.is_kept(state) { Progressed::Done } else { Progressed::UnderWay });
+            let is_done = self.has_durable_quorum(state);
+            return Ok(if is_done { ChangeProgress::Done } else { ChangeProgress::UnderWay });
         }
         let target = change.apply(&present)?;
         if target == present {
-            return Ok(Progressed::UnderWay);
+            return Ok(ChangeProgress::UnderWay);
         }
-        if !self.is_kept(state) {
+        if !self.has_durable_quorum(state) {
             return Err(ChangeError::Underway.into());
         }
-        let is_early = now < self.changes.judges;
+        let is_early = now < self.changes.members_known_from;
         self.check_change(state, now, (&present, &target))
             .map_err(|error| error.unless_early(is_early))?;
         self.configure(state, target, out);
-        Ok(Progressed::UnderWay)
+        Ok(ChangeProgress::UnderWay)
     }
 
-    /// Checks that the group can decide under `target`: that the sizes of quorums fit, that whoever
-    /// would vote anew has caught up, and that enough answer.
+    /// Checks that the group can decide under `target`: the sizes of the quorums fit, new voters
+    /// have caught up, and enough voters answer.
     fn check_change(
         &self,
         state: &State,
@@ -215,50 +224,53 @@ impl Leading {
                 return Err(ChangeError::CatchingUp { node, matched, last });
             }
         }
-        let is_heard = |node: NodeId| node == state.config.id() || self.is_heard(state, now, node);
-        let heard = target.voters().voters().filter(|node| is_heard(*node)).count();
+        let is_reachable = |node: NodeId| {
+            node == state.config.id() || self.has_answered_recently(state, now, node)
+        };
+        let heard = target.voters().voters().filter(|node| is_reachable(*node)).count();
         if heard < quorums.prepare().max(quorums.accept()) {
             return Err(ChangeError::NoMajority { voters, heard });
         }
         Ok(())
     }
 
-    /// Notes what a member says of itself.
+    /// Notes the progress that a member reports.
     pub(super) fn on_follower(&mut self, now: Time, from: NodeId, (known, base): (Index, Index)) {
-        let fresh = Follower { heard: now, known, base };
+        let fresh = Follower { last_answer: now, known, base };
         let follower = self.followers.entry(from).or_insert(fresh);
-        follower.heard = now;
+        follower.last_answer = now;
         follower.known = follower.known.max(known);
         follower.base = follower.base.max(base);
     }
 
-    /// Returns up to where each other member knows what is chosen.
+    /// Returns, for each other member, the slot up to which it knows all chosen values.
     pub(super) fn known(&self, state: &State) -> impl Iterator<Item = (NodeId, Index)> {
         let own = state.config.id();
         let others = state.config.membership().members().filter(move |node| *node != own);
         others.map(|node| (node, self.known_by(node)))
     }
 
-    /// Returns up to where a member knows what is chosen.
+    /// Returns the slot up to which a member knows all chosen values.
     pub(super) fn known_by(&self, node: NodeId) -> Index {
         self.followers.get(&node).map_or(Index::ZERO, |it| it.known)
     }
 
-    fn is_heard(&self, state: &State, now: Time, node: NodeId) -> bool {
+    fn has_answered_recently(&self, state: &State, now: Time, node: NodeId) -> bool {
         let patience = state.config.election_timeout();
-        self.followers.get(&node).is_some_and(|it| now < it.heard + patience)
+        self.followers.get(&node).is_some_and(|it| now < it.last_answer + patience)
     }
 
-    /// Tells whether a learner is there and lacks so little that it may vote.
+    /// Returns whether a learner is alive and lacks so few slots that it may become a voter.
     fn has_caught_up(&self, state: &State, now: Time, learner: NodeId) -> bool {
         let slack = state.config.catch_up_slack();
         let is_close = self.known_by(learner).0.saturating_add(slack) >= self.chosen().0;
-        is_close && self.is_heard(state, now, learner)
+        is_close && self.has_answered_recently(state, now, learner)
     }
 
-    /// Tells whether so many voters of the present configuration have all on their disks that was
-    /// decided with former ones that those are not needed for it any more.
-    fn is_kept(&self, state: &State) -> bool {
+    /// Returns whether a quorum of the present voters has all slots up to the present configuration
+    /// in durable snapshots. Then the voters of earlier configurations are no longer needed for
+    /// them.
+    fn has_durable_quorum(&self, state: &State) -> bool {
         let keeps = |node: &NodeId| {
             self.followers.get(node).is_some_and(|follower| follower.base >= state.era())
         };
@@ -266,53 +278,55 @@ impl Leading {
         state.era() == Index::ZERO || kept >= state.config.quorums().accept()
     }
 
-    /// Proposes a configuration, and nothing behind it from then on.
+    /// Proposes a configuration. From then on nothing is proposed after it in this ballot.
     fn configure(&mut self, state: &State, membership: Membership, out: &mut Effects<Role>) {
-        tracing::info!(membership = membership.describe(), "changes who takes part");
-        assert!(self.next.is_none(), "one configuration is proposed at a time");
+        tracing::info!(membership = membership.describe(), "proposes a membership change");
+        assert!(self.next_configuration.is_none(), "one configuration is proposed at a time");
         let value = Value::Membership(membership.clone());
         self.batches.push(vec![value], state.config.accept_bytes_max());
-        (self.next, self.stop) = (Some(membership), self.batches.last());
+        self.next_configuration = Some(membership);
+        self.configuration_slot = self.batches.last();
         self.propose(state, out);
     }
 
-    /// Goes on with what is under way: answers who waits, parts with who was removed, and lets
-    /// learners vote that have caught up.
+    /// Continues the changes under way: answers waiting requests, stops heartbeats to removed
+    /// members, and makes voters of learners that have caught up.
     pub(super) fn advance_changes(
         &mut self,
         state: &mut State,
         now: Time,
         out: &mut Effects<Role>,
     ) {
-        if self.next.is_some() || self.chosen() < self.begins {
+        if self.next_configuration.is_some() || self.chosen() < self.first_own_slot {
             return;
         }
         let membership = state.config.membership();
         let awaited = !self.changes.waiting.is_empty() || membership.joining().next().is_some();
-        let is_kept = awaited && self.is_kept(state);
-        if is_kept {
+        let has_durable_quorum = awaited && self.has_durable_quorum(state);
+        if has_durable_quorum {
             self.changes.waiting.answer(membership, out);
         }
-        if now >= self.changes.farewell {
-            self.changes.former.clear();
+        if now >= self.changes.notify_removed_until {
+            self.changes.removed_members.clear();
         }
-        if self.changes.leaving.is_none() && !state.config.is_acceptor(state.config.id()) {
-            let patience = state.config.election_timeout() * FAREWELL_TIMEOUTS;
-            self.changes.leaving = Some(now + patience);
+        if self.changes.steps_down_at.is_none() && !state.config.is_acceptor(state.config.id()) {
+            let patience = state.config.election_timeout() * NOTIFY_REMOVED_TIMEOUTS;
+            self.changes.steps_down_at = Some(now + patience);
         }
-        if is_kept {
+        if has_durable_quorum {
             self.promote(state, now, out);
         }
     }
 
-    /// Tells whether this leader votes no more and is to step down: all that was asked for is done,
-    /// or has taken too long.
-    pub(super) fn is_leaving(&self, now: Time) -> bool {
+    /// Returns whether this leader must step down since it is no longer a voter: all requested
+    /// changes are done, or they have taken too long.
+    pub(super) fn must_step_down(&self, now: Time) -> bool {
         let done = self.changes.waiting.is_empty();
-        self.changes.leaving.is_some_and(|leaving| done || now >= leaving)
+        self.changes.steps_down_at.is_some_and(|due| done || now >= due)
     }
 
-    /// Lets learners vote that are to and have caught up, those of them that are ready together.
+    /// Makes voters of the learners that should vote and have caught up, in one change for all that
+    /// are ready.
     fn promote(&mut self, state: &State, now: Time, out: &mut Effects<Role>) {
         let present = state.config.membership().clone();
         let ready = |node: &NodeId| self.has_caught_up(state, now, *node);
@@ -321,24 +335,29 @@ impl Leading {
         if ready.is_empty() || state.transfers_to().is_some() || state.storage_full {
             return;
         }
-        let Ok(target) = present.promoting(&ready) else { return };
+        let Ok(target) = present.with_promoted(&ready) else { return };
         if self.check_change(state, now, (&present, &target)).is_ok() {
             self.configure(state, target, out);
         }
     }
 
-    /// Has the member that is fit best campaign: this one leads no more.
-    pub(super) fn hand_off(&mut self, state: &State, now: Time, out: &mut Effects<Role>) {
+    /// Tells the most suitable member to campaign, since this leader steps down.
+    pub(super) fn order_successor_to_campaign(
+        &mut self,
+        state: &State,
+        now: Time,
+        out: &mut Effects<Role>,
+    ) {
         self.broadcast_heartbeat(state, now, out);
-        if let Some(heir) = self.best_heir(state, now) {
+        if let Some(successor) = self.best_successor(state, now) {
             let message = Message::TakeOver { ballot: self.ballot() };
-            out.push(Effect::Send { to: state.config.proposer(heir), message, after: None });
+            out.push(Effect::Send { to: state.config.proposer(successor), message, after: None });
         }
     }
 
-    /// Ends the tenure where its last slot says who takes part from then on; what waits is left to
-    /// the ballot that this leader begins there.
-    pub(super) fn hand_on(
+    /// Ends the ballot after the configuration in its last slot. Returns the unfinished work for
+    /// the ballot that this leader begins under that configuration.
+    pub(super) fn end_for_reconfiguration(
         mut self,
         state: &mut State,
         now: Time,
@@ -349,8 +368,9 @@ impl Leading {
         let members = self.followers.keys().copied();
         let gone: Vec<NodeId> = members.filter(|node| !present.is_member(*node)).collect();
         if !gone.is_empty() {
-            changes.former.extend(gone);
-            changes.farewell = now + state.config.election_timeout() * FAREWELL_TIMEOUTS;
+            changes.removed_members.extend(gone);
+            let period = state.config.election_timeout() * NOTIFY_REMOVED_TIMEOUTS;
+            changes.notify_removed_until = now + period;
         }
         let queue = std::mem::take(&mut self.queue);
         self.end(state, out);

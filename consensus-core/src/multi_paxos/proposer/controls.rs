@@ -1,12 +1,10 @@
-//! What operators and the host ask of a proposer.
+//! Handles requests of operators and of the host to a proposer.
 
-use super::{
-    super::role::{Control, Role},
-    Next, Proposer, ProposerState,
-};
+use super::{super::Control, Next, Proposer, ProposerState, Role};
 use crate::{
     change::Change,
     client::Admin,
+    leadership::ReadState,
     members::NodeId,
     process::{Effect, Effects, Ticket},
     time::Time,
@@ -21,11 +19,13 @@ impl Proposer {
     ) -> Next {
         match control {
             Control::Read(reads) => match &mut self.role_state {
-                ProposerState::Follower(asking) => asking.on_read(&mut self.state, now, reads, out),
+                ProposerState::Follower(follower_reads) => {
+                    follower_reads.on_read(&mut self.state, now, reads, out);
+                }
                 ProposerState::Leading(leading) => {
                     leading.on_read(&mut self.state, now, reads, out)
                 }
-                ProposerState::Canvassing(_) | ProposerState::Preparing(_) => {
+                ProposerState::PreVote(_) | ProposerState::Preparing(_) => {
                     self.state.read_without_leader(now, reads, out);
                 }
             },
@@ -39,7 +39,7 @@ impl Proposer {
             Control::StorageFull(full) => self.state.storage_full = full,
             Control::Behind(behind) => self.state.behind = behind,
             Control::MakeRoom => self.state.make_room(out),
-            // The learner's.
+            // Handled by the learner.
             Control::TakeSnapshot => {}
         }
         Next::Stay
@@ -56,7 +56,7 @@ impl Proposer {
                 leading.on_change(&mut self.state, now, (ticket, change), out);
             }
             ProposerState::Follower(_)
-            | ProposerState::Canvassing(_)
+            | ProposerState::PreVote(_)
             | ProposerState::Preparing(_) => {
                 self.state.refuse([ticket], out);
             }
@@ -74,7 +74,7 @@ impl Proposer {
                 leading.on_transfer(&mut self.state, now, (ticket, to), out);
             }
             ProposerState::Follower(_)
-            | ProposerState::Canvassing(_)
+            | ProposerState::PreVote(_)
             | ProposerState::Preparing(_) => {
                 self.state.refuse([ticket], out);
             }
@@ -92,7 +92,7 @@ impl Proposer {
                 out.push(Effect::Done { ticket });
                 Next::Stay
             }
-            ProposerState::Canvassing(_) | ProposerState::Preparing(_) => {
+            ProposerState::PreVote(_) | ProposerState::Preparing(_) => {
                 out.push(Effect::Done { ticket });
                 Next::Follow
             }

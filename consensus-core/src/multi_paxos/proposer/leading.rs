@@ -1,4 +1,5 @@
-//! Leading: phase 2. Takes commands, gives each a slot, and decides what is chosen (3).
+//! The leader, phase 2: takes commands, assigns a slot to each, and decides which slots are chosen
+//! (3).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,13 +13,12 @@ use super::{
 };
 use crate::{
     error::SubmitError,
+    leadership::{HeartbeatRounds, ReadRounds},
     log::Index,
     members::NodeId,
     membership::Membership,
     multi_paxos::{Ballot, Message, Role, Value, mutant::Mutant},
     process::{Effect, Effects, Submission, Ticket},
-    raft::reads::Reads,
-    rounds::Rounds,
     time::Time,
 };
 
@@ -28,41 +28,44 @@ pub(super) struct Leading {
     ballot: Ballot,
     pub(super) batches: Batches,
     pub(super) progress: BTreeMap<NodeId, Progress>,
-    /// The first slot of the tenure's own: once everything up to here is chosen, so is whatever
-    /// earlier leaders have had chosen.
-    pub(super) begins: Index,
-    /// The commands of the tenure that are not chosen, by ascending slot.
+    /// The first slot with a value of this leader's own. Once all slots up to here are chosen, so
+    /// is every value that earlier leaders may have chosen.
+    pub(super) first_own_slot: Index,
+    /// The tickets of this ballot's commands that are not chosen yet, by ascending slot.
     tickets: VecDeque<(Index, Ticket)>,
-    /// The configuration in the last slot, behind which nothing is proposed in this ballot.
-    pub(super) next: Option<Membership>,
-    pub(super) stop: Index,
-    /// Commands that wait for the ballot that begins there.
+    /// The configuration that this ballot has proposed in its last slot, if any. Nothing is
+    /// proposed after it in this ballot.
+    pub(super) next_configuration: Option<Membership>,
+    pub(super) configuration_slot: Index,
+    /// Commands that wait for the next ballot, under that configuration.
     pub(super) queue: Queue,
     pub(super) changes: Changes,
     pub(super) followers: BTreeMap<NodeId, Follower>,
 
-    pub(super) reads: Reads,
-    /// When rounds of heartbeats began, and until when acceptors keep out of other ballots.
-    pub(super) rounds: Rounds,
+    pub(super) reads: ReadRounds,
+    /// The times at which rounds of heartbeats began, and until when acceptors refuse other
+    /// ballots.
+    pub(super) rounds: HeartbeatRounds,
     pub(super) promised: BTreeMap<NodeId, Time>,
-    /// Whether somebody was told to campaign in this tenure, whom acceptors do not refuse.
+    /// Whether this leader has told another node to campaign. Acceptors do not refuse that
+    /// campaign, so there is no lease.
     pub(super) is_lease_void: bool,
-    /// Until then this proposer hands the lead over only when it is asked to.
-    pub(super) keeps_lead_until: Time,
+    /// Until then this leader starts no transfer of leadership by itself.
+    pub(super) no_transfer_until: Time,
     /// Since when this node's disk is full.
     pub(super) full_since: Option<Time>,
     heartbeat_due: Time,
-    /// The heartbeat intervals that have passed, however many heartbeats reads asked for.
+    /// The number of heartbeat intervals so far. Additional heartbeats for reads do not count.
     interval: u64,
     interval_due: Time,
-    /// Who has answered since that was looked at last.
-    heard: BTreeSet<NodeId>,
-    look_due: Time,
+    /// The acceptors that have answered since the last check.
+    answered: BTreeSet<NodeId>,
+    quorum_check_due: Time,
 }
 
 impl Leading {
-    /// Takes the lead: proposes again what may have been chosen, then a no-op of its own; but
-    /// nothing behind a configuration.
+    /// Becomes the leader. It proposes again the values that may have been chosen, then a no-op. If
+    /// the last of these values is a configuration, nothing follows it.
     pub(super) fn begin(
         (elected, handoff): (Elected, Handoff),
         state: &mut State,
@@ -72,14 +75,14 @@ impl Leading {
         let Elected { ballot, known, values } = elected;
         let mut batches = Batches::begin(known);
         let bytes_max = state.config.accept_bytes_max();
-        let next = values.last().and_then(Value::membership).cloned();
+        let next_configuration = values.last().and_then(Value::membership).cloned();
         batches.push(values, bytes_max);
-        if next.is_none() {
+        if next_configuration.is_none() {
             batches.push(vec![Value::NoOp], bytes_max);
         }
-        let begins = batches.last();
+        let first_own_slot = batches.last();
         let Handoff { mut queue, changes } = handoff;
-        let changes = changes.judging_from(now + state.config.election_timeout());
+        let changes = changes.with_members_known_from(now + state.config.election_timeout());
         let waiting = queue.drain();
         let acceptors = state.config.acceptors();
         let begin = |node| (node, Progress::begin(state.config.acceptor(node), known.next()));
@@ -87,26 +90,26 @@ impl Leading {
             ballot,
             batches,
             progress: acceptors.map(begin).collect(),
-            begins,
+            first_own_slot,
             tickets: VecDeque::new(),
-            next,
-            stop: begins,
+            next_configuration,
+            configuration_slot: first_own_slot,
             queue,
             changes,
             followers: BTreeMap::new(),
-            reads: Reads::default(),
-            rounds: Rounds::default(),
+            reads: ReadRounds::default(),
+            rounds: HeartbeatRounds::default(),
             promised: BTreeMap::new(),
             is_lease_void: false,
-            keeps_lead_until: now,
+            no_transfer_until: now,
             full_since: None,
             heartbeat_due: now,
             interval: 0,
             interval_due: now + state.config.heartbeat(),
-            heard: BTreeSet::new(),
-            look_due: now + state.config.election_timeout(),
+            answered: BTreeSet::new(),
+            quorum_check_due: now + state.config.election_timeout(),
         };
-        state.take_the_lead(ballot, out);
+        state.become_leader(ballot, out);
         leading.broadcast_heartbeat(state, now, out);
         leading.propose(state, out);
         if !waiting.is_empty() {
@@ -115,17 +118,17 @@ impl Leading {
         leading
     }
 
-    /// Returns its ballot.
+    /// Returns the ballot.
     pub(super) fn ballot(&self) -> Ballot {
         self.ballot
     }
 
-    /// Returns the last slot that it has proposed in.
+    /// Returns the last slot in which it has proposed a value.
     pub(super) fn last(&self) -> Index {
         self.batches.last()
     }
 
-    /// Returns up to where everything is chosen.
+    /// Returns the slot up to which all slots are chosen.
     pub(super) fn chosen(&self) -> Index {
         self.batches.chosen()
     }
@@ -136,10 +139,11 @@ impl Leading {
         now: Time,
         out: &mut Effects<Role>,
     ) -> Next {
-        // Should it lose the lead, it waits as any other would.
+        // If it steps down, it waits for a whole election timeout like any follower.
         state.reset_election_timer(now);
-        if !self.is_followed(state, now) {
-            // Others may have elected somebody else, and whoever asks here waits in vain.
+        if !self.has_quorum_support(state, now) {
+            // The others may have elected another leader, and requests to this one would wait in
+            // vain.
             return Next::Follow;
         }
         if now >= self.interval_due {
@@ -151,10 +155,10 @@ impl Leading {
                 progress.send(at, &self.batches, &state.config, out);
             }
         }
-        self.look_after_transfer(state, now, out);
+        self.manage_transfer(state, now, out);
         self.advance_changes(state, now, out);
-        if self.is_leaving(now) {
-            self.hand_off(state, now, out);
+        if self.must_step_down(now) {
+            self.order_successor_to_campaign(state, now, out);
             return Next::Follow;
         }
         if self.is_heartbeat_due(now) {
@@ -163,7 +167,7 @@ impl Leading {
         Next::Stay
     }
 
-    /// Takes commands, as many as the window has room for.
+    /// Takes commands while there is space in the window.
     pub(super) fn on_submit(
         &mut self,
         state: &State,
@@ -189,14 +193,15 @@ impl Leading {
                 out.push(Effect::Answer { ticket, error });
                 continue;
             }
-            // Behind a configuration others decide, and nothing is proposed in this ballot.
-            if self.next.is_some() && !state.config.has_bug(Mutant::ProposesBehindConfiguration) {
+            // The new configuration decides the slots that follow, in another ballot.
+            let ignores_it = state.config.has_bug(Mutant::ProposesBehindConfiguration);
+            if self.next_configuration.is_some() && !ignores_it {
                 self.queue.push(Submission { ticket, command });
                 continue;
             }
             slot = slot.next();
-            // In a slot before, something may have been chosen already (MPX-P04).
-            assert!(slot > self.begins, "commands come after what earlier ballots have left");
+            // Earlier slots may already have a chosen value (MPX-P04).
+            assert!(slot > self.first_own_slot, "new commands come after earlier slots");
             bytes += command.len();
             self.tickets.push_back((slot, ticket));
             values.push(Value::Command(command));
@@ -216,12 +221,12 @@ impl Leading {
     ) {
         let Some(progress) = self.progress.get_mut(&from) else { return };
         if last > self.batches.last() {
-            tracing::error!(%from, %last, "an acceptor claims more than was proposed");
+            tracing::error!(%from, %last, "an acceptor reports slots that were never proposed");
             return;
         }
         progress.on_accepted(first, last);
-        progress.hear(now);
-        self.heard.insert(from);
+        progress.note_message(now);
+        self.answered.insert(from);
         self.batches.accept(from, first, last);
         self.choose(state, now, out);
         let at = (self.ballot, self.interval);
@@ -230,10 +235,10 @@ impl Leading {
         }
     }
 
-    /// Notes what enough acceptors have accepted, and lets the node's learner know.
+    /// Notes which slots are chosen, and notifies the node's learner.
     fn choose(&mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
         let (before, own) = (self.chosen(), state.config.id());
-        let unheard = self.batches.choose(state.config.needed_to_choose(), own);
+        let missed = self.batches.choose(state.config.needed_to_choose(), own);
         let upto = self.chosen();
         if upto == before {
             return;
@@ -243,17 +248,18 @@ impl Leading {
         while let Some(ticket) = self.tickets.pop_front_if(|(slot, _)| *slot <= upto) {
             tickets.push(ticket);
         }
-        // First whose they are: what is applied before is answered to nobody.
+        // Tickets first: if a command is applied before its ticket is known, no client gets the
+        // result.
         let message = Message::Settled { ballot: self.ballot, upto, tickets };
         out.push(Effect::Send { to, message, after: None });
-        // Its own acceptor may have accepted nothing, its disk being full: then nobody else could
-        // tell the learner yet.
-        for (first, values) in unheard {
+        // The node's own acceptor may have accepted nothing, if its disk is full. Then the learner
+        // has the values from no other source yet.
+        for (first, values) in missed {
             let message = Message::Learned { first, values, chosen: upto };
             out.push(Effect::Send { to, message, after: None });
         }
         if self.is_over() {
-            // Those that leave hear it from nobody else.
+            // Removed members get this information from no other node.
             self.broadcast_heartbeat(state, now, out);
         }
         self.advance_reads(state, now, out);
@@ -263,24 +269,24 @@ impl Leading {
         }
     }
 
-    /// Tells whether a configuration is chosen in the last slot of this ballot.
+    /// Returns whether this ballot is over: the configuration in its last slot is chosen.
     pub(super) fn is_over(&self) -> bool {
-        self.next.is_some() && self.chosen() >= self.stop
+        self.next_configuration.is_some() && self.chosen() >= self.configuration_slot
     }
 
-    /// Tells whether members are to hear of it again.
+    /// Returns whether the next heartbeat is due.
     pub(super) fn is_heartbeat_due(&self, now: Time) -> bool {
         now >= self.heartbeat_due
     }
 
-    /// Sends acceptors what they have not been sent.
+    /// Sends each acceptor the values that it has not been sent yet.
     pub(super) fn propose(&mut self, state: &State, out: &mut Effects<Role>) {
         for progress in self.progress.values_mut() {
             progress.send((self.ballot, self.interval), &self.batches, &state.config, out);
         }
     }
 
-    /// Lets all members hear of it, under a new round.
+    /// Sends a heartbeat to all members, as a new round.
     pub(super) fn broadcast_heartbeat(
         &mut self,
         state: &State,
@@ -295,31 +301,33 @@ impl Leading {
         self.heartbeat_due = now + state.config.heartbeat();
         let (ballot, chosen) = (self.ballot, self.chosen());
         let members: BTreeSet<NodeId> =
-            state.config.membership().members().chain(self.changes.former()).collect();
+            state.config.membership().members().chain(self.changes.removed_members()).collect();
         for member in members {
             let message = Message::Heartbeat { ballot, round, chosen };
             out.push(Effect::Send { to: state.config.acceptor(member), message, after: None });
         }
     }
 
-    /// Notes that an acceptor was heard of.
-    pub(super) fn hear(&mut self, from: NodeId, now: Time) -> Option<&mut Progress> {
+    /// Notes a message from an acceptor.
+    pub(super) fn note_message(&mut self, from: NodeId, now: Time) -> Option<&mut Progress> {
         let progress = self.progress.get_mut(&from)?;
-        progress.hear(now);
-        self.heard.insert(from);
+        progress.note_message(now);
+        self.answered.insert(from);
         Some(progress)
     }
 
-    /// Looks now and then whether enough acceptors answer for anything to be chosen.
-    fn is_followed(&mut self, state: &State, now: Time) -> bool {
-        if now < self.look_due {
+    /// Checks once per election timeout whether enough acceptors answer. Without them nothing can
+    /// be chosen.
+    fn has_quorum_support(&mut self, state: &State, now: Time) -> bool {
+        if now < self.quorum_check_due {
             return true;
         }
-        self.look_due = now + state.config.election_timeout();
-        std::mem::take(&mut self.heard).len() >= state.config.quorums().accept()
+        self.quorum_check_due = now + state.config.election_timeout();
+        std::mem::take(&mut self.answered).len() >= state.config.quorums().accept()
     }
 
-    /// Ends the tenure: what is not chosen may be yet, by a later leader, and nobody knows.
+    /// Steps down. A later leader may still choose the values that are not chosen yet, so their
+    /// outcome is unknown.
     pub(super) fn retire(mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
         if state.leader() == Some(state.config.id()) {
             state.follow(None, out);
@@ -330,9 +338,9 @@ impl Leading {
         self.end(state, out);
     }
 
-    /// Answers what the tenure leaves open.
+    /// Answers all open requests.
     pub(super) fn end(mut self, state: &mut State, out: &mut Effects<Role>) {
-        state.see(self.ballot.round);
+        state.note_round(self.ballot.round);
         for (_, ticket) in self.tickets.drain(..) {
             out.push(Effect::Answer { ticket, error: SubmitError::LeadershipLost });
         }

@@ -1,25 +1,24 @@
-//! The Proposer: campaigns when it hears of no leader, and leads once enough acceptors have
-//! promised ("Paxos Made Simple", sections 2.2 and 3).
+//! The proposer: campaigns when it receives nothing from a leader, and leads once enough acceptors
+//! have promised ("Paxos Made Simple", sections 2.2 and 3).
 //!
 //! ```text
 //!           election timer             enough support             enough promises
-//!   Follower ------------> Canvassing --------------> Preparing -----------------> Leading
+//!   Follower ------------> PreVote -----------------> Preparing -----------------> Leading
 //!     ^                         |      a round, durable   |                           |
 //!     +-------------------------+-------------------------+---------------------------+
-//!        somebody leads, a later ballot was promised, or too few acceptors answer
+//!        another node leads, a later ballot was promised, or too few acceptors answer
 //! ```
 
 mod batches;
 mod changes;
 mod controls;
 mod fitness;
-mod follower_reads;
-mod freshness;
 mod leading;
 mod pre_vote;
 mod preparing;
 mod progress;
 mod promises;
+mod read_state;
 mod reading;
 mod state;
 mod timer;
@@ -28,18 +27,18 @@ mod transitions;
 
 use self::{
     changes::Handoff,
-    follower_reads::FollowerReads,
     leading::Leading,
-    pre_vote::Canvassing,
+    pre_vote::PreVote,
     preparing::{Elected, Preparing},
-    promises::Page,
+    promises::PromisePage,
     state::State,
     timer::TimedOut,
-    transfer::Told,
+    transfer::LeaderOrderedCampaign,
 };
-use super::{message::Message, mutant::Mutant, record::Record, role::Role};
+use super::{Role, message::Message, mutant::Mutant, record::Record};
 use crate::{
     error::RecoverError,
+    leadership::FollowerReads,
     log::Index,
     members::NodeId,
     multi_paxos::{Ballot, Config},
@@ -47,56 +46,56 @@ use crate::{
     time::Time,
 };
 
-/// A proposer.
+/// The proposer of a node.
 #[derive(Clone, Debug)]
 pub struct Proposer {
     state: State,
     role_state: ProposerState,
 }
 
-/// What a proposer is at present.
+/// The present state of a proposer.
 #[derive(Clone, Debug)]
 enum ProposerState {
-    /// Neither leads nor campaigns. It asks the leader how far its reads must see.
+    /// Neither leads nor campaigns. It requests read indices from the leader.
     Follower(FollowerReads),
-    /// Asks whether it would have the promises.
-    Canvassing(Canvassing),
-    /// Has begun a ballot, and gathers promises (phase 1).
+    /// Asks acceptors whether they would promise (pre-vote).
+    PreVote(PreVote),
+    /// Has begun a ballot, and collects promises (phase 1).
     Preparing(Preparing),
-    /// Has them: it proposes values (phase 2).
+    /// Has enough promises, and proposes values (phase 2).
     Leading(Box<Leading>),
 }
 
-/// Whether a proposer's state goes on.
+/// The next state of a proposer.
 #[derive(Debug)]
 enum Next {
-    /// It keeps it.
+    /// Keeps the present state.
     Stay,
-    /// It follows whoever leads.
+    /// Becomes a follower.
     Follow,
-    /// It asks whether it would have the promises.
-    Canvass(TimedOut),
-    /// It begins a ballot.
+    /// Asks acceptors whether they would promise.
+    PreVote(TimedOut),
+    /// Begins a ballot.
     Prepare(CampaignTrigger),
-    /// It leads.
+    /// Becomes the leader.
     Lead(Elected),
-    /// It has led up to a configuration, and begins a ballot under that.
+    /// Ends its ballot after a configuration, and begins another one under that configuration.
     Reconfigure,
 }
 
-/// What lets a proposer begin a ballot.
+/// The reason why a proposer may begin a ballot.
 #[derive(Debug)]
 enum CampaignTrigger {
     /// Its election timer ran out.
     TimedOut(TimedOut),
-    /// The leader told it to.
-    Told(Told),
-    /// It led up to a configuration that is chosen, and goes on under that.
+    /// The leader told it to campaign.
+    OrderedByLeader(LeaderOrderedCampaign),
+    /// It led until a new configuration was chosen, and continues under that one.
     Reconfigured(Box<Handoff>),
 }
 
 impl Proposer {
-    /// Rebuilds the role from what was durable.
+    /// Rebuilds the role from its durable records.
     pub(super) fn recover(
         config: Config,
         now: Time,
@@ -111,35 +110,36 @@ impl Proposer {
         &self.state.config
     }
 
-    /// Returns the ballot that it campaigns with or leads, if it does.
+    /// Returns the ballot in which it campaigns or leads, if any.
     pub(super) fn ballot(&self) -> Option<Ballot> {
         match &self.role_state {
-            ProposerState::Follower(_) | ProposerState::Canvassing(_) => None,
+            ProposerState::Follower(_) | ProposerState::PreVote(_) => None,
             ProposerState::Preparing(preparing) => Some(preparing.ballot()),
             ProposerState::Leading(leading) => Some(leading.ballot()),
         }
     }
 
-    /// Returns how far each other member knows what is chosen, if this one leads.
+    /// Returns, for each other member, the slot up to which it knows all chosen values. Empty if
+    /// this proposer does not lead.
     pub(super) fn followers(&self) -> Vec<(NodeId, Index)> {
         match &self.role_state {
             ProposerState::Follower(_)
-            | ProposerState::Canvassing(_)
+            | ProposerState::PreVote(_)
             | ProposerState::Preparing(_) => Vec::new(),
             ProposerState::Leading(leading) => leading.known(&self.state).collect(),
         }
     }
 
-    /// Tells whether it leads.
+    /// Returns whether it leads.
     pub(super) fn leads(&self) -> bool {
         matches!(self.role_state, ProposerState::Leading(_))
     }
 
-    /// Returns until when, by its own clock, it answers reads under a lease.
+    /// Returns until when, by its own clock, it may answer reads under a lease.
     pub(super) fn lease_until(&self) -> Option<Time> {
         match &self.role_state {
             ProposerState::Follower(_)
-            | ProposerState::Canvassing(_)
+            | ProposerState::PreVote(_)
             | ProposerState::Preparing(_) => None,
             ProposerState::Leading(leading) => leading.lease_until(&self.state),
         }
@@ -158,22 +158,22 @@ impl Proposer {
                 self.state.on_persisted(upto, out);
                 Next::Stay
             }
-            // Snapshots are the learner's.
+            // Snapshots are handled by the learner.
             Input::Snapshot(_) => Next::Stay,
             Input::Control(control) => self.on_control(now, control, out),
         };
-        self.turn(next, now, out);
+        self.change_state(next, now, out);
     }
 
-    /// Adds what operators are told of this role.
-    pub(super) fn tell(&self, status: &mut Status) {
+    /// Adds this role's part of the status for operators.
+    pub(super) fn add_status(&self, status: &mut Status) {
         let (role, last) = match &self.role_state {
             ProposerState::Follower(_) => ("follower", self.state.known),
-            ProposerState::Canvassing(_) => ("pre-candidate", self.state.known),
+            ProposerState::PreVote(_) => ("pre-candidate", self.state.known),
             ProposerState::Preparing(_) => ("candidate", self.state.known),
             ProposerState::Leading(leading) => ("leader", leading.last()),
         };
-        let followed = self.state.followed().map(|ballot| ballot.round.0);
+        let followed = self.state.leader_ballot().map(|ballot| ballot.round.0);
         status.role = role;
         status.leader = self.state.leader();
         status.term = self.ballot().map(|own| own.round.0).max(followed).unwrap_or_default();
@@ -195,19 +195,19 @@ impl Proposer {
                     return handoff.on_submit(state, submissions, out);
                 }
             }
-            ProposerState::Follower(_) | ProposerState::Canvassing(_) => {}
+            ProposerState::Follower(_) | ProposerState::PreVote(_) => {}
         }
         state.refuse(submissions.into_iter().map(|it| it.ticket), out);
     }
 
     fn on_tick(&mut self, now: Time, out: &mut Effects<Role>) -> Next {
-        self.state.forget_transfer(now, out);
+        self.state.expire_transfer(now, out);
         match &mut self.role_state {
-            ProposerState::Follower(asking) => {
-                asking.on_tick(&mut self.state, now, out);
-                self.state.timed_out(now).map_or(Next::Stay, Next::Canvass)
+            ProposerState::Follower(follower_reads) => {
+                follower_reads.on_tick(&mut self.state, now, out);
+                self.state.timed_out(now).map_or(Next::Stay, Next::PreVote)
             }
-            ProposerState::Canvassing(pre_vote) => pre_vote.on_tick(&self.state, now),
+            ProposerState::PreVote(pre_vote) => pre_vote.on_tick(&self.state, now),
             ProposerState::Preparing(preparing) => preparing.on_tick(&self.state, now, out),
             ProposerState::Leading(leading) => leading.on_tick(&mut self.state, now, out),
         }
@@ -221,7 +221,8 @@ impl Proposer {
         out: &mut Effects<Role>,
     ) -> Next {
         let config = &self.state.config;
-        // Whoever it is: whose answers count, each state knows of its configuration.
+        // The sender need not be a member: each state counts answers from its own configuration
+        // only.
         if !message.is_plausible(from, config.id()) {
             return Next::Stay;
         }
@@ -229,31 +230,31 @@ impl Proposer {
             Message::Heard { ballot } => return self.on_heard(now, ballot, out),
             Message::Promised { ballot } => return self.on_promised(now, ballot, out),
             Message::Known { chosen, base, era, membership } => {
-                let is_other = self.state.enter(era, membership);
+                let is_other = self.state.adopt_configuration(era, membership);
                 let next = self.on_known(now, (chosen, base), out);
-                return if is_other { self.on_entered(out) } else { next };
+                return if is_other { self.on_new_configuration(out) } else { next };
             }
             Message::TakeOver { ballot } => return self.on_take_over(ballot),
             Message::Nack { ballot, promised } => {
-                self.state.see(promised.round);
-                self.state.seek_era(promised, out);
+                self.state.note_round(promised.round);
+                self.state.catch_up_to_era(promised, out);
                 return self.on_nack(now, (ballot, promised));
             }
             Message::Support { ballot, chosen } => {
-                let ProposerState::Canvassing(pre_vote) = &mut self.role_state else {
+                let ProposerState::PreVote(pre_vote) = &mut self.role_state else {
                     return Next::Stay;
                 };
                 return pre_vote.on_support(&self.state, now, from, (ballot, chosen), out);
             }
             Message::Promise { ballot, first, votes, upto, last, base } => {
-                let page = Page { first, votes, upto, last, base };
+                let page = PromisePage { first, votes, upto, last, base };
                 return self.on_promise(now, (from, ballot), page, out);
             }
             Message::Accepted { .. }
             | Message::HeartbeatReply { .. }
             | Message::ReadIndex { .. }
             | Message::ReadIndexReply { .. } => self.on_answer(now, from, message, out),
-            // Those are for acceptors and learners.
+            // These are for acceptors and learners.
             Message::Canvass { .. }
             | Message::Prepare { .. }
             | Message::Accept { .. }
@@ -273,14 +274,14 @@ impl Proposer {
         Next::Stay
     }
 
-    /// Takes answers to those who lead or follow, and questions that leaders can answer. What is of
-    /// a state that has ended, or of another ballot, is too late.
+    /// Handles answers for a leader or a follower, and read index requests for a leader. Messages
+    /// for an earlier state or another ballot are ignored.
     fn on_answer(&mut self, now: Time, from: NodeId, message: Message, out: &mut Effects<Role>) {
         let state = &mut self.state;
         let stale = state.config.has_bug(Mutant::StaleAcceptedCounts);
         match (&mut self.role_state, message) {
-            (ProposerState::Follower(asking), Message::ReadIndexReply { id, index }) => {
-                asking.on_reply(state, now, (id, index), out);
+            (ProposerState::Follower(follower_reads), Message::ReadIndexReply { id, index }) => {
+                follower_reads.on_reply(state, now, (id, index), out);
             }
             (ProposerState::Leading(leading), Message::Accepted { ballot, first, last })
                 if ballot == leading.ballot() || stale =>
@@ -305,11 +306,11 @@ impl Proposer {
         &mut self,
         now: Time,
         (from, ballot): (NodeId, Ballot),
-        page: Page,
+        page: PromisePage,
         out: &mut Effects<Role>,
     ) -> Next {
         let ProposerState::Preparing(preparing) = &mut self.role_state else { return Next::Stay };
-        // What was promised in another ballot holds in that one.
+        // A promise is valid for its own ballot only.
         let stale = self.state.config.has_bug(Mutant::StalePromiseCounts);
         if ballot != preparing.ballot() && !stale {
             return Next::Stay;
@@ -317,7 +318,7 @@ impl Proposer {
         preparing.on_promise(&mut self.state, now, (from, page), out)
     }
 
-    /// The node's learner knows more.
+    /// Handles progress of the node's learner.
     fn on_known(
         &mut self,
         now: Time,
@@ -328,9 +329,9 @@ impl Proposer {
         self.state.on_known(chosen, base, out);
         match &mut self.role_state {
             ProposerState::Follower(_) | ProposerState::Leading(_) => Next::Stay,
-            ProposerState::Canvassing(pre_vote) => {
+            ProposerState::PreVote(pre_vote) => {
                 if is_news {
-                    pre_vote.wait(&self.state, now);
+                    pre_vote.extend_wait(&self.state, now);
                 }
                 pre_vote.campaign(&self.state)
             }
@@ -338,16 +339,18 @@ impl Proposer {
         }
     }
 
-    /// Another configuration is known to be chosen: nothing comes of a ballot under the former one,
-    /// but for the leader of it, if it is the one that had it chosen.
-    fn on_entered(&mut self, out: &mut Effects<Role>) -> Next {
+    /// Handles a newly chosen configuration. A ballot under the previous one is useless from now
+    /// on. Only the leader that proposed the configuration continues, with a new ballot.
+    fn on_new_configuration(&mut self, out: &mut Effects<Role>) -> Next {
         let state = &mut self.state;
         match &self.role_state {
             ProposerState::Follower(_) => Next::Stay,
-            ProposerState::Canvassing(pre_vote) => pre_vote.restart(state),
-            ProposerState::Leading(leading) if leading.is_over() && leading.stop == state.era() => {
+            ProposerState::PreVote(pre_vote) => pre_vote.restart(state),
+            ProposerState::Leading(leading)
+                if leading.is_over() && leading.configuration_slot == state.era() =>
+            {
                 if state.config.has_bug(Mutant::NewAcceptorsNotAsked) {
-                    return Next::Lead(Elected::unasked(state, out));
+                    return Next::Lead(Elected::without_promises(state, out));
                 }
                 Next::Reconfigure
             }
@@ -355,27 +358,27 @@ impl Proposer {
         }
     }
 
-    /// The node's acceptor has heard of a leader.
+    /// Handles the notice that the node's acceptor has received a message from a leader.
     fn on_heard(&mut self, now: Time, ballot: Ballot, out: &mut Effects<Role>) -> Next {
         if self.ballot().is_some_and(|own| ballot <= own) {
             return Next::Stay;
         }
-        if !self.state.hear(ballot, now, out) {
+        if !self.state.on_leader_message(ballot, now, out) {
             return Next::Stay;
         }
         match &self.role_state {
             ProposerState::Follower(_) => Next::Stay,
-            ProposerState::Canvassing(_)
-            | ProposerState::Preparing(_)
-            | ProposerState::Leading(_) => Next::Follow,
+            ProposerState::PreVote(_) | ProposerState::Preparing(_) | ProposerState::Leading(_) => {
+                Next::Follow
+            }
         }
     }
 
-    /// The node's acceptor has promised a ballot: nothing comes of an earlier one, and whoever
-    /// began this one is given time to lead.
+    /// Handles the notice that the node's acceptor has promised a ballot. An earlier ballot is
+    /// useless from now on, and the ballot's proposer gets time to become the leader.
     fn on_promised(&mut self, now: Time, ballot: Ballot, out: &mut Effects<Role>) -> Next {
-        self.state.see(ballot.round);
-        self.state.seek_era(ballot, out);
+        self.state.note_round(ballot.round);
+        self.state.catch_up_to_era(ballot, out);
         let own = self.ballot().is_some_and(|own| own >= ballot);
         if own || ballot.node == self.state.config.id() {
             return Next::Stay;
@@ -383,37 +386,39 @@ impl Proposer {
         self.state.reset_election_timer(now);
         match &self.role_state {
             ProposerState::Follower(_) => Next::Stay,
-            ProposerState::Canvassing(_)
-            | ProposerState::Preparing(_)
-            | ProposerState::Leading(_) => Next::Follow,
+            ProposerState::PreVote(_) | ProposerState::Preparing(_) | ProposerState::Leading(_) => {
+                Next::Follow
+            }
         }
     }
 
-    /// An acceptor has promised a later ballot.
+    /// Handles the notice that an acceptor has promised a later ballot.
     fn on_nack(&mut self, now: Time, (ballot, promised): (Ballot, Ballot)) -> Next {
         let is_over = promised.era > self.state.era();
         match &mut self.role_state {
             ProposerState::Follower(_) => Next::Stay,
-            // No ballot of this era comes after one of a later; that is to be learned first.
-            ProposerState::Canvassing(pre_vote) if is_over => {
-                pre_vote.wait(&self.state, now);
+            // No ballot of this era is later than one of a later era. The node must learn the later
+            // configuration first.
+            ProposerState::PreVote(pre_vote) if is_over => {
+                pre_vote.extend_wait(&self.state, now);
                 Next::Stay
             }
-            ProposerState::Canvassing(pre_vote) => pre_vote.on_nack(ballot),
+            ProposerState::PreVote(pre_vote) => pre_vote.on_nack(ballot),
             ProposerState::Preparing(_) if is_over => Next::Stay,
-            // Another campaigns, and may have won: step down at once.
+            // Another proposer campaigns, and may have won: step down at once.
             ProposerState::Preparing(preparing) if ballot == preparing.ballot() => Next::Follow,
             ProposerState::Leading(leading) if ballot == leading.ballot() => Next::Follow,
             ProposerState::Preparing(_) | ProposerState::Leading(_) => Next::Stay,
         }
     }
 
-    /// The leader of `ballot` hands over.
+    /// Handles a request of the leader of `ballot` to take over.
     fn on_take_over(&self, ballot: Ballot) -> Next {
         match &self.role_state {
-            ProposerState::Follower(_) | ProposerState::Canvassing(_) => {
-                let told = self.state.told_to_campaign(ballot);
-                told.map_or(Next::Stay, |told| Next::Prepare(CampaignTrigger::Told(told)))
+            ProposerState::Follower(_) | ProposerState::PreVote(_) => {
+                let order = self.state.accept_campaign_order(ballot);
+                let trigger = order.map(CampaignTrigger::OrderedByLeader);
+                trigger.map_or(Next::Stay, Next::Prepare)
             }
             ProposerState::Preparing(_) | ProposerState::Leading(_) => Next::Stay,
         }

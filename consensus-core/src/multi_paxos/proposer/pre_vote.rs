@@ -1,5 +1,5 @@
-//! Canvassing: a proposer that hears of no leader asks whether it would have the promises, before
-//! it begins a ballot that could disturb one.
+//! Pre-vote: a proposer that receives nothing from a leader first asks acceptors whether they would
+//! promise. Only then does it begin a ballot, which could disturb a leader.
 
 use std::collections::BTreeSet;
 
@@ -12,25 +12,25 @@ use crate::{
     time::Time,
 };
 
-/// The state of a proposer that asks whether it could win (pre-vote).
+/// The state of a proposer that asks whether it could win.
 #[derive(Clone, Debug)]
-pub(super) struct Canvassing {
-    /// What lets it campaign once enough would promise.
+pub(super) struct PreVote {
+    /// The proof that allows it to campaign once enough acceptors would promise.
     timed_out: TimedOut,
     ballot: Ballot,
     supporters: BTreeSet<NodeId>,
-    /// The last slot that any of their nodes knows to be chosen.
+    /// The last slot that any supporter's node knows to be chosen.
     chosen: Index,
-    /// When to go on although the node does not know as much as they do.
-    patience: Time,
+    /// When to continue even if this node does not know all slots that the supporters know.
+    wait_until: Time,
 }
 
-/// For how many heartbeat intervals a node that does not know as much as others waits for each bit
-/// of that: nobody may be there any more who could tell.
-const PATIENCE: u32 = 3;
+/// For how many heartbeat intervals a node waits for each piece of missing knowledge. It does not
+/// wait forever, since perhaps no live node has the missing slots.
+const WAIT_HEARTBEATS: u32 = 3;
 
-impl Canvassing {
-    /// Asks all acceptors, its own node's too.
+impl PreVote {
+    /// Asks all acceptors, including the one of its own node.
     pub(super) fn begin(
         timed_out: TimedOut,
         state: &mut State,
@@ -42,28 +42,30 @@ impl Canvassing {
         let ballot = state.next_ballot();
         for acceptor in state.config.acceptors() {
             let (to, message) = (state.config.acceptor(acceptor), Message::Canvass { ballot });
-            // It promises nothing: the Prepare waits for the disk.
+            // This promises nothing. Only the Prepare waits for the disk.
             out.push(Effect::Send { to, message, after: None });
         }
         let (supporters, chosen) = (BTreeSet::new(), Index::ZERO);
-        let mut pre_vote = Self { timed_out, ballot, supporters, chosen, patience: now };
-        if state.is_over() {
-            pre_vote.wait(state, now);
+        let mut pre_vote = Self { timed_out, ballot, supporters, chosen, wait_until: now };
+        if state.is_era_over() {
+            pre_vote.extend_wait(state, now);
         }
         pre_vote
     }
 
-    /// Notes that something has come of what others know.
-    pub(super) fn wait(&mut self, state: &State, now: Time) {
-        self.patience = now + state.config.heartbeat() * PATIENCE;
+    /// Extends the wait, since this node has learned something or has found out that it lacks
+    /// something.
+    pub(super) fn extend_wait(&mut self, state: &State, now: Time) {
+        self.wait_until = now + state.config.heartbeat() * WAIT_HEARTBEATS;
     }
 
     pub(super) fn on_tick(&self, state: &State, now: Time) -> Next {
-        // Where acceptors are in a later era they support nobody, and yet tell of this one.
-        if (self.has_support(state) || state.is_over()) && now >= self.patience {
+        // Acceptors in a later era support no ballot of this era, but they still report their votes
+        // of this era.
+        if (self.has_support(state) || state.is_era_over()) && now >= self.wait_until {
             return Next::Prepare(CampaignTrigger::TimedOut(self.timed_out.clone()));
         }
-        state.timed_out(now).map_or(Next::Stay, Next::Canvass)
+        state.timed_out(now).map_or(Next::Stay, Next::PreVote)
     }
 
     pub(super) fn on_support(
@@ -80,14 +82,14 @@ impl Canvassing {
         self.supporters.insert(from);
         if chosen > self.chosen {
             self.chosen = chosen;
-            self.wait(state, now);
-            state.seek(ballot, chosen, out);
+            self.extend_wait(state, now);
+            state.catch_up_to(ballot, chosen, out);
         }
         self.campaign(state)
     }
 
-    /// Begins the ballot once enough would promise, and the node knows as much as they do: else it
-    /// would lead late, and propose again what is chosen.
+    /// Begins the ballot once enough acceptors would promise and this node knows all slots that
+    /// they know. With missing slots it would start to lead later, and propose chosen values again.
     pub(super) fn campaign(&self, state: &State) -> Next {
         if self.has_support(state) && state.known >= self.chosen {
             Next::Prepare(CampaignTrigger::TimedOut(self.timed_out.clone()))
@@ -96,14 +98,14 @@ impl Canvassing {
         }
     }
 
-    /// Asks those of another configuration, which has become known.
+    /// Asks the acceptors of a newly learned configuration.
     pub(super) fn restart(&self, state: &State) -> Next {
-        if state.may_campaign() { Next::Canvass(self.timed_out.clone()) } else { Next::Follow }
+        if state.may_campaign() { Next::PreVote(self.timed_out.clone()) } else { Next::Follow }
     }
 
-    /// Asks with a later ballot where this one comes too late.
+    /// Asks again with a later ballot, if this one was refused.
     pub(super) fn on_nack(&self, ballot: Ballot) -> Next {
-        if ballot == self.ballot { Next::Canvass(self.timed_out.clone()) } else { Next::Stay }
+        if ballot == self.ballot { Next::PreVote(self.timed_out.clone()) } else { Next::Stay }
     }
 
     fn has_support(&self, state: &State) -> bool {

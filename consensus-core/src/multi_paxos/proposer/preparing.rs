@@ -3,7 +3,7 @@
 use super::{
     CampaignTrigger, Next,
     changes::Handoff,
-    promises::{Page, Promises},
+    promises::{PromisePage, Promises},
     state::State,
 };
 use crate::{
@@ -14,20 +14,20 @@ use crate::{
     time::Time,
 };
 
-/// Proof that enough acceptors promised a ballot, and what must be proposed in it; only phase 1 can
-/// make one.
+/// Proof that enough acceptors promised a ballot, with the values to propose in it. Only phase 1
+/// creates it.
 #[derive(Debug)]
 pub(super) struct Elected {
     pub(super) ballot: Ballot,
-    /// The last slot that the node knows to be chosen with all before it.
+    /// The node knows the chosen values of all slots up to here.
     pub(super) known: Index,
-    /// The values of the slots that follow.
+    /// The values of the slots after `known`.
     pub(super) values: Vec<Value>,
 }
 
 impl Elected {
-    /// Claims what nobody has promised, as a known bug does.
-    pub(super) fn unasked(state: &mut State, out: &mut Effects<Role>) -> Self {
+    /// Creates a proof without any promise, as a known bug does.
+    pub(super) fn without_promises(state: &mut State, out: &mut Effects<Role>) -> Self {
         let (ballot, _) = state.begin_ballot(out);
         Self { ballot, known: state.known, values: Vec::new() }
     }
@@ -37,30 +37,31 @@ impl Elected {
 #[derive(Clone, Debug)]
 pub(super) struct Preparing {
     ballot: Ballot,
-    /// The record of its round.
+    /// The record of the ballot's round.
     token: Token,
-    /// The leader of this ballot told it to.
+    /// The ballot of the leader that told this proposer to campaign.
     transfer: Option<Ballot>,
-    /// What it goes on with, where it led until the configuration changed.
+    /// The unfinished work of this proposer as the leader, if it led until the configuration
+    /// changed.
     handoff: Option<Box<Handoff>>,
     promises: Promises,
-    /// When to ask again whoever has not answered.
-    again: Time,
-    /// Whether any part of a promise has come since.
-    has_moved: bool,
+    /// When to repeat the request to acceptors that have not answered.
+    repeat_at: Time,
+    /// Whether a part of a promise has arrived since the last repetition.
+    has_progress: bool,
 }
 
 impl Preparing {
-    /// Begins the next ballot, and asks all acceptors.
+    /// Begins the next ballot, and sends a Prepare to all acceptors.
     pub(super) fn begin(
-        summons: CampaignTrigger,
+        trigger: CampaignTrigger,
         state: &mut State,
         now: Time,
         out: &mut Effects<Role>,
     ) -> Self {
-        let (transfer, handoff) = match summons {
+        let (transfer, handoff) = match trigger {
             CampaignTrigger::TimedOut(_) => (None, None),
-            CampaignTrigger::Told(told) => (Some(told.by()), None),
+            CampaignTrigger::OrderedByLeader(order) => (Some(order.by()), None),
             CampaignTrigger::Reconfigured(handoff) => (None, Some(handoff)),
         };
         if handoff.is_none() {
@@ -69,10 +70,12 @@ impl Preparing {
         state.reset_election_timer(now);
         let (ballot, token) = state.begin_ballot(out);
         let promises = Promises::begin(&state.config, (ballot.era, state.known.next()));
-        let again = now + state.config.heartbeat();
-        let has_moved = false;
-        let preparing = Self { ballot, token, transfer, handoff, promises, again, has_moved };
-        preparing.promises.missing().for_each(|missing| preparing.ask(state, missing, out));
+        let repeat_at = now + state.config.heartbeat();
+        let has_progress = false;
+        let preparing =
+            Self { ballot, token, transfer, handoff, promises, repeat_at, has_progress };
+        let missing = preparing.promises.missing();
+        missing.for_each(|missing| preparing.send_prepare(state, missing, out));
         preparing
     }
 
@@ -81,33 +84,35 @@ impl Preparing {
         self.ballot
     }
 
-    /// Returns what it goes on with, where it led until the configuration changed.
+    /// Returns the unfinished work of this proposer as the leader, if it led until the
+    /// configuration changed.
     pub(super) fn handoff(&mut self) -> Option<&mut Handoff> {
         self.handoff.as_deref_mut()
     }
 
-    /// Ends the state, and returns what the next one is to go on with.
+    /// Ends the state, and returns the unfinished work for the next state.
     pub(super) fn into_handoff(self) -> Option<Handoff> {
         self.handoff.map(|handoff| *handoff)
     }
 
     pub(super) fn on_tick(&mut self, state: &State, now: Time, out: &mut Effects<Role>) -> Next {
         if let Some(proof) = state.timed_out(now) {
-            return Next::Canvass(proof);
+            return Next::PreVote(proof);
         }
-        // A leader that has had itself taken out of the acceptors begins one more ballot. Where
-        // another leads by then, acceptors do not answer it.
-        if state.is_too_late(now) {
+        // A leader that was removed from the acceptors begins one last ballot. If another node
+        // leads by then, acceptors do not answer it.
+        if state.must_leave_election(now) {
             return Next::Follow;
         }
-        if now >= self.again {
-            self.again = now + state.config.heartbeat();
-            self.promises.missing().for_each(|missing| self.ask(state, missing, out));
-            if std::mem::take(&mut self.has_moved) {
-                // So they hear that somebody is about to lead, and do not begin themselves.
-                self.promises.done().for_each(|done| self.ask(state, done, out));
+        if now >= self.repeat_at {
+            self.repeat_at = now + state.config.heartbeat();
+            self.promises.missing().for_each(|missing| self.send_prepare(state, missing, out));
+            if std::mem::take(&mut self.has_progress) {
+                // This shows their nodes that an election is under way, so that they do not
+                // campaign.
+                self.promises.done().for_each(|done| self.send_prepare(state, done, out));
             }
-            state.seek(self.ballot, self.promises.base(), out);
+            state.catch_up_to(self.ballot, self.promises.base(), out);
         }
         Next::Stay
     }
@@ -116,53 +121,55 @@ impl Preparing {
         &mut self,
         state: &mut State,
         now: Time,
-        (from, page): (NodeId, Page),
+        (from, page): (NodeId, PromisePage),
         out: &mut Effects<Role>,
     ) -> Next {
         let base = self.promises.base();
-        if !self.promises.take(from, page) {
+        if !self.promises.add(from, page) {
             return Next::Stay;
         }
-        // However many parts there are, it does not begin anew while they come.
+        // While parts arrive it does not start again, however many there are.
         state.reset_election_timer(now);
-        self.has_moved = true;
+        self.has_progress = true;
         if let Some(first) = self.promises.missing_of(from) {
-            self.ask(state, (from, first), out);
+            self.send_prepare(state, (from, first), out);
         }
         if self.promises.base() > base {
-            state.seek(self.ballot, self.promises.base(), out);
+            state.catch_up_to(self.ballot, self.promises.base(), out);
         }
         self.lead(state, out)
     }
 
-    /// Leads once enough have promised that tell of all slots that the node does not know. One that
-    /// has let go of some does not count until the node knows those: its own may have lost them
-    /// since.
+    /// Becomes the leader once enough acceptors have promised and reported all slots that this node
+    /// does not know. An acceptor that has discarded some of these slots does not count until this
+    /// node knows them. The proposer does not depend on that acceptor, since its node may have lost
+    /// its snapshot.
     pub(super) fn lead(&self, state: &State, out: &mut Effects<Role>) -> Next {
-        // It asks those of one configuration: behind another that is known by now others decide.
+        // These acceptors belong to one configuration. If a newer one is known, other acceptors
+        // decide the slots after it.
         if self.ballot.era < state.era() {
             return Next::Follow;
         }
         let short_by = usize::from(state.config.has_bug(Mutant::PromiseQuorumOffByOne));
         let needed = (state.config.quorums().prepare() - short_by).max(1);
-        if self.promises.complete(state.known) < needed {
+        if self.promises.count_complete(state.known) < needed {
             return Next::Stay;
         }
         let Some(values) = self.promises.values_after(state.known) else {
-            tracing::error!(ballot = %self.ballot, "acceptors tell of slots that cannot be");
+            tracing::error!(ballot = %self.ballot, "acceptors report votes in impossible slots");
             return Next::Follow;
         };
-        if state.is_over() {
-            self.recount(state, values, out);
+        if state.is_era_over() {
+            self.send_ended_era(state, values, out);
             return Next::Stay;
         }
         Next::Lead(Elected { ballot: self.ballot, known: state.known, values })
     }
 
-    /// Lets the node's learner know what was chosen up to the configuration that ends this era.
-    /// Since there is a later one all of that was chosen, and of each slot a quorum tells the value
-    /// that was.
-    fn recount(&self, state: &State, values: Vec<Value>, out: &mut Effects<Role>) {
+    /// Sends the node's learner the values up to the configuration that ends this era. Since a
+    /// later era exists, all these slots are chosen, and the votes of a quorum show the chosen
+    /// values.
+    fn send_ended_era(&self, state: &State, values: Vec<Value>, out: &mut Effects<Role>) {
         if values.last().is_some_and(|last| last.membership().is_some()) {
             let (first, chosen) = (state.known.next(), Index(state.known.0 + values.len() as u64));
             let message = Message::Learned { first, values: values.into(), chosen };
@@ -171,7 +178,7 @@ impl Preparing {
         }
     }
 
-    fn ask(&self, state: &State, (of, first): (NodeId, Index), out: &mut Effects<Role>) {
+    fn send_prepare(&self, state: &State, (of, first): (NodeId, Index), out: &mut Effects<Role>) {
         let (ballot, transfer) = (self.ballot, self.transfer);
         out.push(Effect::Send {
             to: state.config.acceptor(of),

@@ -1,4 +1,4 @@
-//! What a leader has sent to one acceptor, and what that has answered.
+//! The messages that a leader has sent to one acceptor, and the answers.
 
 use std::collections::VecDeque;
 
@@ -10,28 +10,28 @@ use crate::{
     time::Time,
 };
 
-/// For how many heartbeat intervals an Accept may stay unanswered before it is taken for lost.
-const PATIENCE: u64 = 2;
+/// After how many heartbeat intervals an unanswered Accept is treated as lost.
+const LOST_AFTER: u64 = 2;
 
 /// A leader's view of one acceptor.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     to: Address,
-    /// The slot from which on nothing was sent.
+    /// The first slot that was not sent yet.
     next: Index,
-    /// Accepts that it owes an answer to, in the order in which they were sent.
-    owed: VecDeque<Owed>,
-    owed_bytes: usize,
+    /// The unanswered Accepts, in the order in which they were sent.
+    unanswered: VecDeque<UnansweredAccept>,
+    unanswered_bytes: usize,
     /// The last slot that it is known to have accepted.
     accepted: Index,
     /// The latest round of heartbeats that it has answered.
     round: u64,
-    /// When it was heard of.
-    heard: Option<Time>,
+    /// When its last message arrived.
+    last_message: Option<Time>,
 }
 
 #[derive(Clone, Debug)]
-struct Owed {
+struct UnansweredAccept {
     first: Index,
     last: Index,
     bytes: usize,
@@ -44,11 +44,11 @@ impl Progress {
         Self {
             to,
             next,
-            owed: VecDeque::new(),
-            owed_bytes: 0,
+            unanswered: VecDeque::new(),
+            unanswered_bytes: 0,
             accepted: Index::ZERO,
             round: 0,
-            heard: None,
+            last_message: None,
         }
     }
 
@@ -62,14 +62,14 @@ impl Progress {
         self.accepted
     }
 
-    /// Returns when it was heard of.
-    pub(super) fn heard(&self) -> Option<Time> {
-        self.heard
+    /// Returns when its last message arrived.
+    pub(super) fn last_message(&self) -> Option<Time> {
+        self.last_message
     }
 
-    /// Notes that it was heard of.
-    pub(super) fn hear(&mut self, now: Time) {
-        self.heard = Some(now);
+    /// Notes that a message has arrived.
+    pub(super) fn note_message(&mut self, now: Time) {
+        self.last_message = Some(now);
     }
 
     /// Notes that it has answered a round of heartbeats.
@@ -80,14 +80,14 @@ impl Progress {
     /// Notes that it has accepted the slots from `first` to `last`.
     pub(super) fn on_accepted(&mut self, first: Index, last: Index) {
         self.accepted = self.accepted.max(last);
-        // Mostly it is the oldest, and what follows need not be looked at.
-        let at = self.owed.iter().position(|owed| owed.first >= first && owed.last <= last);
-        if let Some(owed) = at.and_then(|at| self.owed.remove(at)) {
-            self.owed_bytes -= owed.bytes;
+        // Usually this is the oldest one, so the search ends at once.
+        let at = self.unanswered.iter().position(|it| it.first >= first && it.last <= last);
+        if let Some(unanswered) = at.and_then(|at| self.unanswered.remove(at)) {
+            self.unanswered_bytes -= unanswered.bytes;
         }
     }
 
-    /// Sends what it has not been sent, as far as the window has room.
+    /// Sends the values that were not sent yet, while there is space in the window.
     pub(super) fn send(
         &mut self,
         (ballot, interval): (Ballot, u64),
@@ -95,7 +95,8 @@ impl Progress {
         config: &Config,
         out: &mut Effects<Role>,
     ) {
-        // Others have accepted what is chosen: its learner asks for that.
+        // Chosen slots are not sent any more: the acceptor's learner requests them from other
+        // nodes.
         let from = self.next.max(batches.chosen().next());
         for batch in batches.from(from) {
             if !self.has_room(config) {
@@ -105,7 +106,7 @@ impl Progress {
         }
     }
 
-    /// Sends again what has stayed unanswered for too long and is not chosen.
+    /// Sends values again that have been unanswered for too long and are not chosen.
     pub(super) fn send_again(
         &mut self,
         (ballot, interval): (Ballot, u64),
@@ -113,10 +114,10 @@ impl Progress {
         config: &Config,
         out: &mut Effects<Role>,
     ) {
-        let late = |owed: &mut Owed| owed.interval + PATIENCE <= interval;
-        while let Some(owed) = self.owed.pop_front_if(late) {
-            self.owed_bytes -= owed.bytes;
-            if let Some(batch) = batches.unchosen(owed.first, config.needed_to_choose()) {
+        let late = |unanswered: &mut UnansweredAccept| unanswered.interval + LOST_AFTER <= interval;
+        while let Some(unanswered) = self.unanswered.pop_front_if(late) {
+            self.unanswered_bytes -= unanswered.bytes;
+            if let Some(batch) = batches.unchosen(unanswered.first, config.needed_to_choose()) {
                 self.propose((ballot, interval), batch, batches.chosen(), out);
             }
         }
@@ -132,13 +133,14 @@ impl Progress {
         let Batch { first, last, values, bytes, .. } = batch;
         let (first, last, bytes, values) = (*first, *last, *bytes, values.clone());
         self.next = self.next.max(last.next());
-        self.owed.push_back(Owed { first, last, bytes, interval });
-        self.owed_bytes += bytes;
+        self.unanswered.push_back(UnansweredAccept { first, last, bytes, interval });
+        self.unanswered_bytes += bytes;
         let message = Message::Accept { ballot, first, values, chosen };
         out.push(Effect::Send { to: self.to, message, after: None });
     }
 
     fn has_room(&self, config: &Config) -> bool {
-        self.owed.len() < config.accept_window() && self.owed_bytes < config.accept_window_bytes()
+        self.unanswered.len() < config.accept_window()
+            && self.unanswered_bytes < config.accept_window_bytes()
     }
 }

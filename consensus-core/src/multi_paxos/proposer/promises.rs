@@ -1,4 +1,4 @@
-//! What acceptors that promised have accepted before, put together slot by slot.
+//! Merges, slot by slot, the votes that acceptors report in their promises.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,12 @@ use crate::{
     log::Index,
     members::NodeId,
     multi_paxos::{Ballot, Config, Value, Vote, mutant::Mutant},
-    mutants::Bugs,
+    mutation::Bugs,
 };
 
 /// A Promise without its ballot.
 #[derive(Debug)]
-pub(super) struct Page {
+pub(super) struct PromisePage {
     pub(super) first: Index,
     pub(super) votes: Vec<Vote>,
     pub(super) upto: Index,
@@ -22,53 +22,54 @@ pub(super) struct Page {
 /// The promises of one ballot.
 #[derive(Clone, Debug)]
 pub(super) struct Promises {
-    promises: BTreeMap<NodeId, Pledge>,
-    /// Of each slot, what was accepted in the latest ballot.
+    promises: BTreeMap<NodeId, AcceptorReport>,
+    /// For each slot, the value of the latest ballot.
     votes: BTreeMap<Index, (Ballot, Value)>,
-    /// Slots up to here were let go by somebody: they are chosen.
+    /// Some acceptor has discarded slots up to here, so they are chosen.
     base: Index,
-    /// The slot of the configuration under which is asked.
+    /// The slot of the configuration to which these acceptors belong.
     era: Index,
     bugs: Bugs<Mutant>,
 }
 
-/// What one acceptor has said.
+/// The reports of one acceptor.
 #[derive(Clone, Copy, Debug)]
-struct Pledge {
-    /// The slot from which on it has not spoken.
+struct AcceptorReport {
+    /// The first slot that it has not reported yet.
     next: Index,
-    /// Whether there is nothing from there on.
+    /// Whether it has no votes from there on.
     is_complete: bool,
-    /// Slots up to here it has let go.
+    /// It has discarded slots up to here.
     base: Index,
 }
 
-/// How many slots nobody has accepted anything in, at most, may lie before one in which somebody
-/// has: leaders have fewer in flight, and more than that are made up.
+/// The maximum number of slots without votes between slots with votes. Leaders have fewer slots in
+/// flight, so a report with more is wrong.
 const GAPS_MAX: u64 = 1 << 20;
 
 impl Promises {
-    /// Begins to ask the acceptors of the configuration in slot `era` for what they have from
-    /// `first` on.
+    /// Starts to collect votes from slot `first` on, from the acceptors of the configuration in
+    /// slot `era`.
     pub(super) fn begin(config: &Config, (era, first): (Index, Index)) -> Self {
-        let pledge = Pledge { next: first, is_complete: false, base: Index::ZERO };
-        let promises = config.acceptors().map(|acceptor| (acceptor, pledge)).collect();
+        let report = AcceptorReport { next: first, is_complete: false, base: Index::ZERO };
+        let promises = config.acceptors().map(|acceptor| (acceptor, report)).collect();
         Self { promises, votes: BTreeMap::new(), base: Index::ZERO, era, bugs: config.bugs() }
     }
 
-    /// Takes one part of a promise; true if the acceptor has spoken of more than before.
-    pub(super) fn take(&mut self, from: NodeId, page: Page) -> bool {
-        let Some(pledge) = self.promises.get_mut(&from).filter(|it| !it.is_complete) else {
+    /// Adds one part of a promise. Returns whether the acceptor has reported more slots than
+    /// before.
+    pub(super) fn add(&mut self, from: NodeId, page: PromisePage) -> bool {
+        let Some(report) = self.promises.get_mut(&from).filter(|it| !it.is_complete) else {
             return false;
         };
-        // A part that does not follow the ones before says nothing of what lies between.
-        if page.first > pledge.next && !self.bugs.has(Mutant::PartSkipped) {
+        // The slots between this part and the earlier ones are missing.
+        if page.first > report.next && !self.bugs.has(Mutant::PartSkipped) {
             return false;
         }
-        // By their slots, wherever the parts of others begin (MPX-P08).
+        // By slot, since the parts of different acceptors may begin at different slots (MPX-P08).
         for (place, Vote { slot, ballot, value }) in (0..).zip(page.votes) {
-            // What earlier eras have left behind the configuration of this one cannot be chosen,
-            // and of later ones nothing is known here.
+            // Votes of earlier eras in slots after this era's configuration cannot be chosen. Later
+            // eras have a configuration that this node does not know.
             if ballot.era != self.era {
                 continue;
             }
@@ -82,51 +83,53 @@ impl Promises {
             }
         }
         self.base = self.base.max(page.base);
-        pledge.base = pledge.base.max(page.base);
-        let is_news = page.upto >= pledge.next;
-        pledge.next = pledge.next.max(page.upto.next());
-        pledge.is_complete = page.upto >= page.last || self.bugs.has(Mutant::FirstPartIsAll);
-        is_news || pledge.is_complete
+        report.base = report.base.max(page.base);
+        let is_news = page.upto >= report.next;
+        report.next = report.next.max(page.upto.next());
+        report.is_complete = page.upto >= page.last || self.bugs.has(Mutant::FirstPartIsAll);
+        is_news || report.is_complete
     }
 
-    /// Returns the acceptors that have still to speak, each with the slot from which.
+    /// Returns the acceptors with missing parts, each with its first missing slot.
     pub(super) fn missing(&self) -> impl Iterator<Item = (NodeId, Index)> {
-        let missing = self.promises.iter().filter(|(_, pledge)| !pledge.is_complete);
-        missing.map(|(acceptor, pledge)| (*acceptor, pledge.next))
+        let missing = self.promises.iter().filter(|(_, report)| !report.is_complete);
+        missing.map(|(acceptor, report)| (*acceptor, report.next))
     }
 
-    /// Returns the acceptors that have spoken of all, each with the slot after that.
+    /// Returns the acceptors that have reported everything, each with the slot after its last one.
     pub(super) fn done(&self) -> impl Iterator<Item = (NodeId, Index)> {
-        let done = self.promises.iter().filter(|(_, pledge)| pledge.is_complete);
-        done.map(|(acceptor, pledge)| (*acceptor, pledge.next))
+        let done = self.promises.iter().filter(|(_, report)| report.is_complete);
+        done.map(|(acceptor, report)| (*acceptor, report.next))
     }
 
-    /// Returns the slot from which an acceptor has still to speak.
+    /// Returns the first missing slot of an acceptor; `None` if nothing is missing.
     pub(super) fn missing_of(&self, acceptor: NodeId) -> Option<Index> {
-        let pledge = self.promises.get(&acceptor).filter(|pledge| !pledge.is_complete)?;
-        Some(pledge.next)
+        let report = self.promises.get(&acceptor).filter(|report| !report.is_complete)?;
+        Some(report.next)
     }
 
-    /// Returns how many acceptors have promised and spoken of all slots after `known`: of what one
-    /// has let go beyond that it says nothing (MPX-P02).
-    pub(super) fn complete(&self, known: Index) -> usize {
+    /// Returns how many acceptors have promised and reported all slots after `known`. An acceptor
+    /// that has discarded slots after `known` does not count, since it reports nothing about them
+    /// (MPX-P02).
+    pub(super) fn count_complete(&self, known: Index) -> usize {
         let blind = self.bugs.has(Mutant::ForgottenReadAsNothing);
-        let tells = |it: &&Pledge| it.is_complete && (it.base <= known || blind);
+        let tells = |it: &&AcceptorReport| it.is_complete && (it.base <= known || blind);
         self.promises.values().filter(tells).count()
     }
 
-    /// Returns up to where slots were let go by somebody.
+    /// Returns the last slot that some acceptor has discarded.
     pub(super) fn base(&self) -> Index {
         self.base
     }
 
-    /// Returns what must be proposed from the slot after `known` on: in each slot the value of the
-    /// latest ballot, or nothing where no value can have been chosen (MPX-P03); and nothing behind
-    /// a configuration. `None` where the gaps are too many to be true.
+    /// Returns the values to propose from the slot after `known` on: for each slot the value of the
+    /// latest ballot, or a no-op where no value can have been chosen (MPX-P03). Nothing follows a
+    /// configuration. `None` if the gaps are too large to be real.
     ///
-    /// The votes behind one were cast in ballots of this era before the one that proposed it. Who
-    /// proposes a configuration was told of no vote behind it by a quorum, or has itself come to
-    /// this place and left such votes out; so none of them can be chosen, now or later.
+    /// Votes in slots after a configuration are from earlier ballots of this era than the one that
+    /// proposed the configuration. The proposer of that ballot either got a quorum of promises
+    /// without such votes, or left them out in the same way. So none of these values can be chosen,
+    /// now or later.
     pub(super) fn values_after(&self, known: Index) -> Option<Vec<Value>> {
         let mut values = Vec::new();
         let (mut at, mut gaps) = (known, 0_u64);
@@ -155,13 +158,13 @@ impl Promises {
         Some(values)
     }
 
-    /// Tells whether a configuration cannot have been chosen, as somebody has proposed behind it in
-    /// a later ballot of the same era: that one's quorum did not tell of it, or it was void by then
-    /// ("Stoppable Paxos", 4). To propose it all the same would change who was to decide what is
-    /// chosen behind it, perhaps.
+    /// Returns whether a configuration cannot have been chosen, because a later ballot of the same
+    /// era has proposed values after it. Either the quorum of that ballot did not report the
+    /// configuration, or it was void already ("Stoppable Paxos", 4). If it were proposed again,
+    /// other acceptors might have to decide slots that already have a chosen value.
     fn is_void(&self, slot: Index, ballot: Ballot) -> bool {
-        let mut behind = self.votes.range(slot.next()..);
-        behind.any(|(_, (later, _))| *later > ballot)
+        let mut later_votes = self.votes.range(slot.next()..);
+        later_votes.any(|(_, (later, _))| *later > ballot)
             && !self.bugs.has(Mutant::VoidConfigurationRevived)
     }
 }
@@ -187,9 +190,9 @@ mod tests {
         Vote { slot: Index(slot), ballot, value }
     }
 
-    fn page(first: u64, votes: Vec<Vote>, upto: u64, last: u64) -> Page {
+    fn page(first: u64, votes: Vec<Vote>, upto: u64, last: u64) -> PromisePage {
         let (first, upto, last) = (Index(first), Index(upto), Index(last));
-        Page { first, votes, upto, last, base: Index::ZERO }
+        PromisePage { first, votes, upto, last, base: Index::ZERO }
     }
 
     fn texts(promises: &Promises, known: u64) -> Vec<String> {
@@ -202,10 +205,10 @@ mod tests {
         values.into_iter().map(text).collect()
     }
 
-    // Goal: of each slot the latest ballot counts, gaps are filled, and what is known is left out,
-    // wherever the parts of promises begin and in whichever order they come (MPX-P03, MPX-P08).
+    // Goal: for each slot the latest ballot counts, gaps are filled, and known slots are left out.
+    // The first slots of the parts and their order do not matter (MPX-P03, MPX-P08).
     #[test]
-    fn votes_are_put_together_by_slots() {
+    fn votes_are_merged_by_slot() {
         let parts = [
             (1, page(3, vec![vote(3, 1), vote(5, 1), vote(7, 4)], 7, 7)),
             (2, page(3, vec![vote(5, 2), vote(8, 2)], 8, 8)),
@@ -215,40 +218,39 @@ mod tests {
             let mut promises = promises(3);
             for place in order {
                 let (from, part) = &parts[place];
-                let Page { first, votes, upto, last, base } = part;
+                let PromisePage { first, votes, upto, last, base } = part;
                 let (first, upto, last, base) = (*first, *upto, *last, *base);
-                assert!(
-                    promises
-                        .take(node(*from), Page { first, votes: votes.clone(), upto, last, base })
-                );
+                let page = PromisePage { first, votes: votes.clone(), upto, last, base };
+                assert!(promises.add(node(*from), page));
             }
-            assert_eq!(promises.complete(Index(99)), 3);
+            assert_eq!(promises.count_complete(Index(99)), 3);
             assert_eq!(texts(&promises, 2), ["3@1", "-", "5@2", "-", "7@4", "8@2"]);
             assert_eq!(texts(&promises, 5), ["-", "7@4", "8@2"]);
             assert_eq!(texts(&promises, 8), Vec::<String>::new());
         }
     }
 
-    // Goal: an acceptor counts once all parts of its promise have come, each after those before it.
+    // Goal: an acceptor counts once all parts of its promise have arrived in order.
     #[test]
     fn parts_count_in_their_order() {
         let mut promises = promises(1);
-        assert!(!promises.take(node(1), page(3, vec![vote(3, 1)], 3, 3)), "the first is missing");
-        assert_eq!(promises.complete(Index(99)), 0);
-        assert!(promises.take(node(1), page(1, vec![vote(1, 1)], 2, 3)));
+        assert!(!promises.add(node(1), page(3, vec![vote(3, 1)], 3, 3)), "the first is missing");
+        assert_eq!(promises.count_complete(Index(99)), 0);
+        assert!(promises.add(node(1), page(1, vec![vote(1, 1)], 2, 3)));
         assert_eq!(promises.missing_of(node(1)), Some(Index(3)));
-        assert!(!promises.take(node(1), page(1, vec![vote(1, 1)], 2, 3)), "it is the same again");
-        assert!(promises.take(node(1), page(3, vec![vote(3, 1)], 3, 3)));
-        assert_eq!((promises.complete(Index(99)), promises.missing_of(node(1))), (1, None));
-        assert!(!promises.take(node(9), page(1, vec![vote(9, 9)], 9, 9)), "it is no acceptor");
+        assert!(!promises.add(node(1), page(1, vec![vote(1, 1)], 2, 3)), "it is the same again");
+        assert!(promises.add(node(1), page(3, vec![vote(3, 1)], 3, 3)));
+        assert_eq!((promises.count_complete(Index(99)), promises.missing_of(node(1))), (1, None));
+        assert!(!promises.add(node(9), page(1, vec![vote(9, 9)], 9, 9)), "it is no acceptor");
         assert_eq!(texts(&promises, 0), ["1@1", "-", "3@1"]);
     }
 
-    // Goal: slots that nobody can have come to make no leader propose without an end.
+    // Goal: a vote in an impossibly high slot does not make a leader propose an endless number of
+    // no-ops.
     #[test]
     fn gaps_are_bounded() {
         let mut promises = promises(1);
-        promises.take(node(1), page(1, vec![vote(1, 1), vote(u64::MAX - 1, 1)], u64::MAX - 1, 2));
+        promises.add(node(1), page(1, vec![vote(1, 1), vote(u64::MAX - 1, 1)], u64::MAX - 1, 2));
         assert_eq!(promises.values_after(Index::ZERO), None);
     }
 }

@@ -1,34 +1,35 @@
-//! How a leader serves reads: its own, and those of followers that ask how far theirs must see.
+//! How a leader serves reads: its own, and those of followers that request a read index.
 //!
-//! A read sees everything that was chosen when it arrived. So a round of heartbeats that started
-//! after its arrival must be answered by so many acceptors that every phase 1 needs one of them: no
-//! later ballot can have had anything chosen before. Under a lease they have promised so for a
-//! while, counted from when the heartbeat was *sent* (MPX-P07).
+//! A read sees everything that was chosen when it arrived. To ensure this, a round of heartbeats
+//! that started after the read's arrival must be answered by enough acceptors that every phase 1
+//! quorum contains one of them. Then no later ballot can have chosen a value before. For a lease
+//! these acceptors have promised to refuse other ballots for a while, counted from when the
+//! heartbeat was *sent* (MPX-P07).
 
 use std::time::Duration;
 
 use super::{leading::Leading, state::State};
 use crate::{
     error::SubmitError,
+    leadership::{ReadState, lease_length},
     log::Index,
     members::NodeId,
     multi_paxos::{Config, Message, Role, mutant::Mutant},
     process::{Effect, Effects},
     read::{Read, ReadLevel},
-    rounds::lease_length,
     time::Time,
 };
 
 impl Config {
-    /// Returns for how long a leader may rely on an acceptor's loyalty: it is kept for an election
-    /// timeout by the acceptor's clock, which may be faster.
+    /// Returns for how long a leader may rely on an acceptor's promise to refuse other ballots. The
+    /// acceptor keeps it for an election timeout by its own clock, which may be faster.
     pub(in crate::multi_paxos) fn lease_length(&self) -> Duration {
         let ignores = self.has_bug(Mutant::LeaseIgnoresDrift);
         lease_length(self.election_timeout(), if ignores { 0 } else { self.clock_drift() })
     }
 
-    /// Returns the largest value that enough acceptors have reached for any phase 1 to need one of
-    /// them.
+    /// Returns the largest value that enough acceptors have reached for every phase 1 quorum to
+    /// contain one of them.
     fn reached<T: Ord + Copy + Default>(
         &self,
         off_by_one: Mutant,
@@ -36,7 +37,7 @@ impl Config {
     ) -> T {
         let mut values: Vec<T> = self.acceptors().map(reached).collect();
         values.sort_unstable();
-        // Those from here on are so many that fewer than a phase 1 needs are left.
+        // The acceptors before this position are fewer than a phase 1 quorum.
         let short_by = usize::from(self.has_bug(off_by_one));
         values
             .get((self.quorums().prepare() - 1 + short_by).min(values.len() - 1))
@@ -45,8 +46,8 @@ impl Config {
     }
 }
 
-/// Tells whether reads of this level may rest on a lease.
-fn trusts_clocks(level: ReadLevel) -> bool {
+/// Returns whether reads of this level may be answered under a lease.
+fn allows_lease(level: ReadLevel) -> bool {
     match level {
         ReadLevel::Lease => true,
         ReadLevel::Linearizable | ReadLevel::Stale { .. } | ReadLevel::After { .. } => false,
@@ -54,7 +55,7 @@ fn trusts_clocks(level: ReadLevel) -> bool {
 }
 
 impl Leading {
-    /// Answers reads from a lease, or has acceptors confirm them.
+    /// Answers reads under a lease, or lets acceptors confirm them.
     pub(super) fn on_read(
         &mut self,
         state: &mut State,
@@ -63,10 +64,12 @@ impl Leading {
         out: &mut Effects<Role>,
     ) {
         let limit = state.config.proposals_max();
-        let alone = self.holds_lease(state, now);
+        let from_lease = self.holds_lease(state, now);
         for read in reads {
-            let Some(Read { ticket, level }) = state.read_here(now, read, out) else { continue };
-            if alone && trusts_clocks(level) {
+            let Some(Read { ticket, level }) = state.try_local_read(now, read, out) else {
+                continue;
+            };
+            if from_lease && allows_lease(level) {
                 out.push(Effect::ReadReady { ticket, at: self.chosen() });
             } else if self.reads.len() >= limit {
                 out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });
@@ -81,7 +84,7 @@ impl Leading {
         self.advance_reads(state, now, out);
     }
 
-    /// Takes a follower's request for an index that its reads must see.
+    /// Handles a follower's request for a read index.
     pub(super) fn on_read_index(
         &mut self,
         state: &mut State,
@@ -90,9 +93,9 @@ impl Leading {
         out: &mut Effects<Role>,
     ) {
         if lease && self.holds_lease(state, now) {
-            return tell_index(state, follower, (id, self.chosen()), out);
+            return reply_read_index(state, follower, (id, self.chosen()), out);
         }
-        self.reads.ask(follower, id);
+        self.reads.add_request(follower, id);
         self.advance_reads(state, now, out);
     }
 
@@ -105,21 +108,21 @@ impl Leading {
         out: &mut Effects<Role>,
     ) {
         if round > self.reads.round() {
-            tracing::error!(%from, round, "an acceptor answers a round that was never started");
+            tracing::error!(%from, round, "an acceptor answers a heartbeat that was never sent");
             return;
         }
         if state.config.membership().is_member(from) {
             self.on_follower(now, from, (known, base));
         }
-        let Some(progress) = self.hear(from, now) else { return };
+        let Some(progress) = self.note_message(from, now) else { return };
         progress.on_round(round);
         self.on_promise((state, now), (from, round, promise));
         self.advance_reads(state, now, out);
     }
 
-    /// Answers reads that acceptors have confirmed, and starts a round for those that wait.
+    /// Answers confirmed reads, and starts a round of heartbeats for the waiting ones.
     pub(super) fn advance_reads(&mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
-        // Behind a configuration that is chosen others may decide, and this round asks none of
+        // After a new configuration is chosen, other acceptors may decide. This round does not ask
         // them.
         if self.reads.is_idle() || !self.knows_all(state) || self.is_over() {
             return;
@@ -134,7 +137,7 @@ impl Leading {
                 out.push(Effect::ReadReady { ticket, at });
             }
             for (follower, id) in reads.requests {
-                tell_index(state, follower, (id, at), out);
+                reply_read_index(state, follower, (id, at), out);
             }
         }
         if self.reads.start(now, self.chosen(), false) {
@@ -142,12 +145,12 @@ impl Leading {
         }
     }
 
-    /// Tells whether this leader knows all that earlier ones may have had chosen.
+    /// Returns whether this leader knows all values that earlier leaders may have chosen.
     fn knows_all(&self, state: &State) -> bool {
-        self.chosen() >= self.begins || state.config.has_bug(Mutant::ReadBeforeRecovery)
+        self.chosen() >= self.first_own_slot || state.config.has_bug(Mutant::ReadBeforeRecovery)
     }
 
-    /// Takes note of what an acceptor promises that answers the heartbeats of `round`.
+    /// Notes an acceptor's promise to refuse other ballots, from its answer to heartbeat `round`.
     fn on_promise(
         &mut self,
         (state, now): (&State, Time),
@@ -157,20 +160,20 @@ impl Leading {
         let Some(sent) = self.rounds.began(round) else { return };
         let late = state.config.has_bug(Mutant::LeaseTimedAtAnswer);
         let sent = if late { now } else { sent };
-        // By the stricter of what the two declare.
+        // The two nodes may be configured differently: the shorter time counts.
         let length = state.config.lease_length().min(promise);
         let until = self.promised.entry(acceptor).or_default();
         *until = (*until).max(sent + length);
     }
 
-    /// Returns until when nobody else can lead, as far as this leader knows; `None` if that is not
-    /// known at all. It is long past where acceptors have gone silent.
+    /// Returns until when no other node can lead, as far as this leader knows; `None` if it has no
+    /// lease. If acceptors have stopped answering, the time is long past.
     pub(super) fn lease_until(&self, state: &State) -> Option<Time> {
         let lasts = state.config.has_bug(Mutant::LeaseThroughTransfer);
         if !state.config.lease()
             || !self.knows_all(state)
             || self.is_lease_void && !lasts
-            || self.next.is_some()
+            || self.next_configuration.is_some()
         {
             return None;
         }
@@ -180,14 +183,20 @@ impl Leading {
         }))
     }
 
-    /// Tells whether nobody else can lead by `now`, which is no earlier than what asks.
+    /// Returns whether no other node can lead at `now`. `now` must not be earlier than the arrival
+    /// of the read.
     fn holds_lease(&self, state: &State, now: Time) -> bool {
         self.lease_until(state).is_some_and(|until| now < until)
     }
 }
 
 /// Answers a follower's request: its reads must see everything up to `index`.
-fn tell_index(state: &State, follower: NodeId, (id, index): (u64, Index), out: &mut Effects<Role>) {
+fn reply_read_index(
+    state: &State,
+    follower: NodeId,
+    (id, index): (u64, Index),
+    out: &mut Effects<Role>,
+) {
     let (to, message) = (state.config.proposer(follower), Message::ReadIndexReply { id, index });
     out.push(Effect::Send { to, message, after: None });
 }

@@ -1,8 +1,9 @@
-//! What a proposer knows in every state: its rounds, whom it follows, and what its node knows.
+//! The data of a proposer in every state: its rounds, the leader, and the progress of its node.
 
-use super::{freshness::Confirmed, timer::Timer, transfer::Transfer};
+use super::transfer::Transfer;
 use crate::{
     error::{RecoverError, SubmitError},
+    leadership::{Confirmed, ElectionTimer},
     log::Index,
     members::NodeId,
     membership::Membership,
@@ -12,40 +13,41 @@ use crate::{
     time::Time,
 };
 
-/// What the offices share.
+/// The data that all states of a proposer share.
 #[derive(Clone, Debug)]
 pub(super) struct State {
     pub(super) config: Config,
-    /// The latest round that was heard of.
-    seen: Round,
-    /// The latest round of its own; it is never used again, whatever befalls the node.
+    /// The latest known round of any proposer.
+    highest_round: Round,
+    /// The latest round that this proposer has used. It never uses it again, even after a crash.
     used: Round,
     persisting: Token,
     durable: Token,
     /// The record of `used`.
     round_token: Token,
-    /// Records older than this were given up.
+    /// Records older than this one were released.
     compacted: Token,
 
-    /// The latest ballot whose leader was heard of.
-    heard: Option<Ballot>,
-    leader: Option<NodeId>,
-    /// What the node's learner knows, and what of it is in a durable snapshot.
+    /// The latest ballot from whose leader a message was received.
+    leader_ballot: Option<Ballot>,
+    pub(super) leader: Option<NodeId>,
+    /// The node's learner knows all chosen values up to here. `base` is the last slot in its
+    /// durable snapshot.
     pub(super) known: Index,
-    /// The slot of the configuration that holds behind `known`.
+    /// The slot of the configuration that applies after `known`.
     era: Index,
-    /// The latest era that an acceptor was heard to take part in.
-    later: Index,
+    /// The latest era that an acceptor is known to be in.
+    latest_era: Index,
     base: Index,
     pub(super) storage_full: bool,
-    /// Whether the replica has more to apply than it may.
+    /// Whether the replica has too many slots to apply.
     pub(super) behind: bool,
-    /// Whether the process is about to end.
+    /// Whether the process will shut down.
     pub(super) resigned: bool,
 
-    pub(super) timer: Timer,
-    /// The id of the last request for a read index; no life of the node uses it again.
-    read_id: u64,
+    pub(super) timer: ElectionTimer,
+    /// The id of the last request for a read index. No other run of the node's process uses it.
+    pub(super) read_id: u64,
     pub(super) confirmed: Option<Confirmed>,
     pub(super) transfer: Option<Transfer>,
 }
@@ -59,11 +61,11 @@ impl State {
         let (mut used, mut first, mut last) = (Round(0), None, Token::default());
         for (token, record) in records {
             let Record::Round(round) = record else {
-                let reason = "it is no record of a proposer";
+                let reason = "it is not a record of a proposer";
                 return Err(RecoverError::Contradiction { token: token.0, reason });
             };
             if round < used {
-                let reason = "its round is before one that was used";
+                let reason = "it has an earlier round than before";
                 return Err(RecoverError::Contradiction { token: token.0, reason });
             }
             if !config.has_bug(Mutant::RoundForgottenOnRestart) {
@@ -72,20 +74,20 @@ impl State {
             first = first.or(Some(token));
             last = token;
         }
-        let (timer, read_id) = (Timer::new(config.seed(), now), config.reads_from());
+        let (timer, read_id) = (ElectionTimer::new(config.seed(), now), config.reads_from());
         let mut state = Self {
             config,
-            seen: used,
+            highest_round: used,
             used,
             persisting: last,
             durable: last,
             round_token: last,
             compacted: first.unwrap_or_default(),
-            heard: None,
+            leader_ballot: None,
             leader: None,
             known: Index::ZERO,
             era: Index::ZERO,
-            later: Index::ZERO,
+            latest_era: Index::ZERO,
             base: Index::ZERO,
             storage_full: false,
             behind: false,
@@ -95,7 +97,7 @@ impl State {
             confirmed: None,
             transfer: None,
         };
-        // Who is alone need not wait for anybody.
+        // The only member of a group need not wait for others.
         if !state.config.membership().is_alone(state.config.id()) {
             state.reset_election_timer(now);
         }
@@ -104,24 +106,26 @@ impl State {
 
     // Ballots.
 
-    /// Notes that a round was used by somebody.
-    pub(super) fn see(&mut self, round: Round) {
-        self.seen = self.seen.max(round);
+    /// Notes a round that some proposer has used.
+    pub(super) fn note_round(&mut self, round: Round) {
+        self.highest_round = self.highest_round.max(round);
     }
 
     /// Returns the ballot that this proposer would begin next.
     pub(super) fn next_ballot(&self) -> Ballot {
-        Ballot { era: self.era, round: self.seen.max(self.used).next(), node: self.config.id() }
+        let round = self.highest_round.max(self.used).next();
+        Ballot { era: self.era, round, node: self.config.id() }
     }
 
-    /// Begins the next ballot; nobody may hear of it before the returned record is durable.
+    /// Begins the next ballot. No message of this ballot may be sent before the returned record is
+    /// durable.
     pub(super) fn begin_ballot(&mut self, out: &mut Effects<Role>) -> (Ballot, Token) {
         let ballot = self.next_ballot();
         self.used = ballot.round;
         (ballot, self.persist_round(out))
     }
 
-    /// Writes the round anew, so that the journal can give up the older record.
+    /// Writes the round again, so that the journal can release the older record.
     pub(super) fn make_room(&mut self, out: &mut Effects<Role>) {
         if self.used > Round(0) {
             self.persist_round(out);
@@ -137,7 +141,7 @@ impl State {
     }
 
     pub(super) fn on_persisted(&mut self, upto: Token, out: &mut Effects<Role>) {
-        assert!(upto <= self.persisting, "only what was handed over can become durable");
+        assert!(upto <= self.persisting, "only written records can become durable");
         self.durable = self.durable.max(upto);
         if self.round_token <= self.durable && self.round_token > self.compacted {
             self.compacted = self.round_token;
@@ -145,15 +149,16 @@ impl State {
         }
     }
 
-    // What the node's other roles say.
+    // Notices from the node's other roles.
 
-    /// Returns the slot of the configuration that this proposer goes by.
+    /// Returns the slot of the configuration that this proposer uses.
     pub(super) fn era(&self) -> Index {
         self.era
     }
 
-    /// Goes by the configuration of a slot that is known to be chosen; false if that is no news.
-    pub(super) fn enter(&mut self, era: Index, membership: Membership) -> bool {
+    /// Switches to the configuration in a chosen slot. Returns whether that slot is later than the
+    /// present configuration's.
+    pub(super) fn adopt_configuration(&mut self, era: Index, membership: Membership) -> bool {
         if era < self.era || era == self.era && *self.config.membership() == membership {
             return false;
         }
@@ -165,50 +170,57 @@ impl State {
         is_news
     }
 
-    /// Tells whether acceptors take part in an era that this proposer does not know: all slots of
-    /// its own are chosen.
-    pub(super) fn is_over(&self) -> bool {
-        self.later > self.era
+    /// Returns whether acceptors are in a later era than this proposer knows. Then all slots of its
+    /// own era are chosen.
+    pub(super) fn is_era_over(&self) -> bool {
+        self.latest_era > self.era
     }
 
-    /// Has the node's learner ask what was chosen before a ballot's era, if that is not known.
+    /// Makes the node's learner request the slots up to the configuration of a ballot's era, if it
+    /// does not know them.
     ///
-    /// In that ballot none of these slots was proposed in: it began when all were chosen.
-    pub(super) fn seek_era(&mut self, ballot: Ballot, out: &mut Effects<Role>) {
-        self.later = self.later.max(ballot.era);
-        self.seek(ballot, ballot.era, out);
+    /// The ballot has proposed nothing in these slots, since it began after all of them were
+    /// chosen.
+    pub(super) fn catch_up_to_era(&mut self, ballot: Ballot, out: &mut Effects<Role>) {
+        self.latest_era = self.latest_era.max(ballot.era);
+        self.catch_up_to(ballot, ballot.era, out);
     }
 
-    /// Notes what the node's learner knows.
+    /// Notes the progress of the node's learner.
     pub(super) fn on_known(&mut self, chosen: Index, base: Index, out: &mut Effects<Role>) {
         self.known = self.known.max(chosen);
         if base <= self.base {
             return;
         }
         self.base = base;
-        // An old record would keep all that came after it in the journal.
+        // An old record would keep all later records in the journal.
         if self.used > Round(0) && self.round_token <= self.durable {
             self.persist_round(out);
         }
     }
 
-    /// Notes that the leader of `ballot` was heard of; false if a later one was before.
-    pub(super) fn hear(&mut self, ballot: Ballot, now: Time, out: &mut Effects<Role>) -> bool {
-        if self.heard.is_some_and(|heard| ballot < heard) {
+    /// Notes a message from the leader of `ballot`. Returns false if a later leader is known.
+    pub(super) fn on_leader_message(
+        &mut self,
+        ballot: Ballot,
+        now: Time,
+        out: &mut Effects<Role>,
+    ) -> bool {
+        if self.leader_ballot.is_some_and(|latest| ballot < latest) {
             return false;
         }
-        self.see(ballot.round);
+        self.note_round(ballot.round);
         self.reset_election_timer(now);
-        self.heard = Some(ballot);
-        // It may have been this one, which leads no more.
+        self.leader_ballot = Some(ballot);
+        // The ballot may be this proposer's own, from before it stepped down.
         let leader = Some(ballot).filter(|ballot| ballot.node != self.config.id());
         self.follow(leader, out);
         true
     }
 
-    /// Returns the latest ballot whose leader was heard of.
-    pub(super) fn followed(&self) -> Option<Ballot> {
-        self.heard
+    /// Returns the latest ballot from whose leader a message was received.
+    pub(super) fn leader_ballot(&self) -> Option<Ballot> {
+        self.leader_ballot
     }
 
     /// Returns the leader, as far as this proposer knows.
@@ -217,13 +229,13 @@ impl State {
     }
 
     /// Notes that this proposer leads.
-    pub(super) fn take_the_lead(&mut self, ballot: Ballot, out: &mut Effects<Role>) {
-        assert!(self.heard < Some(ballot), "whoever hears of a later leader does not lead");
-        self.heard = Some(ballot);
+    pub(super) fn become_leader(&mut self, ballot: Ballot, out: &mut Effects<Role>) {
+        assert!(self.leader_ballot < Some(ballot), "a leader knows of no later leader");
+        self.leader_ballot = Some(ballot);
         self.follow(Some(ballot), out);
     }
 
-    /// Notes who leads, and sends clients there.
+    /// Sets the leader, and directs clients to it.
     pub(super) fn follow(&mut self, ballot: Option<Ballot>, out: &mut Effects<Role>) {
         let leader = ballot.map(|ballot| ballot.node);
         if self.leader != leader {
@@ -235,11 +247,13 @@ impl State {
         }
     }
 
-    /// Lets the node's learner know that others know slots up to `chosen`, so that it asks them.
+    /// Tells the node's learner that slots up to `chosen` are chosen, so that it requests them from
+    /// other nodes.
     ///
-    /// In `ballot`, which is this proposer's own, none of these slots was or will be proposed in: a
-    /// ballot that comes after their choice proposes nothing else, and one before it is never led.
-    pub(super) fn seek(&self, ballot: Ballot, chosen: Index, out: &mut Effects<Role>) {
+    /// `ballot` is this proposer's own. It proposes no other values in these slots: a ballot that
+    /// began after they were chosen proposes the chosen values, and an earlier one never gets a
+    /// leader.
+    pub(super) fn catch_up_to(&self, ballot: Ballot, chosen: Index, out: &mut Effects<Role>) {
         if chosen > self.known {
             let message = Message::Chosen { ballot, upto: chosen };
             let to = self.config.learner(self.config.id());
@@ -249,7 +263,7 @@ impl State {
 
     // Refusals.
 
-    /// Refuses whatever the tickets stand for, since this proposer does not lead.
+    /// Refuses the requests of these tickets, since this proposer does not lead.
     pub(super) fn refuse(
         &self,
         tickets: impl IntoIterator<Item = Ticket>,
@@ -259,11 +273,5 @@ impl State {
         for ticket in tickets {
             out.push(Effect::Answer { ticket, error: SubmitError::NotLeader { leader } });
         }
-    }
-
-    /// Returns an id for a request for a read index that no request has had.
-    pub(super) fn next_read_id(&mut self) -> u64 {
-        self.read_id += 1;
-        self.read_id
     }
 }

@@ -1,9 +1,9 @@
-//! Handing the lead over.
+//! Transfer of leadership.
 //!
-//! A leader that hands over takes no commands, waits until nothing is in flight, and tells the
-//! member that is to lead to campaign at once. Acceptors need not be loyal to it against such a
-//! campaign; so from then on its tenure has no lease. It ends when somebody leads a later ballot,
-//! or is given up after an election timeout.
+//! A leader that hands over takes no commands, waits until no value is in flight, and tells the
+//! chosen member to campaign at once. Acceptors do not refuse this campaign out of loyalty to the
+//! leader, so the leader has no lease from then on. The transfer ends when a node leads a later
+//! ballot, and is given up after an election timeout.
 
 use super::{leading::Leading, state::State};
 use crate::{
@@ -15,24 +15,25 @@ use crate::{
     time::Time,
 };
 
-/// How many election timeouts lie between two attempts to hand the lead over unasked.
-const STABLE: u32 = 10;
+/// For how many election timeouts after a failed transfer a leader starts none by itself.
+const STABLE_TIMEOUTS: u32 = 10;
 
-/// Proof that the latest leader that was heard of told this proposer to campaign.
+/// Proof that the latest known leader told this proposer to campaign.
 #[derive(Debug)]
-pub(super) struct Told(Ballot);
+pub(super) struct LeaderOrderedCampaign(Ballot);
 
-impl Told {
+impl LeaderOrderedCampaign {
     /// Returns the leader's ballot.
     pub(super) fn by(&self) -> Ballot {
         self.0
     }
 }
 
-/// A transfer under way. It outlives the tenure, until somebody leads.
+/// A transfer under way. It may continue after the leader has stepped down, until another node
+/// leads.
 #[derive(Clone, Debug)]
 pub(super) struct Transfer {
-    /// The ballot that ends with it.
+    /// The ballot of the leader that hands over.
     ballot: Ballot,
     to: NodeId,
     tickets: Vec<Ticket>,
@@ -40,17 +41,19 @@ pub(super) struct Transfer {
 }
 
 impl State {
-    /// Returns the member that leadership is on its way to.
+    /// Returns the member to which leadership is being transferred.
     pub(super) fn transfers_to(&self) -> Option<NodeId> {
         self.transfer.as_ref().map(|transfer| transfer.to)
     }
 
-    /// Proves that the leader told this proposer to campaign, if no later one was heard of.
-    pub(super) fn told_to_campaign(&self, by: Ballot) -> Option<Told> {
-        (self.followed() == Some(by) && self.may_campaign()).then_some(Told(by))
+    /// Returns a proof that the leader told this proposer to campaign, unless a later leader is
+    /// known.
+    pub(super) fn accept_campaign_order(&self, by: Ballot) -> Option<LeaderOrderedCampaign> {
+        let is_valid = self.leader_ballot() == Some(by) && self.may_campaign();
+        is_valid.then_some(LeaderOrderedCampaign(by))
     }
 
-    /// Ends a transfer: somebody leads in `ballot`.
+    /// Ends a transfer, since a node leads in `ballot`.
     pub(super) fn conclude_transfer(&mut self, ballot: Ballot, out: &mut Effects<Role>) {
         let is_over = |transfer: &mut Transfer| transfer.ballot < ballot;
         let Some(transfer) = self.transfer.take_if(is_over) else { return };
@@ -61,15 +64,16 @@ impl State {
                 let error = TransferError::Aborted { to: transfer.to }.into();
                 Effect::Answer { ticket, error }
             } else {
-                // Whoever asked for that member asks the one that leads.
+                // The client repeats its request at the new leader.
                 let error = SubmitError::NotLeader { leader: Some(ballot.node) };
                 Effect::Answer { ticket, error }
             });
         }
     }
 
-    /// Gives up a transfer that has ended this proposer's tenure and made nobody lead.
-    pub(super) fn forget_transfer(&mut self, now: Time, out: &mut Effects<Role>) {
+    /// Gives up a transfer if this proposer no longer leads, and no other node has become the
+    /// leader in time.
+    pub(super) fn expire_transfer(&mut self, now: Time, out: &mut Effects<Role>) {
         let leads = self.leader() == Some(self.config.id());
         let lapsed = |transfer: &mut Transfer| !leads && now >= transfer.due;
         let Some(transfer) = self.transfer.take_if(lapsed) else { return };
@@ -80,7 +84,8 @@ impl State {
 }
 
 impl Leading {
-    /// Begins to hand over to `to`, or to whoever is fit best, for whoever holds `ticket`.
+    /// Begins to hand over to `to`, or to the most suitable member if it is `None`. `ticket`
+    /// identifies the request.
     pub(super) fn on_transfer(
         &mut self,
         state: &mut State,
@@ -89,15 +94,15 @@ impl Leading {
         out: &mut Effects<Role>,
     ) {
         if to == Some(state.config.id()) {
-            // It leads already, perhaps because the request comes a second time.
+            // This node leads already, perhaps because the request was repeated.
             out.push(Effect::Done { ticket });
             return;
         }
-        if self.next.is_some() {
+        if self.next_configuration.is_some() {
             out.push(Effect::Answer { ticket, error: ChangeError::Underway.into() });
             return;
         }
-        if let Err(error) = self.hand_over(state, now, to) {
+        if let Err(error) = self.begin_transfer(state, now, to) {
             out.push(Effect::Answer { ticket, error: error.into() });
             return;
         }
@@ -113,8 +118,8 @@ impl Leading {
         }
     }
 
-    /// Begins a transfer, unless the same is under way.
-    fn hand_over(
+    /// Begins a transfer, or joins an equal one that is under way.
+    fn begin_transfer(
         &mut self,
         state: &mut State,
         now: Time,
@@ -127,7 +132,7 @@ impl Leading {
             let same = to.is_none_or(|to| to == chosen);
             return if same { Ok(()) } else { Err(TransferError::UnderWay { to: chosen }) };
         }
-        let best = || self.best_heir(state, now);
+        let best = || self.best_successor(state, now);
         let to = to.or_else(best).ok_or(TransferError::NoFollower)?;
         let (ballot, due) = (self.ballot(), now + state.config.election_timeout());
         let tickets = Vec::new();
@@ -135,16 +140,17 @@ impl Leading {
         Ok(())
     }
 
-    /// Returns the other node that was heard of within an election timeout and has most.
-    pub(super) fn best_heir(&self, state: &State, now: Time) -> Option<NodeId> {
+    /// Returns the most suitable other node: of those that have answered within an election
+    /// timeout, the one that has accepted the highest slot.
+    pub(super) fn best_successor(&self, state: &State, now: Time) -> Option<NodeId> {
         let recent = |heard: Time| now < heard + state.config.election_timeout();
         let transfer_candidates = self.progress.iter().filter(|(node, progress)| {
-            **node != state.config.id() && progress.heard().is_some_and(recent)
+            **node != state.config.id() && progress.last_message().is_some_and(recent)
         });
         transfer_candidates.max_by_key(|(_, progress)| progress.accepted()).map(|(node, _)| *node)
     }
 
-    /// Tells the member that leadership is on its way to, if it is, to campaign.
+    /// Tells the target of this leader's transfer, if there is one, to campaign.
     pub(super) fn send_campaign_now(&mut self, state: &mut State, out: &mut Effects<Role>) {
         let ballot = self.ballot();
         let Some(transfer) = state.transfer.as_ref().filter(|it| it.ballot == ballot) else {
@@ -155,41 +161,42 @@ impl Leading {
         out.push(Effect::Send { to, message, after: None });
     }
 
-    /// Tells whether enough others take commands for both phases: an election needs their disks,
-    /// too.
+    /// Returns whether enough other acceptors for both phases have accepted all chosen slots. An
+    /// election needs their disks, too.
     fn others_take_commands(&self, state: &State, now: Time) -> bool {
         let recent = |heard: Time| now < heard + state.config.election_timeout();
         let fit = self.progress.iter().filter(|(node, progress)| {
             let has_all = progress.accepted() >= self.chosen();
-            **node != state.config.id() && has_all && progress.heard().is_some_and(recent)
+            **node != state.config.id() && has_all && progress.last_message().is_some_and(recent)
         });
         let quorums = state.config.quorums();
         fit.count() >= quorums.prepare().max(quorums.accept())
     }
 
-    /// Hands over where this node's disk is full and others take commands.
+    /// Starts a transfer if this node's disk is full and other nodes still accept commands.
     fn leave_full_disk(&mut self, state: &mut State, now: Time, out: &mut Effects<Role>) {
         if !state.storage_full {
             self.full_since = None;
             return;
         }
         let since = *self.full_since.get_or_insert(now);
-        let may_leave = now >= self.keeps_lead_until.max(since + state.config.election_timeout());
-        let is_free = state.transfer.is_none() && self.next.is_none();
+        let may_leave = now >= self.no_transfer_until.max(since + state.config.election_timeout());
+        let is_free = state.transfer.is_none() && self.next_configuration.is_none();
         if !may_leave || !is_free || !self.others_take_commands(state, now) {
             return;
         }
-        if self.hand_over(state, now, None).is_ok() {
-            tracing::info!(to = ?state.transfers_to(), "hands the lead over: the disk is full");
+        if self.begin_transfer(state, now, None).is_ok() {
+            let to = state.transfers_to();
+            tracing::info!(?to, "starts a leadership transfer: the disk is full");
             if self.batches.is_empty() {
                 self.send_campaign_now(state, out);
             }
         }
     }
 
-    /// Gives up a transfer that takes too long; till then tells the member again, since the word
-    /// may be lost. Begins one where the disk is full.
-    pub(super) fn look_after_transfer(
+    /// Gives up a transfer that takes too long. Until then it repeats the message to the target,
+    /// which may be lost. Starts a transfer if the disk is full.
+    pub(super) fn manage_transfer(
         &mut self,
         state: &mut State,
         now: Time,
@@ -198,8 +205,8 @@ impl Leading {
         let late = |transfer: &mut Transfer| now >= transfer.due;
         if let Some(transfer) = state.transfer.take_if(late) {
             let to = transfer.to;
-            self.keeps_lead_until = now + state.config.election_timeout() * STABLE;
-            tracing::warn!(%to, ballot = %self.ballot(), "gives up to hand over the lead");
+            self.no_transfer_until = now + state.config.election_timeout() * STABLE_TIMEOUTS;
+            tracing::warn!(%to, ballot = %self.ballot(), "gives up the leadership transfer");
             for ticket in transfer.tickets {
                 let error = TransferError::Aborted { to }.into();
                 out.push(Effect::Answer { ticket, error });

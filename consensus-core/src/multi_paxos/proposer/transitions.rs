@@ -1,33 +1,33 @@
-//! How a proposer goes from one state to the next.
+//! The transitions between the states of a proposer.
 
 use std::mem;
 
 use super::{
-    CampaignTrigger, Next, Proposer, ProposerState, follower_reads::FollowerReads,
-    leading::Leading, pre_vote::Canvassing, preparing::Preparing,
+    CampaignTrigger, Next, Proposer, ProposerState, leading::Leading, pre_vote::PreVote,
+    preparing::Preparing,
 };
-use crate::{multi_paxos::Role, process::Effects, time::Time};
+use crate::{leadership::FollowerReads, multi_paxos::Role, process::Effects, time::Time};
 
 impl Proposer {
-    /// Ends the present state where another follows, and begins that.
-    pub(super) fn turn(&mut self, next: Next, now: Time, out: &mut Effects<Role>) {
+    /// Ends the present state and begins the next one. [`Next::Stay`] changes nothing.
+    pub(super) fn change_state(&mut self, next: Next, now: Time, out: &mut Effects<Role>) {
         if matches!(next, Next::Stay) {
             return;
         }
         let idle = ProposerState::Follower(FollowerReads::default());
         let state = &mut self.state;
         let handoff = match (mem::replace(&mut self.role_state, idle), &next) {
-            (ProposerState::Follower(mut asking), _) => {
-                state.refuse(asking.drain(), out);
+            (ProposerState::Follower(mut follower_reads), _) => {
+                state.refuse(follower_reads.drain(), out);
                 None
             }
-            (ProposerState::Canvassing(_), _) => None,
+            (ProposerState::PreVote(_), _) => None,
             (ProposerState::Preparing(preparing), _) => {
-                state.see(preparing.ballot().round);
+                state.note_round(preparing.ballot().round);
                 preparing.into_handoff()
             }
             (ProposerState::Leading(leading), Next::Reconfigure | Next::Lead(_)) => {
-                Some(leading.hand_on(state, now, out))
+                Some(leading.end_for_reconfiguration(state, now, out))
             }
             (ProposerState::Leading(leading), _) => {
                 leading.retire(state, now, out);
@@ -36,26 +36,26 @@ impl Proposer {
         };
         let handoff = match &next {
             Next::Lead(_) | Next::Reconfigure => handoff,
-            Next::Stay | Next::Follow | Next::Canvass(_) | Next::Prepare(_) => {
+            Next::Stay | Next::Follow | Next::PreVote(_) | Next::Prepare(_) => {
                 if let Some(handoff) = handoff {
-                    state.lay_down(handoff, out);
+                    state.abandon_handoff(handoff, out);
                 }
                 None
             }
         };
         match next {
             Next::Stay | Next::Follow => {}
-            Next::Canvass(proof) => {
-                let pre_vote = Canvassing::begin(proof, state, now, out);
-                self.role_state = ProposerState::Canvassing(pre_vote);
+            Next::PreVote(proof) => {
+                let pre_vote = PreVote::begin(proof, state, now, out);
+                self.role_state = ProposerState::PreVote(pre_vote);
             }
-            Next::Prepare(summons) => {
-                let preparing = Preparing::begin(summons, state, now, out);
+            Next::Prepare(trigger) => {
+                let preparing = Preparing::begin(trigger, state, now, out);
                 self.role_state = ProposerState::Preparing(preparing);
             }
             Next::Reconfigure => {
-                let summons = CampaignTrigger::Reconfigured(Box::new(handoff.unwrap_or_default()));
-                let preparing = Preparing::begin(summons, state, now, out);
+                let trigger = CampaignTrigger::Reconfigured(Box::new(handoff.unwrap_or_default()));
+                let preparing = Preparing::begin(trigger, state, now, out);
                 self.role_state = ProposerState::Preparing(preparing);
             }
             Next::Lead(elected) => {

@@ -1,14 +1,14 @@
-//! What must hold of each effect when it comes about, and of each saga when it has ended.
+//! Checks of each effect when it happens, and of each saga when it has ended.
 
 use super::{
     super::{
-        runner::{Failure, Flaw},
+        failure::{Failure, Flaw},
         trace::What,
     },
     participant::Effect,
     world::World,
 };
-use crate::saga::{Class, Course, EffectKey, Entry, Op, Order, Record, SagaId, StepId, Verdict};
+use crate::saga::{Class, Direction, EffectKey, Entry, Op, Order, Record, SagaId, StepId, Verdict};
 
 impl World {
     pub(super) fn on_ended(&mut self, saga: SagaId, verdict: Verdict) -> Result<(), Failure> {
@@ -17,7 +17,7 @@ impl World {
             index: saga.0 as u64,
             text,
         });
-        // One who was replaced may not know yet that the saga was completed in vain.
+        // A replaced executor may not know yet that the completed saga was revoked.
         let revoked =
             |entry: &Entry| matches!(entry.record, Record::Ordered { order: Order::Revoke, .. });
         if verdict == Verdict::Completed && self.ledger.log(saga).iter().any(revoked) {
@@ -25,14 +25,14 @@ impl World {
         }
         match self.ended.insert(saga, verdict.clone()) {
             Some(other) if other != verdict => {
-                let what = format!("saga {} has ended twice: {other:?}, {verdict:?}", saga.0);
+                let what = format!("saga {} ended twice: {other:?} and {verdict:?}", saga.0);
                 return self.fail(Flaw::Outcome, what);
             }
             _ => {}
         }
-        let Some(step) = self.roll.parents.get(&saga).copied() else { return Ok(()) };
+        let Some(step) = self.states.parents.get(&saga).copied() else { return Ok(()) };
         if self.completed(step.saga, step.step) > 1 {
-            let what = format!("{step}: it is more than one saga that is completed");
+            let what = format!("{step}: more than one of its nested sagas is completed");
             return self.fail(Flaw::ExactlyOnce, what);
         }
         Ok(())
@@ -40,40 +40,44 @@ impl World {
 
     pub(super) fn effect(&self, saga: SagaId, step: StepId) -> Effect {
         let key = EffectKey { saga, step, op: Op::Action, round: 0 };
-        self.participants.get(Self::place(key)).map(|it| it.effect(key)).unwrap_or_default()
+        self.participants
+            .get(Self::participant_of(key))
+            .map(|it| it.effect(key))
+            .unwrap_or_default()
     }
 
-    /// Whatever is asked for stands in the log, as something that is about to be done.
+    /// Checks that the log has the intent of a step before a request is sent for it.
     pub(super) fn check_request(&self, key: EffectKey) -> Result<(), Failure> {
         let intended =
             |entry: &Entry| matches!(&entry.record, Record::Intended(step) if *step == key.step);
         let log = self.ledger.log(key.saga);
-        // Of what an operator gave up there is no log.
-        if !self.judges || log.is_empty() || log.iter().any(intended) {
+        // The log of a saga that an operator abandoned is empty.
+        if !self.checks_invariants || log.is_empty() || log.iter().any(intended) {
             return Ok(());
         }
-        self.fail(Flaw::Invariant, format!("{key}: asked for before the log says so"))
+        self.fail(Flaw::Invariant, format!("{key}: requested before its intent is in the log"))
     }
 
-    /// A saga that turns back asks for no step any more.
-    pub(super) fn check_course(&self, executor: usize, key: EffectKey) -> Result<(), Failure> {
+    /// Checks that a saga that is being undone requests no new step.
+    pub(super) fn check_direction(&self, executor: usize, key: EffectKey) -> Result<(), Failure> {
         let saga = self.executors.get(executor).and_then(|it| it.sagas.get(&key.saga));
-        let is_back = saga.is_some_and(|saga| matches!(saga.state().course, Course::Back(_)));
-        if !self.judges || !is_back || key.op == Op::Undo {
+        let is_back = saga.is_some_and(|saga| matches!(saga.state().course, Direction::Back(_)));
+        if !self.checks_invariants || !is_back || key.op == Op::Undo {
             return Ok(());
         }
-        self.fail(Flaw::Invariant, format!("{key}: asked for while the saga is being undone"))
+        self.fail(Flaw::Invariant, format!("{key}: requested while the saga is being undone"))
     }
 
-    /// An effect comes about once, is undone once, and in its order.
+    /// Checks that an effect happens once, is undone at most once, and that both happen in the
+    /// right order.
     pub(super) fn check_effect(&self, key: EffectKey) -> Result<(), Failure> {
         let effect = self.effect(key.saga, key.step);
         if effect.done > 1 || effect.undone > effect.done {
             let (done, undone) = (effect.done, effect.undone);
-            let what = format!("{key}: done {done} times, undone {undone}");
+            let what = format!("{key}: done {done} times, undone {undone} times");
             return self.fail(Flaw::ExactlyOnce, what);
         }
-        if !self.judges {
+        if !self.checks_invariants {
             return Ok(());
         }
         let log = self.ledger.log(key.saga);
@@ -81,7 +85,7 @@ impl World {
             return Ok(());
         };
         let graph = &definition.graph;
-        let stands = |step| self.stands(key.saga, step);
+        let is_in_effect = |step| self.is_in_effect(key.saga, step);
         let given_up = |id: StepId| {
             let names = |entry: &Entry| match &entry.record {
                 Record::Unresolved { step, .. } | Record::UndoFailed { step, .. } => *step == id,
@@ -103,44 +107,45 @@ impl World {
                 }
                 let pivot = graph.pivot() == Some(key.step);
                 let mut before = of(Class::Compensatable).chain(of(Class::NoEffect));
-                if pivot && !before.all(stands) {
+                if pivot && !before.all(is_in_effect) {
                     return self.fail(
                         Flaw::Invariant,
-                        format!("{key}: the pivot is done before the steps before it"),
+                        format!("{key}: the pivot is done before all earlier steps are done"),
                     );
                 }
             }
             Op::Undo => {
                 let mut behind = of(Class::Compensatable)
                     .filter(|other| graph.leads(key.step, *other) && !given_up(*other));
-                if behind.any(stands) {
-                    return self
-                        .fail(Flaw::Invariant, format!("{key}: undone before what rests on it"));
+                if behind.any(is_in_effect) {
+                    let what = format!("{key}: undone before a step that depends on it");
+                    return self.fail(Flaw::Invariant, what);
                 }
-                if graph.pivot().is_some_and(stands) {
-                    return self.fail(Flaw::Invariant, format!("{key}: undone behind the pivot"));
+                if graph.pivot().is_some_and(is_in_effect) {
+                    let what = format!("{key}: undone although the pivot is done");
+                    return self.fail(Flaw::Invariant, what);
                 }
             }
         }
         Ok(())
     }
 
-    /// In the end each saga is carried out or undone.
-    pub(super) fn judge(&mut self) -> Result<(), Failure> {
-        for id in self.roll.begun.iter().copied() {
+    /// Checks, at the end, that each saga is completed or undone as a whole.
+    pub(super) fn check_results(&mut self) -> Result<(), Failure> {
+        for id in self.states.begun.iter().copied() {
             let Some(verdict) = self.ended.get(&id) else {
                 return self.fail(Flaw::Liveness, format!("saga {} has not ended", id.0));
             };
             let definition = self.definitions.get(&id).expect("each saga has a definition");
             for (step, of) in definition.graph.steps() {
-                let stands = self.stands(id, step);
+                let is_in_effect = self.is_in_effect(id, step);
                 let fits = match (verdict, of.class) {
-                    (Verdict::Completed, _) => stands,
+                    (Verdict::Completed, _) => is_in_effect,
                     (Verdict::Compensated(_), Class::NoEffect) | (Verdict::Abandoned, _) => true,
-                    (Verdict::Compensated(_), _) => !stands,
+                    (Verdict::Compensated(_), _) => !is_in_effect,
                 };
                 if !fits {
-                    let what = format!("saga {} is {verdict:?}, but for step {}", id.0, of.name);
+                    let what = format!("saga {} is {verdict:?}, but step {} is not", id.0, of.name);
                     return self.fail(Flaw::Outcome, what);
                 }
             }
@@ -150,6 +155,6 @@ impl World {
             }
         }
         self.tally.helped = self.helped.len() as u64;
-        self.check_free()
+        self.check_keys_free()
     }
 }

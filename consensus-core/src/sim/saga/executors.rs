@@ -1,4 +1,5 @@
-//! Who carries sagas out: one executor after the other, or several that do not know of each other.
+//! The executors of sagas. One follows the other, or several run at once and do not know of each
+//! other.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,13 +7,13 @@ use bytes::Bytes;
 
 use super::{
     super::{
+        failure::{Failure, Flaw},
         fault::Fault,
-        runner::{Failure, Flaw},
         trace::What,
     },
     graphs::below,
-    nested::Ask,
-    world::{COORDINATOR, Executor, Happening, TICK, World},
+    nested::StepRequest,
+    world::{COORDINATOR, Executor, SimEvent, TICK, World},
 };
 use crate::saga::{
     Age, AppendError, Call, Effect, Entry, Epoch, Event, Order, Place, Record, Request, Saga,
@@ -23,18 +24,19 @@ impl World {
     pub(super) fn start_executor(&mut self) {
         self.executors.push(Executor::default());
         let executor = self.executors.len() - 1;
-        self.soon(50, Happening::Claim { executor });
+        self.schedule_soon(50, SimEvent::Claim { executor });
     }
 
-    /// Starts another executor; the present one is gone, or does not know.
-    pub(super) fn replace(&mut self, killed: bool) {
+    /// Starts another executor. The current one is killed, or continues and does not know that it
+    /// was replaced.
+    pub(super) fn replace_executor(&mut self, killed: bool) {
         if killed && let Some(executor) = self.executors.last_mut() {
             *executor = Executor::default();
         }
         self.start_executor();
     }
 
-    /// An executor takes up whatever the ledger has.
+    /// Claims an epoch for an executor, which then resumes all sagas of the ledger.
     pub(super) fn on_claim(&mut self, executor: usize) -> Result<(), Failure> {
         if executor + 1 < self.executors.len() {
             return Ok(());
@@ -44,22 +46,23 @@ impl World {
             it.epoch = Some(epoch);
         }
         let found = self.ledger.behind(Place::default()).collect();
-        self.take_up(executor, epoch, found)?;
-        self.at(self.now + TICK, Happening::Tick { executor });
+        self.resume_sagas(executor, epoch, found)?;
+        self.schedule(self.now + TICK, SimEvent::Tick { executor });
         Ok(())
     }
 
-    /// An executor hears of sagas that have begun.
-    pub(super) fn on_news(&mut self, executor: usize) -> Result<(), Failure> {
+    /// Lets an executor resume the sagas that have begun since it last read the ledger.
+    pub(super) fn on_new_sagas(&mut self, executor: usize) -> Result<(), Failure> {
         let Some(it) = self.executors.get(executor) else { return Ok(()) };
         let Some(epoch) = it.epoch else { return Ok(()) };
-        let found = self.ledger.behind(it.heard).collect();
-        self.take_up(executor, epoch, found)
+        let found = self.ledger.behind(it.last_loaded).collect();
+        self.resume_sagas(executor, epoch, found)
     }
 
-    /// An executor goes on with sagas where their logs end. A saga that has ended is kept for the
-    /// one whose step it is, which may come behind it.
-    fn take_up(
+    /// Resumes sagas from the ends of their logs. Their effects are carried out after all of them
+    /// are loaded: a nested saga that has ended is kept if its parent is loaded, and the parent may
+    /// come later in the list.
+    fn resume_sagas(
         &mut self,
         executor: usize,
         epoch: Epoch,
@@ -74,18 +77,18 @@ impl World {
             let saga = match Saga::open(of.0, of.1, log, self.now, &mut out) {
                 Ok(saga) => saga,
                 Err(error) => {
-                    let what = format!("saga {} cannot go on: {error}", id.0);
+                    let what = format!("saga {} cannot be resumed: {error}", id.0);
                     return self.fail(Flaw::Durability, what);
                 }
             };
             if let Some(it) = self.executors.get_mut(executor) {
-                it.heard = it.heard.max(place);
+                it.last_loaded = it.last_loaded.max(place);
                 it.sagas.insert(id, saga);
                 it.places.insert(id, place);
                 effects.push((id, out));
             }
         }
-        effects.into_iter().try_for_each(|(id, out)| self.carry(executor, id, out))
+        effects.into_iter().try_for_each(|(id, out)| self.carry_out_effects(executor, id, out))
     }
 
     pub(super) fn on_tick(&mut self, executor: usize) -> Result<(), Failure> {
@@ -97,24 +100,24 @@ impl World {
         for id in due.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.step(executor, id, Event::Tick)?;
         }
-        self.at(self.now + TICK, Happening::Tick { executor });
+        self.schedule(self.now + TICK, SimEvent::Tick { executor });
         Ok(())
     }
 
-    /// An operator, or a caller, asks the present executor for something.
+    /// Passes an order of an operator or a caller to the current executor.
     pub(super) fn order(&mut self, id: SagaId, order: Order) -> Result<(), Failure> {
         let last = self.executors.len() - 1;
         let (now, mut out) = (self.now, Vec::new());
         let saga = self.executors.get_mut(last).and_then(|it| it.sagas.get_mut(&id));
         if saga.is_some_and(|saga| saga.order(now, order, "for a test", &mut out).is_ok()) {
-            self.executors.last_mut().map(|it| it.rests.remove(&id));
-            self.carry(last, id, out)?;
+            self.executors.last_mut().map(|it| it.ended_nested.remove(&id));
+            self.carry_out_effects(last, id, out)?;
         }
         Ok(())
     }
 
-    /// Helps what is stuck, again and again.
-    pub(super) fn on_help(&mut self) -> Result<(), Failure> {
+    /// Orders a retry of every saga that is stuck. Repeats this regularly.
+    pub(super) fn on_retry_stuck(&mut self) -> Result<(), Failure> {
         let open: Vec<SagaId> = self.ledger.sagas().map(|(id, _)| id).collect();
         for id in open {
             let last = self.executors.last().and_then(|it| it.sagas.get(&id));
@@ -126,7 +129,7 @@ impl World {
                 self.order(id, Order::Retry(None))?;
             }
         }
-        self.at(self.now + Duration::from_secs(3), Happening::Help);
+        self.schedule(self.now + Duration::from_secs(3), SimEvent::RetryStuck);
         Ok(())
     }
 
@@ -138,12 +141,12 @@ impl World {
     ) -> Result<(), Failure> {
         let (seq, before) = (entry.seq, self.ledger.log(saga).len());
         let revokes = matches!(entry.record, Record::Ordered { order: Order::Revoke, .. });
-        let result = self.families.append(&mut self.ledger, saga, entry).map(|()| seq);
+        let result = self.nested_sagas.append(&mut self.ledger, saga, entry).map(|()| seq);
         if revokes && self.ledger.log(saga).len() > before {
             self.ended.remove(&saga);
         }
-        self.soon(5, Happening::Appended { executor, saga, result });
-        self.look()
+        self.schedule_soon(5, SimEvent::Appended { executor, saga, result });
+        self.note_begun()
     }
 
     pub(super) fn on_appended(
@@ -182,11 +185,11 @@ impl World {
         if let Some(saga) = saga {
             saga.step(now, event, &mut out);
         }
-        self.carry(executor, id, out)
+        self.carry_out_effects(executor, id, out)
     }
 
-    /// Carries out what a planner asks for.
-    pub(super) fn carry(
+    /// Carries out the effects of a saga's step.
+    pub(super) fn carry_out_effects(
         &mut self,
         executor: usize,
         saga: SagaId,
@@ -195,52 +198,54 @@ impl World {
         for effect in out {
             match effect {
                 Effect::Append(entry) => {
-                    let delay = Duration::from_micros(100 + below(&mut self.draw, 8_000));
+                    let delay = Duration::from_micros(100 + below(&mut self.random, 8_000));
                     let Some(it) = self.executors.get_mut(executor) else { continue };
                     it.appends = it.appends.max(self.now + delay);
                     let at = it.appends;
-                    // Whoever hears nothing of a command sends it again.
-                    if self.fault_events(Fault::Duplication, 30) {
+                    // An executor that receives no answer to an append sends it again.
+                    if self.fault_happens(Fault::Duplication, 30) {
                         let entry = entry.clone();
-                        self.at(at, Happening::Append { executor, saga, entry });
+                        self.schedule(at, SimEvent::Append { executor, saga, entry });
                     }
-                    self.at(at, Happening::Append { executor, saga, entry });
+                    self.schedule(at, SimEvent::Append { executor, saga, entry });
                 }
                 Effect::Call(call) => {
-                    self.check_course(executor, call.key)?;
+                    self.check_direction(executor, call.key)?;
                     self.send(executor, &call);
                 }
                 Effect::Ended(verdict) => {
                     self.on_ended(saga, verdict)?;
-                    self.let_go(executor, saga);
+                    self.remove_ended(executor, saga);
                 }
             }
         }
         Ok(())
     }
 
-    /// Has it written that a saga has ended. It is done with, unless it is a step of another that
-    /// may turn back; with it go those that are steps of it.
-    fn let_go(&mut self, executor: usize, saga: SagaId) {
+    /// Schedules the record that a saga has ended, and removes the saga and its nested sagas from
+    /// the executor. A nested saga stays as long as its parent does, since the parent may still
+    /// undo it.
+    fn remove_ended(&mut self, executor: usize, saga: SagaId) {
         let Some(it) = self.executors.get_mut(executor) else { return };
         let Some(epoch) = it.epoch else { return };
-        let (at, parent) = (it.appends.max(self.now), self.roll.parents.get(&saga));
+        let (at, parent) = (it.appends.max(self.now), self.states.parents.get(&saga));
         if parent.is_some_and(|step| it.sagas.contains_key(&step.saga)) {
-            it.rests.insert(saga);
+            it.ended_nested.insert(saga);
         } else {
             let mut next = vec![saga];
             while let Some(gone) = next.pop() {
                 it.sagas.remove(&gone);
-                it.rests.remove(&gone);
+                it.ended_nested.remove(&gone);
                 let steps = (gone, StepId(0))..=(gone, StepId(u16::MAX));
-                let children = self.roll.children.range(steps).flat_map(|(_, children)| children);
-                next.extend(children.filter(|child| it.rests.contains(child)));
+                let children = self.states.children.range(steps).flat_map(|(_, children)| children);
+                next.extend(children.filter(|child| it.ended_nested.contains(child)));
             }
         }
-        self.at(at, Happening::Ended { saga, epoch });
+        self.schedule(at, SimEvent::Ended { saga, epoch });
     }
 
-    /// Returns how old a saga is among all: one that is over asks for nothing.
+    /// Returns the place of a saga among all sagas of the coordinator, and the place of the oldest
+    /// one that has not ended.
     fn age(&self, executor: usize, saga: SagaId) -> Age {
         let place = self.executors.get(executor).and_then(|it| it.places.get(&saga));
         let oldest = self.ledger.behind(Place::default()).next();
@@ -248,25 +253,25 @@ impl World {
         Age { place: place.copied().unwrap_or_default(), oldest }
     }
 
-    /// Sends a request, perhaps twice, perhaps late, perhaps in vain.
+    /// Sends a request. It may be lost, late or duplicated.
     fn send(&mut self, executor: usize, call: &Call) {
         let Call { key, epoch, attempt, .. } = *call;
         let definition = self.definitions.get(&key.saga);
         let is_saga = definition.is_some_and(|it| it.nested.contains_key(&key.step));
         let age = self.age(executor, key.saga);
-        let copies = 1 + u64::from(self.fault_events(Fault::Duplication, 60));
+        let copies = 1 + u64::from(self.fault_happens(Fault::Duplication, 60));
         for _ in 0..copies {
-            let late = if self.fault_events(Fault::Delay, 50) { 400 } else { 20 };
-            if self.fault_events(Fault::Loss, 80) {
+            let late = if self.fault_happens(Fault::Delay, 50) { 400 } else { 20 };
+            if self.fault_happens(Fault::Loss, 80) {
                 continue;
             }
-            let happening = if is_saga {
-                Happening::Step { ask: Ask { executor, key, epoch, attempt } }
+            let event = if is_saga {
+                SimEvent::Step { request: StepRequest { executor, key, epoch, attempt } }
             } else {
-                let of = Request { key, coordinator: COORDINATOR, epoch, age };
-                Happening::Request { executor, of, attempt }
+                let request = Request { key, coordinator: COORDINATOR, epoch, age };
+                SimEvent::Request { executor, request, attempt }
             };
-            self.soon(late, happening);
+            self.schedule_soon(late, event);
         }
         let numbers = [2, key.saga.0 as u64, u64::from(key.step.0) << 32 | u64::from(attempt)];
         self.note(numbers, || What::Apply { index: u64::from(attempt), text: key.to_string() });

@@ -1,8 +1,8 @@
-//! Sagas under faults: random graphs, executors that are killed or replaced, participants that
-//! break off, requests and replies that are lost, doubled and late.
+//! Simulation of sagas under faults: random graphs, executors that are killed or replaced,
+//! participants that restart, and requests and replies that are lost, duplicated or late.
 //!
-//! Time is virtual and everything is drawn from the seed. Each effect is checked where it comes
-//! about, and each saga where it has ended: carried out or undone, never half.
+//! Time is virtual, and everything is drawn from the seed. Each effect is checked when it happens,
+//! and each saga when it has ended: all of its effects must remain, or none.
 
 mod checks;
 mod executors;
@@ -17,17 +17,19 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub use world::Tally;
 
 use super::{
+    failure::Failure,
     fault::Fault,
     plan::Plan,
-    runner::{Failure, Flaw, Report, message},
+    report::Report,
     served::Reads,
-    shrinking::Shrunk,
+    shrinking::{Shrunk, shrink_operations},
     trace::What,
 };
 use world::World;
 
-/// The faults that runs of sagas can have: of the network; executors that end (`CrashBetween`) or
-/// go on though they were replaced (`Pause`); participants that break off (`CrashBefore`).
+/// The faults that runs of sagas can have: faults of the network, executors that are killed
+/// (`CrashBetween`) or continue after they were replaced (`Pause`), and participants that restart
+/// (`CrashBefore`).
 pub const SAGA_FAULTS: [Fault; 6] = [
     Fault::Loss,
     Fault::Delay,
@@ -37,54 +39,30 @@ pub const SAGA_FAULTS: [Fault; 6] = [
     Fault::Pause,
 ];
 
-/// Runs as many sagas as `plan` has operations, begun throughout its time. Without faults no step
-/// is refused and no saga cancelled.
+/// Runs as many sagas as `plan` has operations. They begin at random times. Without faults, no step
+/// is refused and no saga is cancelled.
 pub fn sagas(plan: &Plan) -> Report {
-    told(plan).0
+    sagas_with_tally(plan).0
 }
 
-/// As [`sagas`], and tells how they ended.
-pub fn told(plan: &Plan) -> (Report, Tally) {
+/// Runs sagas as [`sagas`] does, and also returns how they ended.
+pub fn sagas_with_tally(plan: &Plan) -> (Report, Tally) {
     run(plan, plan.operations() as u64)
 }
 
-/// Makes a run that fails small, by leaving out the sagas that begin last; `None` if it does not
-/// fail.
+/// Shrinks a run that fails, by leaving out the sagas with the highest numbers. Returns `None` if
+/// the run does not fail.
 pub fn shrink_sagas(plan: &Plan) -> Option<Shrunk> {
-    let all = plan.operations() as u64;
-    let (mut count, mut runs) = (all, 1);
-    run(plan, count).0.failure?;
-    let mut step = count / 2;
-    while step > 0 {
-        runs += 1;
-        if count > step && run(plan, count - step).0.failure.is_some() {
-            count -= step;
-        } else {
-            step /= 2;
-        }
-    }
-    let report = run(&plan.recording(true), count).0;
-    let faults = plan.faults().iter().count();
-    Some(Shrunk {
-        report,
-        faults: (faults, faults),
-        operations: (all as usize, count as usize),
-        runs,
-    })
+    shrink_operations(plan, |plan, count| run(plan, count as u64).0)
 }
 
 fn run(plan: &Plan, sagas: u64) -> (Report, Tally) {
     let mut world = World::new(plan, sagas);
-    // An assertion of our own that fails is a finding like any other.
-    let played = catch_unwind(AssertUnwindSafe(|| world.play()));
-    let failure = match played {
-        Ok(played) => played.err(),
-        Err(panic) => Some(Failure {
-            flaw: Flaw::Panic,
-            what: message(panic.as_ref()),
-            evidence: Vec::new(),
-            at: world.now(),
-        }),
+    // A failed assertion in the code under test is reported as a failure of the run.
+    let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
+    let failure = match ended {
+        Ok(ended) => ended.err(),
+        Err(panic) => Some(Failure::of_panic(panic.as_ref(), world.now())),
     };
     if let Some(failure) = &failure {
         world.note([15, 0, 0], || What::Broken { text: failure.to_string() });

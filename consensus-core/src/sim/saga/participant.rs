@@ -1,4 +1,4 @@
-//! A service that steps change something at, behind its barrier.
+//! A service that steps of sagas change, behind its barrier.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use super::graphs::happens;
 use crate::saga::{Answer, Barrier, EffectKey, Epoch, Op, Request, SagaId, StepId};
 
-/// What has come about of a step.
+/// How often a step was done and undone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Effect {
     pub(super) done: u32,
@@ -16,43 +16,44 @@ pub(super) struct Effect {
 }
 
 impl Effect {
-    /// Tells whether what was done stands.
-    pub(super) fn stands(self) -> bool {
+    /// Tells whether the step is done and not undone.
+    pub(super) fn is_in_effect(self) -> bool {
         self.done > self.undone
     }
 }
 
-/// A service. What it has done and what it remembers become durable as one.
+/// A service. Its effects and the state of its barrier become durable together.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Participant {
     pub(super) barrier: Barrier,
     pub(super) effects: BTreeMap<(SagaId, StepId), Effect>,
-    /// How often it was started: what a former life was about breaks off.
-    pub(super) life: u64,
-    /// The latest epoch that has asked for anything.
-    pub(super) heard: Epoch,
+    /// How often the service has restarted. A restart aborts the requests that are in progress.
+    pub(super) generation: u64,
+    /// The latest epoch from which a request has arrived.
+    pub(super) latest_epoch: Epoch,
 }
 
 impl Participant {
-    /// Returns what has come about of a step.
+    /// Returns how often a step was done and undone.
     pub(super) fn effect(&self, key: EffectKey) -> Effect {
         self.effects.get(&(key.saga, key.step)).copied().unwrap_or_default()
     }
 
-    /// Carries out what was let through, or refuses it, or breaks off; returns what it answers.
+    /// Carries out a request that the barrier has admitted. The service may also refuse it, or
+    /// abort without an answer. Returns the answer.
     pub(super) fn carry_out(
         &mut self,
-        of: Request,
+        request: Request,
         (calm, refuses): (bool, bool),
-        draw: &mut ChaCha8Rng,
+        random: &mut ChaCha8Rng,
     ) -> Option<Answer> {
-        let key = of.key;
-        let breaks_off = !calm && happens(draw, 60);
+        let key = request.key;
+        let aborts = !calm && happens(random, 60);
         let refuses = match key.op {
-            Op::Action => refuses && happens(draw, 70),
-            Op::Undo => !calm && happens(draw, 30),
+            Op::Action => refuses && happens(random, 70),
+            Op::Undo => !calm && happens(random, 30),
         };
-        let answer = if breaks_off {
+        let answer = if aborts {
             None
         } else if refuses {
             Some(Answer::Rejected(Bytes::from_static(b"no")))
@@ -64,7 +65,7 @@ impl Participant {
             }
             Some(Answer::Done(Bytes::from(key.to_string())))
         };
-        self.barrier.finish(of, answer.clone());
+        self.barrier.finish(request, answer.clone());
         answer
     }
 }

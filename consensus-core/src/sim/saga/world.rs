@@ -1,4 +1,4 @@
-//! One simulated run: executors, their ledger, participants, and the network between them.
+//! One simulated run of sagas: executors, their ledger, participants, and the network between them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,87 +10,89 @@ use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
 
 use super::{
     super::{
+        failure::{Failure, Flaw},
         fault::{Counts, Fault, Faults},
         plan::Plan,
-        runner::{Failure, Flaw, Report},
+        report::Report,
         served::Reads,
         trace::{Trace, What},
     },
     graphs::{self, Definition, below, happens},
-    nested::{Ask, Roll},
+    nested::{SagaStates, StepRequest},
     participant::Participant,
 };
 use crate::{
-    mutants::Bugs,
+    mutation::Bugs,
     saga::{
         Admission, Answer, AppendError, Barrier, CoordinatorId, EffectKey, Entry, Epoch, Event,
-        Families, Ledger, Mutant, Order, Outcome, Place, Request, Saga, SagaId, Seq, Verdict,
+        Ledger, Mutant, NestedSagas, Order, Outcome, Place, Request, Saga, SagaId, Seq, Verdict,
     },
     time::Time,
 };
 
 /// How many services there are.
 const PARTICIPANTS: usize = 3;
-/// How often an executor looks at the time.
+/// How often an executor's timer fires.
 pub(super) const TICK: Duration = Duration::from_millis(10);
 /// All executors are of one coordinator.
 pub(super) const COORDINATOR: CoordinatorId = CoordinatorId(1);
-/// How long after the last fault all sagas must have ended.
-const AFTERMATH: Duration = Duration::from_secs(60);
+/// How long after the end of the faults all sagas must have ended.
+const END_WITHIN: Duration = Duration::from_secs(60);
 
-/// How sagas ended.
+/// How the sagas of a run ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Sagas that were carried out.
+    /// Sagas that were completed.
     pub completed: u64,
     /// Sagas that were undone.
     pub compensated: u64,
-    /// Sagas that an operator had to help.
+    /// Sagas that were stuck until an operator ordered a retry.
     pub helped: u64,
-    /// Requests that were refused, as their step was undone or their executor replaced.
+    /// Requests that participants refused, because the step was undone or the executor replaced.
     pub refused: u64,
-    /// Sagas that were steps of others.
+    /// Sagas that were nested in a step of another.
     pub nested: u64,
-    /// Sagas that waited for what others held, and then began.
+    /// Sagas that had to wait for keys before they began.
     pub waited: u64,
-    /// Sagas that were not begun, as others held what they would hold, or waited for them.
+    /// Sagas that were refused, because other sagas held their keys or would have waited for them
+    /// in a cycle.
     pub denied: u64,
 }
 
-/// What is about to happen.
+/// An event of the simulation.
 #[derive(Clone, Debug)]
-pub(super) enum Happening {
+pub(super) enum SimEvent {
     Claim { executor: usize },
     Tick { executor: usize },
     Begin { number: u64 },
-    News { executor: usize },
+    NewSagas { executor: usize },
     Order { saga: SagaId, order: Order },
     Append { executor: usize, saga: SagaId, entry: Entry },
     Appended { executor: usize, saga: SagaId, result: Result<Seq, AppendError> },
     Ended { saga: SagaId, epoch: Epoch },
-    Step { ask: Ask },
-    Grant { ask: Ask },
-    Request { executor: usize, of: Request, attempt: u32 },
-    Finish { executor: usize, of: Request, attempt: u32, life: u64 },
+    Step { request: StepRequest },
+    Revoke { request: StepRequest },
+    Request { executor: usize, request: Request, attempt: u32 },
+    Finish { executor: usize, request: Request, attempt: u32, generation: u64 },
     Reply { executor: usize, key: EffectKey, attempt: u32, outcome: Outcome },
-    Kill,
-    Replace,
-    BreakOff { participant: usize },
-    Help,
+    KillExecutor,
+    ReplaceExecutor,
+    RestartParticipant { participant: usize },
+    RetryStuck,
 }
 
-/// Who carries sagas out.
+/// A process that executes sagas.
 #[derive(Debug, Default)]
 pub(super) struct Executor {
-    /// None before it has claimed one, and once it is out.
+    /// `None` before the executor has claimed an epoch, and after another one has replaced it.
     pub(super) epoch: Option<Epoch>,
     pub(super) sagas: BTreeMap<SagaId, Saga>,
     pub(super) places: BTreeMap<SagaId, Place>,
-    /// Sagas that have ended, and are there because those whose steps they are may turn back.
-    pub(super) rests: BTreeSet<SagaId>,
-    /// The last saga that it has heard of.
-    pub(super) heard: Place,
-    /// When its last append reaches the ledger: they keep their order.
+    /// Nested sagas that have ended. They are kept because their parents may still undo them.
+    pub(super) ended_nested: BTreeSet<SagaId>,
+    /// The place in the ledger of the last saga that the executor has loaded.
+    pub(super) last_loaded: Place,
+    /// When the executor's last append reaches the ledger. Appends arrive in order.
     pub(super) appends: Time,
 }
 
@@ -98,15 +100,15 @@ pub(super) struct Executor {
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) now: Time,
-    pub(super) draw: ChaCha8Rng,
-    pub(super) script: BTreeMap<(Time, u64), Happening>,
+    pub(super) random: ChaCha8Rng,
+    pub(super) script: BTreeMap<(Time, u64), SimEvent>,
     pub(super) scheduled: u64,
     pub(super) executors: Vec<Executor>,
     pub(super) ledger: Ledger,
     pub(super) participants: Vec<Participant>,
-    pub(super) families: Families,
+    pub(super) nested_sagas: NestedSagas,
     pub(super) definitions: BTreeMap<SagaId, Arc<Definition>>,
-    pub(super) roll: Roll,
+    pub(super) states: SagaStates,
     pub(super) ended: BTreeMap<SagaId, Verdict>,
     pub(super) helped: BTreeSet<SagaId>,
     pub(super) tally: Tally,
@@ -114,12 +116,12 @@ pub(super) struct World {
     pub(super) counts: Counts,
     pub(super) trace: Trace,
     pub(super) faults: Faults,
-    /// Until when there are faults.
-    pub(super) faulty: Time,
-    /// How many sagas there are.
+    /// The time at which the faults end.
+    pub(super) faults_end: Time,
+    /// How many sagas there are, without nested ones.
     pub(super) count: u64,
-    /// Whether each effect is judged, or only how sagas end.
-    pub(super) judges: bool,
+    /// Whether each effect is checked, or only how sagas end.
+    pub(super) checks_invariants: bool,
 }
 
 impl World {
@@ -135,15 +137,15 @@ impl World {
         let participant = Participant { barrier, ..Participant::default() };
         let mut world = Self {
             now: Time::ZERO,
-            draw: ChaCha8Rng::seed_from_u64(plan.seed()),
+            random: ChaCha8Rng::seed_from_u64(plan.seed()),
             script: BTreeMap::new(),
             scheduled: 0,
             executors: Vec::new(),
             ledger: Ledger::with_bugs(bugs),
             participants: vec![participant; PARTICIPANTS],
-            families: Families::with_bugs(bugs),
+            nested_sagas: NestedSagas::with_bugs(bugs),
             definitions: BTreeMap::new(),
-            roll: Roll::default(),
+            states: SagaStates::default(),
             ended: BTreeMap::new(),
             helped: BTreeSet::new(),
             tally: Tally::default(),
@@ -151,11 +153,11 @@ impl World {
             counts: Counts::default(),
             trace: Trace::new(plan.is_recording()),
             faults: plan.faults(),
-            faulty: Time::ZERO + plan.duration(),
+            faults_end: Time::ZERO + plan.duration(),
             count,
-            judges: plan.checks_invariants(),
+            checks_invariants: plan.checks_invariants(),
         };
-        world.set_the_stage();
+        world.schedule_start();
         world
     }
 
@@ -175,7 +177,7 @@ impl World {
         reads: Reads,
     ) -> (Report, Tally) {
         let whole = |saga: &SagaId| saga.0 <= self.count.into();
-        let ended = self.ended.keys().chain(&self.roll.cancelled).chain(&self.roll.denied);
+        let ended = self.ended.keys().chain(&self.states.cancelled).chain(&self.states.denied);
         let report = Report {
             seed,
             digest: self.trace.digest(),
@@ -192,78 +194,79 @@ impl World {
         (report, self.tally)
     }
 
-    pub(super) fn set_the_stage(&mut self) {
+    pub(super) fn schedule_start(&mut self) {
         self.start_executor();
-        let faulty = self.faults != Faults::NONE;
-        // Half of the runs are of sagas that have nothing to do with each other.
-        let related = happens(&mut self.draw, 500);
+        let has_faults = self.faults != Faults::NONE;
+        // In half of the runs, sagas have no keys and are not nested.
+        let related = happens(&mut self.random, 500);
         for number in 1..=self.count {
             let definition = match related {
-                true => graphs::related(&mut self.draw, faulty),
-                false => graphs::alone(&mut self.draw, faulty),
+                true => graphs::draw_related_saga(&mut self.random, has_faults),
+                false => graphs::draw_independent_saga(&mut self.random, has_faults),
             };
             let saga = SagaId(number.into());
             self.definitions.insert(saga, Arc::new(definition));
-            let at = self.within();
-            self.at(at, Happening::Begin { number });
-            if faulty && happens(&mut self.draw, 150) {
-                let later = at + Duration::from_millis(below(&mut self.draw, 600));
-                self.at(later, Happening::Order { saga, order: Order::Cancel });
+            let at = self.draw_fault_time();
+            self.schedule(at, SimEvent::Begin { number });
+            if has_faults && happens(&mut self.random, 150) {
+                let later = at + Duration::from_millis(below(&mut self.random, 600));
+                self.schedule(later, SimEvent::Order { saga, order: Order::Cancel });
             }
-            if faulty && related && happens(&mut self.draw, 40) {
-                let later = at + Duration::from_millis(below(&mut self.draw, 1_500));
-                self.at(later, Happening::Order { saga, order: Order::Abandon });
+            if has_faults && related && happens(&mut self.random, 40) {
+                let later = at + Duration::from_millis(below(&mut self.random, 1_500));
+                self.schedule(later, SimEvent::Order { saga, order: Order::Abandon });
             }
         }
-        let often = 2 + self.faulty.since(Time::ZERO).as_millis() as u64 / 700;
+        let often = 2 + self.faults_end.since(Time::ZERO).as_millis() as u64 / 700;
         for fault in [Fault::CrashBefore, Fault::CrashBetween, Fault::Pause] {
             if !self.faults.has(fault) {
                 continue;
             }
-            for _ in 0..below(&mut self.draw, often) {
-                let at = self.within();
-                let participant = below(&mut self.draw, PARTICIPANTS as u64) as usize;
-                let happening = match fault {
-                    Fault::CrashBetween => Happening::Kill,
-                    Fault::Pause => Happening::Replace,
-                    _ => Happening::BreakOff { participant },
+            for _ in 0..below(&mut self.random, often) {
+                let at = self.draw_fault_time();
+                let participant = below(&mut self.random, PARTICIPANTS as u64) as usize;
+                let event = match fault {
+                    Fault::CrashBetween => SimEvent::KillExecutor,
+                    Fault::Pause => SimEvent::ReplaceExecutor,
+                    _ => SimEvent::RestartParticipant { participant },
                 };
-                self.at(at, happening);
+                self.schedule(at, event);
             }
         }
-        self.at(self.faulty + Duration::from_secs(5), Happening::Help);
+        self.schedule(self.faults_end + Duration::from_secs(5), SimEvent::RetryStuck);
     }
 
-    /// Draws a moment while there are faults.
-    pub(super) fn within(&mut self) -> Time {
-        let nanos = self.faulty.since(Time::ZERO).as_nanos() as u64;
-        Time::after_start(Duration::from_nanos(below(&mut self.draw, nanos)))
+    /// Draws a time before the end of the faults.
+    pub(super) fn draw_fault_time(&mut self) -> Time {
+        let nanos = self.faults_end.since(Time::ZERO).as_nanos() as u64;
+        Time::after_start(Duration::from_nanos(below(&mut self.random, nanos)))
     }
 
-    pub(super) fn at(&mut self, at: Time, happening: Happening) {
+    pub(super) fn schedule(&mut self, at: Time, event: SimEvent) {
         self.scheduled += 1;
-        self.script.insert((at, self.scheduled), happening);
+        self.script.insert((at, self.scheduled), event);
     }
 
-    /// Has something happen after a random delay.
-    pub(super) fn soon(&mut self, most: u64, happening: Happening) {
-        let delay = Duration::from_micros(100 + below(&mut self.draw, most * 1_000));
-        self.at(self.now + delay, happening);
+    /// Schedules an event after a random delay of up to `most` milliseconds.
+    pub(super) fn schedule_soon(&mut self, most: u64, event: SimEvent) {
+        let delay = Duration::from_micros(100 + below(&mut self.random, most * 1_000));
+        self.schedule(self.now + delay, event);
     }
 
-    /// Tells whether there are no faults any more, or none at all.
+    /// Tells whether the faults are over, or the run has none.
     pub(super) fn is_calm(&self) -> bool {
-        self.now >= self.faulty || self.faults == Faults::NONE
+        self.now >= self.faults_end || self.faults == Faults::NONE
     }
 
-    /// Tells whether a fault strikes that does so `of` times in a thousand.
-    pub(super) fn fault_events(&mut self, fault: Fault, of: u64) -> bool {
-        let fault_events = self.now < self.faulty && self.faults.has(fault);
-        let fault_events = fault_events && happens(&mut self.draw, of);
-        if fault_events {
+    /// Tells, at random, whether a fault happens that has odds of `of` in a thousand. Counts it if
+    /// so.
+    pub(super) fn fault_happens(&mut self, fault: Fault, odds: u64) -> bool {
+        let occurs = self.now < self.faults_end && self.faults.has(fault);
+        let occurs = occurs && happens(&mut self.random, odds);
+        if occurs {
             self.counts.count(fault);
         }
-        fault_events
+        occurs
     }
 
     pub(super) fn fail<T>(&self, flaw: Flaw, what: String) -> Result<T, Failure> {
@@ -271,140 +274,148 @@ impl World {
     }
 
     /// Runs until all sagas have ended.
-    pub(super) fn play(&mut self) -> Result<(), Failure> {
-        while let Some(((at, _), happening)) = self.script.pop_first() {
-            if at > self.faulty + AFTERMATH {
+    pub(super) fn run(&mut self) -> Result<(), Failure> {
+        while let Some(((at, _), event)) = self.script.pop_first() {
+            if at > self.faults_end + END_WITHIN {
                 break;
             }
             self.now = at;
-            self.happen(happening)?;
-            if self.now >= self.faulty && self.families.is_empty() && self.are_all_begun() {
+            self.handle(event)?;
+            if self.now >= self.faults_end && self.nested_sagas.is_empty() && self.are_all_begun() {
                 break;
             }
         }
-        self.judge()
+        self.check_results()
     }
 
-    /// Tells whether all sagas were begun that were to be, or refused.
+    /// Tells whether every saga of the run has begun, or was cancelled or refused.
     fn are_all_begun(&self) -> bool {
-        (1..=self.count).all(|number| self.roll.knows(SagaId(number.into())))
+        (1..=self.count).all(|number| self.states.knows(SagaId(number.into())))
     }
 
-    pub(super) fn happen(&mut self, happening: Happening) -> Result<(), Failure> {
-        match happening {
-            Happening::Claim { executor } => self.on_claim(executor),
-            Happening::Tick { executor } => self.on_tick(executor),
-            Happening::Begin { number } => self.on_begin(number),
-            Happening::News { executor } => self.on_news(executor),
-            Happening::Order { saga, order } => self.on_order(saga, order),
-            Happening::Append { executor, saga, entry } => self.on_append(executor, saga, entry),
-            Happening::Ended { saga, epoch } => self.on_end(saga, epoch),
-            Happening::Step { ask } => self.on_step(ask),
-            Happening::Grant { ask } => self.on_grant(ask),
-            Happening::Appended { executor, saga, result } => {
+    pub(super) fn handle(&mut self, event: SimEvent) -> Result<(), Failure> {
+        match event {
+            SimEvent::Claim { executor } => self.on_claim(executor),
+            SimEvent::Tick { executor } => self.on_tick(executor),
+            SimEvent::Begin { number } => self.on_begin(number),
+            SimEvent::NewSagas { executor } => self.on_new_sagas(executor),
+            SimEvent::Order { saga, order } => self.on_order(saga, order),
+            SimEvent::Append { executor, saga, entry } => self.on_append(executor, saga, entry),
+            SimEvent::Ended { saga, epoch } => self.on_end(saga, epoch),
+            SimEvent::Step { request } => self.on_step(request),
+            SimEvent::Revoke { request } => self.on_revoke(request),
+            SimEvent::Appended { executor, saga, result } => {
                 self.on_appended(executor, saga, result)
             }
-            Happening::Request { executor, of, attempt } => self.on_request(executor, of, attempt),
-            Happening::Finish { executor, of, attempt, life } => {
-                self.on_finish((executor, life), of, attempt)
+            SimEvent::Request { executor, request, attempt } => {
+                self.on_request(executor, request, attempt)
             }
-            Happening::Reply { executor, key, attempt, outcome } => {
+            SimEvent::Finish { executor, request, attempt, generation } => {
+                self.on_finish((executor, generation), request, attempt)
+            }
+            SimEvent::Reply { executor, key, attempt, outcome } => {
                 let event = Event::Replied { key, attempt, outcome };
                 self.step(executor, key.saga, event)
             }
-            Happening::Kill => {
-                self.fault_event(Fault::CrashBetween);
-                self.replace(true);
+            SimEvent::KillExecutor => {
+                self.note_fault(Fault::CrashBetween);
+                self.replace_executor(true);
                 Ok(())
             }
-            Happening::Replace => {
-                self.fault_event(Fault::Pause);
-                self.replace(false);
+            SimEvent::ReplaceExecutor => {
+                self.note_fault(Fault::Pause);
+                self.replace_executor(false);
                 Ok(())
             }
-            Happening::BreakOff { participant } => {
-                self.fault_event(Fault::CrashBefore);
+            SimEvent::RestartParticipant { participant } => {
+                self.note_fault(Fault::CrashBefore);
                 if let Some(participant) = self.participants.get_mut(participant) {
-                    participant.life += 1;
+                    participant.generation += 1;
                     participant.barrier.restart();
                 }
                 Ok(())
             }
-            Happening::Help => self.on_help(),
+            SimEvent::RetryStuck => self.on_retry_stuck(),
         }
     }
 
-    pub(super) fn fault_event(&mut self, fault: Fault) {
+    pub(super) fn note_fault(&mut self, fault: Fault) {
         self.counts.count(fault);
         let what = || What::Fault { fault: fault.name(), text: String::new(), lasts: 0 };
         self.note([1, 0, 0], what);
     }
 
-    pub(super) fn place(key: EffectKey) -> usize {
+    pub(super) fn participant_of(key: EffectKey) -> usize {
         usize::from(key.step.0) % PARTICIPANTS
     }
 
     pub(super) fn on_request(
         &mut self,
         executor: usize,
-        of: Request,
+        request: Request,
         attempt: u32,
     ) -> Result<(), Failure> {
-        let Request { key, epoch, .. } = of;
-        let Some(participant) = self.participants.get_mut(Self::place(key)) else { return Ok(()) };
-        let heard = participant.heard;
-        participant.heard = heard.max(epoch);
-        let outcome = match participant.barrier.admit(of) {
+        let Request { key, epoch, .. } = request;
+        let Some(participant) = self.participants.get_mut(Self::participant_of(key)) else {
+            return Ok(());
+        };
+        let latest_epoch = participant.latest_epoch;
+        participant.latest_epoch = latest_epoch.max(epoch);
+        let outcome = match participant.barrier.admit(request) {
             Admission::Run(_) => {
-                let life = participant.life;
-                if epoch < heard && self.judges {
-                    let what = format!("{key}: asked for by {epoch:?}, after {heard:?}");
+                let generation = participant.generation;
+                if epoch < latest_epoch && self.checks_invariants {
+                    let what = format!(
+                        "{key}: requested in {epoch:?}, after a request in {latest_epoch:?}"
+                    );
                     return self.fail(Flaw::Invariant, what);
                 }
                 self.check_request(key)?;
-                self.soon(40, Happening::Finish { executor, of, attempt, life });
+                self.schedule_soon(40, SimEvent::Finish { executor, request, attempt, generation });
                 return Ok(());
             }
             Admission::Busy => return Ok(()),
-            Admission::Replay(answer) => told(Some(answer)),
+            Admission::Replay(answer) => outcome_of(Some(answer)),
             Admission::Sealed | Admission::Stale { .. } => {
                 self.tally.refused += 1;
                 return Ok(());
             }
         };
-        if !self.fault_events(Fault::Loss, 80) {
-            self.soon(20, Happening::Reply { executor, key, attempt, outcome });
+        if !self.fault_happens(Fault::Loss, 80) {
+            self.schedule_soon(20, SimEvent::Reply { executor, key, attempt, outcome });
         }
         Ok(())
     }
 
     pub(super) fn on_finish(
         &mut self,
-        (executor, life): (usize, u64),
-        of: Request,
+        (executor, generation): (usize, u64),
+        request: Request,
         attempt: u32,
     ) -> Result<(), Failure> {
-        let key = of.key;
+        let key = request.key;
         let (calm, refuses) = (self.is_calm(), self.faults != Faults::NONE);
-        let Some(participant) = self.participants.get_mut(Self::place(key)) else { return Ok(()) };
-        if participant.life != life {
+        let Some(participant) = self.participants.get_mut(Self::participant_of(key)) else {
+            return Ok(());
+        };
+        if participant.generation != generation {
             return Ok(());
         }
         let before = participant.effect(key);
-        let answer = participant.carry_out(of, (calm, refuses), &mut self.draw);
+        let answer = participant.carry_out(request, (calm, refuses), &mut self.random);
         let after = participant.effect(key);
         if before != after {
             self.check_effect(key)?;
         }
-        if !self.fault_events(Fault::Loss, 80) {
-            let outcome = told(answer);
-            self.soon(20, Happening::Reply { executor, key, attempt, outcome });
+        if !self.fault_happens(Fault::Loss, 80) {
+            let outcome = outcome_of(answer);
+            self.schedule_soon(20, SimEvent::Reply { executor, key, attempt, outcome });
         }
         Ok(())
     }
 }
 
-fn told(answer: Option<Answer>) -> Outcome {
+fn outcome_of(answer: Option<Answer>) -> Outcome {
     match answer {
         Some(Answer::Done(output)) => Outcome::Done(output),
         Some(Answer::Rejected(cause)) => Outcome::Rejected(cause),

@@ -1,4 +1,4 @@
-//! The points that a search has been at.
+//! The points that a search has visited.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +7,30 @@ use super::{
     ALIKE_MAX, REMEMBERED_MAX, Search,
 };
 
-/// The points that a search has been at.
+/// The points that a search has visited.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// By a hash of the state and of the required operations that were placed, the ways to get
-    /// there; none stands for one that left all optional operations open.
+    /// The ways to each point, by a hash of the state and of the required operations that were
+    /// placed. An empty list means a way that has left all optional operations open.
     pub(super) ways: BTreeMap<u128, Vec<Way>>,
     pub(super) size: usize,
 }
 
-/// What a point took from the points after it.
+/// What a way to a point has used up, so that later points cannot use it.
 pub(super) struct Way {
     pub(super) latest: Moment,
-    /// The optional operations that were placed and could be placed after `latest` otherwise.
+    /// The optional operations that were placed, and could otherwise still be placed after
+    /// `latest`.
     pub(super) taken: Vec<usize>,
 }
 
 impl Seen {
-    /// Adds a point, unless from one that is known all can follow that follows from it.
+    /// Adds a point. Returns false if a known point with the same state leaves at least the same
+    /// operations open.
     pub(super) fn adds<M: Model>(
         &mut self,
         search: &Search<'_, M>,
-        (state, is_told): (&M::State, bool),
+        (state, is_distinguishable): (&M::State, bool),
         latest: Moment,
     ) -> bool {
         if self.size >= REMEMBERED_MAX {
@@ -36,7 +38,7 @@ impl Seen {
         }
         let mut bytes = [0; 32];
         let (digest, placed) = bytes.split_at_mut(16);
-        if is_told {
+        if is_distinguishable {
             digest.copy_from_slice(&search.model.digest(state).to_le_bytes());
         }
         placed.copy_from_slice(&search.hash.to_le_bytes());

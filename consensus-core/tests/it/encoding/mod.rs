@@ -1,4 +1,5 @@
-//! What is written can be read back: the encoder refuses the rest, or reading it back does.
+//! Tests that a written value reads back equal. Other values are refused by the encoder, or cannot
+//! be read back.
 
 mod shapes;
 
@@ -23,7 +24,7 @@ use crate::{bug, kv, node::id};
 
 const GROUP: GroupId = GroupId(8);
 
-/// A state that is one value, drawn from the number that a command has.
+/// A state with one value. A command contains the seed from which the value is drawn.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(bound = "")]
 struct Holder<T: Shape> {
@@ -45,11 +46,11 @@ impl<T: Shape> StateMachine for Holder<T> {
     fn answer(&self, (): ()) {}
 }
 
-/// Jobs, some of which brought something.
+/// Jobs, some of which have a result.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Jobs {
     jobs: BTreeMap<String, Job>,
-    /// What wraps the last job, so many times.
+    /// The value that [`JobCommand::Nest`] sets.
     nested: Option<Box<Nested>>,
 }
 
@@ -67,11 +68,11 @@ pub(crate) struct Nested {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum JobCommand {
-    /// Ends a job; answers what it brought.
+    /// Ends a job, and returns its result.
     End { job: String, result: Option<u8> },
-    /// Nests something in the state so deeply.
+    /// Sets a part of the state to a value with this many nested levels.
     Nest { levels: u16 },
-    /// Does nothing with something nested.
+    /// Does nothing. Its argument may be deeply nested.
     Look { at: Box<Nested> },
 }
 
@@ -107,7 +108,7 @@ fn nested(levels: u16) -> Option<Box<Nested>> {
     (0..levels).fold(None, |inner, _| Some(Box::new(Nested { label: String::new(), inner })))
 }
 
-/// Applies a command, under a key of its own.
+/// Applies a command under a new idempotency key.
 fn apply<S: StateMachine>(replica: &mut Replica<S>, command: Vec<u8>) -> Reply {
     let index = replica.applied().next();
     let (key, digest) = (index.0.to_le_bytes().to_vec().into(), index.0.into());
@@ -116,7 +117,7 @@ fn apply<S: StateMachine>(replica: &mut Replica<S>, command: Vec<u8>) -> Reply {
     replica.apply(&Decided { index, command, ticket: None }).expect("a command has a reply")
 }
 
-/// Returns a replica with these jobs, which have ended.
+/// Returns a replica in which these jobs have ended.
 pub(crate) fn ended(jobs: &[(&str, Option<u8>)]) -> Replica<Jobs> {
     let mut replica = Replica::new(GROUP);
     for (job, result) in jobs {
@@ -140,8 +141,9 @@ pub(crate) fn save<S: StateMachine>(
     bug::draft(Draft::begin(disk, GROUP, cut, 64)?).save_and_drop(replica)
 }
 
-/// Looks at random values of a type: what is taken is read back equal, in the bytes of `rmp_serde`,
-/// and nothing else is refused. Returns how many were taken, and how many were not.
+/// Checks random values of a type. An accepted value has the encoding of `rmp_serde`, and never
+/// reads back as another value. A value that reads back equal is never refused. Returns how many
+/// values were accepted in a state, and how many were refused.
 fn check<T: Shape>(_: PhantomData<T>) -> (u32, u32) {
     let (mut taken, mut refused) = (0, 0);
     for seed in 0..200 {
@@ -177,10 +179,10 @@ fn check<T: Shape>(_: PhantomData<T>) -> (u32, u32) {
     (taken, refused)
 }
 
-// Goal: whatever is written is read back as it was, and what can be read back is never refused.
+// Goal: a written value reads back equal, and a value that can be read back is never refused.
 // Method: random values of types of many shapes, as commands and as states.
 #[test]
-fn what_is_written_is_read_back() {
+fn written_values_read_back_equal() {
     let all = (200, 0);
     assert_eq!(check(PhantomData::<Numbers>), all);
     assert_eq!(check(PhantomData::<Texts>), all);
@@ -199,7 +201,7 @@ fn what_is_written_is_read_back() {
     }
 }
 
-/// Values that are refused, each in a field of its own.
+/// Each field can have a value that is refused.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Order {
     jobs: Vec<Job>,
@@ -216,9 +218,9 @@ impl Serialize for Endless {
     }
 }
 
-// Goal: what is refused is named by the path of its field, with the reason and a way out.
+// Goal: the error for a refused value names the path of its field, the reason, and a way to fix it.
 #[test]
-fn refused_values_are_named() {
+fn error_names_the_refused_field() {
     let said = |order: Order| write_command(&mut Vec::new(), &order).unwrap_err().to_string();
     let job = |result| Job { note: "done".into(), result };
     let jobs = vec![job(None), job(Some(Some(1))), job(None), job(Some(None))];
@@ -244,9 +246,9 @@ fn on_thread(stack_bytes: usize, test: impl FnOnce() + Send + 'static) {
     thread.expect("there is a thread").join().expect("the test passes");
 }
 
-// Goal: a command as deeply nested as it may be is read on any thread; one beyond is refused where
-// it is encoded, and where it comes from elsewhere, however deep it is.
-// Method: a thread with the stack that replicas have by default. The command is an enum of a
+// Goal: a command with the maximum nesting depth can be read on any thread. A deeper one is refused
+// where it is encoded. It is also refused if another program encoded it, however deep it is.
+// Method: a thread with the default stack size of replicas. The command is an enum that contains a
 // struct.
 #[test]
 fn depth_of_commands_is_bounded() {
@@ -272,7 +274,7 @@ fn depth_of_commands_is_bounded() {
     });
 }
 
-// Goal: a state may be nested as deeply as its reader goes, and is refused beyond.
+// Goal: a state may be nested as deeply as its reader supports. A deeper one is refused.
 #[test]
 fn depth_of_states_is_bounded() {
     on_thread(STATE_STACK_BYTES, || {
@@ -291,10 +293,11 @@ fn depth_of_states_is_bounded() {
     });
 }
 
-// Goal: no caller is told a wrong reply. In a group of the first version replicas keep what former
-// releases keep; later the command is applied, and its outcome is that of a panic.
+// Goal: no caller gets a wrong reply. In a group at the first version, replicas store the replies
+// that former releases store. At later versions the command is applied, and its outcome is that of
+// a panic.
 #[test]
-fn wrong_reply_is_told_to_no_caller() {
+fn no_caller_gets_a_wrong_reply() {
     let end = |job: &str| encoded(&JobCommand::End { job: job.into(), result: None });
     let mut replica = Replica::<Jobs>::new(GROUP);
     assert_eq!(apply(&mut replica, end("first")), Ok(encoded(&()).into()));
@@ -333,10 +336,10 @@ macro_rules! drawn_empty {
 }
 drawn_empty!(Former, WithField, WithType);
 
-// Goal: a state that today's struct cannot read is not called damaged: the error names the field,
-// and both ways out.
+// Goal: a state that the present struct cannot read is not reported as damaged. The error names the
+// field, and both ways to fix it.
 #[test]
-fn state_of_another_type_is_explained() {
+fn error_names_the_field_that_changed_its_type() {
     let mut disk = MemoryDisk::new();
     let mut replica = Replica::<Holder<Former>>::new(GROUP);
     apply(&mut replica, encoded(&1_u64)).expect("it has a reply");

@@ -13,7 +13,7 @@ pub(super) trait Draw {
     fn draw(random: &mut ChaCha8Rng) -> Self;
 }
 
-/// What a state may be.
+/// A type that a state can have.
 pub(super) trait Shape:
     Draw + Clone + Default + Debug + PartialEq + Serialize + DeserializeOwned + Send + 'static
 {
@@ -44,7 +44,7 @@ macro_rules! numbers {
 }
 numbers!(u8, i8, u16, i16, u32, i32, u64, i64, u128, i128);
 
-/// Draws each field of a struct.
+/// Implements [`Draw`] for structs whose fields implement it.
 macro_rules! fields {
     ($($kind:ident { $($field:ident),+ })+) => {
         $(impl Draw for $kind {
@@ -157,7 +157,7 @@ pub(super) struct Texts {
     wide: BTreeMap<i128, Vec<()>>,
 }
 
-/// Options within options, of which most types read some back as others.
+/// Nested options. For most of these types, some values read back as others.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Options {
     one: Option<u8>,
@@ -182,7 +182,7 @@ pub(super) enum Kind {
     },
 }
 
-/// One whose tag is a field.
+/// An enum whose tag is a field.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind")]
 pub(super) enum Tagged {
@@ -197,7 +197,7 @@ pub(super) enum Tagged {
     },
 }
 
-/// One whose tag and data are fields.
+/// An enum whose tag and data are fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "t", content = "c")]
 pub(super) enum Adjacent {
@@ -207,7 +207,7 @@ pub(super) enum Adjacent {
     Tuple(u8, i128),
 }
 
-/// One without a tag.
+/// An enum without a tag.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(super) enum Untagged {
@@ -223,7 +223,7 @@ impl Default for Untagged {
     }
 }
 
-/// A struct with others' fields, whose number is not known before they are written.
+/// A struct with flattened fields. Their number is not known before they are written.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Flat {
     id: u8,
@@ -239,7 +239,7 @@ struct Inner {
     inner_wide: Option<u128>,
 }
 
-/// A struct that leaves fields out, one of them without a default.
+/// A struct that does not write empty fields. One of them has no default.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Skips {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -248,7 +248,8 @@ pub(super) struct Skips {
     wrong: Vec<u8>,
 }
 
-/// What a patch says of a field: nothing, that it goes, or what it is. `Some(None)` is read back.
+/// A patch, which leaves a field unchanged, removes it, or sets it. `Some(None)` reads back as
+/// itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Patch {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
@@ -314,7 +315,8 @@ impl Draw for Untagged {
     }
 }
 
-/// Entries without an order, as a hash table has them: what is read back writes them backwards.
+/// A map without a fixed order, like a hash table. A value that was read back is written in reverse
+/// order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unordered {
     entries: BTreeMap<u16, Option<Option<u8>>>,

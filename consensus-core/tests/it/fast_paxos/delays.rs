@@ -1,8 +1,9 @@
-//! How many message delays it takes from a caller's request until all learners know.
+//! Measures how many message delays pass between a caller's request and the moment at which all
+//! learners know the value.
 //!
-//! What is counted: messages that wait are delivered all at once, those that come of them wait for
-//! the next delivery, and each delivery is a delay. A message to another role of the same node
-//! takes one as any other does. Disks write at once, no time passes and nothing is lost.
+//! All waiting messages are delivered at once, which counts as one delay. Messages that they cause
+//! wait for the next delivery. A message to another role of the same node takes one delay, like any
+//! other. Disks write at once, no time passes, and no message is lost.
 
 use std::collections::BTreeSet;
 
@@ -34,7 +35,7 @@ impl<P: Tested> Delays<P> {
         {}
     }
 
-    /// Delivers all that waits; tells whether anything did.
+    /// Delivers all waiting messages. Returns whether there were any.
     fn deliver(&mut self) -> bool {
         let busy = self.0.links().busy();
         for ((from, to), count) in &busy {
@@ -44,8 +45,9 @@ impl<P: Tested> Delays<P> {
         !busy.is_empty()
     }
 
-    /// Returns after how many delays the first learner knows, and the last one.
-    fn until_learned(&mut self) -> (u32, u32) {
+    /// Returns after how many delays the first learner knows the value, and after how many the last
+    /// one.
+    fn delays_until_learned(&mut self) -> (u32, u32) {
         self.persist();
         let (mut first, mut delays) = (None, 0);
         loop {
@@ -62,26 +64,27 @@ impl<P: Tested> Delays<P> {
     }
 }
 
-// Goal: the first fast round is open from the start, so all learners know after two delays, from a
-// caller of any node: the value goes to acceptors, and their votes go to learners. Basic Paxos,
-// whose proposer has asked for no promises before, takes four: Prepare, Promise, Accept and
-// Accepted (3.1).
-// Method: a caller of each node in turn, with a cluster of its own.
+// Goal: the first fast round is open from the start, so all learners know the value after two
+// delays, from a caller on any node: the value goes to the acceptors, and their votes go to the
+// learners. In Basic Paxos, the proposer has no promises yet, so it takes four: Prepare, Promise,
+// Accept and Accepted (3.1).
+// Method: a caller on each node in turn, each with a new cluster.
 #[test]
 fn fast_decision_takes_two_delays() {
     for node in (1..=ACCEPTORS).map(id) {
         let mut fast = Delays::<fast_paxos::Role>::new();
         fast.0.propose(node, "x");
-        assert_eq!(fast.until_learned(), (2, 2), "{node}");
+        assert_eq!(fast.delays_until_learned(), (2, 2), "{node}");
         let mut basic = Delays::<paxos::Role>::new();
         basic.0.propose(node, "x");
-        assert_eq!(basic.until_learned(), (4, 4), "{node}");
+        assert_eq!(basic.delays_until_learned(), (4, 4), "{node}");
     }
 }
 
-// Goal: a collision that the coordinator notices costs two delays more, and not the four of another
-// ballot (3.2).
-// Method: half of the acceptors hear one proposer first, and half the other.
+// Goal: if the coordinator notices a collision, the decision takes two more delays, and not the
+// four of another ballot (3.2).
+// Method: some acceptors receive only the value of one proposer, and the others only that of the
+// other.
 #[test]
 fn recovery_from_a_collision_takes_two_more_delays() {
     let mut fast = Delays::<fast_paxos::Role>::new();
@@ -92,5 +95,5 @@ fn recovery_from_a_collision_takes_two_more_delays() {
     fast.0.propose(id(2), "x");
     fast.0.propose(id(3), "y");
     fast.0.links_mut().heal();
-    assert_eq!(fast.until_learned(), (4, 4));
+    assert_eq!(fast.delays_until_learned(), (4, 4));
 }

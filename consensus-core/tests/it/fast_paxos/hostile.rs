@@ -1,8 +1,8 @@
-//! Messages that no role sends, and bytes that nobody encoded.
+//! Tests with messages that no role sends, and with bytes that no encoder wrote.
 
 use bytes::Bytes;
 use consensus_core::{
-    Effect, Effects, GroupId, Input, Members, NodeId, Process, Seat, Submission, Ticket, Time,
+    Effect, Effects, GroupId, Input, Members, NodeId, Process, RoleId, Submission, Ticket, Time,
     Token,
     codec::{Decode, DecodeError, Encode},
     fast_paxos::{
@@ -15,13 +15,13 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use crate::{hostile::hurtful, node::id};
+use crate::{hostile::boundary_value, node::id};
 
 const ROUNDS: u64 = 400;
 const STEPS: u64 = 150;
 
 fn number(rng: &mut ChaCha8Rng) -> u64 {
-    hurtful(rng, 6)
+    boundary_value(rng, 6)
 }
 
 fn ballot(rng: &mut ChaCha8Rng) -> Ballot {
@@ -60,8 +60,8 @@ fn record(rng: &mut ChaCha8Rng) -> Record {
     }
 }
 
-/// Makes a role of node 1, of three that accept and a fourth that learns.
-fn role(seat: Seat) -> Role {
+/// Makes a role of node 1. The group has three acceptors, and a fourth node that only learns.
+fn role(seat: RoleId) -> Role {
     let acceptors = Members::new((1..=3).map(id)).expect("three are some");
     let learners = Members::new((1..=4).map(id)).expect("four are some");
     let config = Config::builder(id(1), GroupId(1), acceptors).learners(learners);
@@ -75,8 +75,11 @@ fn receive(role: &mut Role, from: NodeId, message: Message) -> Effects<Role> {
     out
 }
 
-/// Bytes that begin as an encoding does come to a value or an error, and never to a panic.
-fn bears<T: Encode + Decode + PartialEq + std::fmt::Debug>(value: &T, rng: &mut ChaCha8Rng) {
+/// Checks that changed encodings of a value are decoded or refused, without a panic.
+fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
+    value: &T,
+    rng: &mut ChaCha8Rng,
+) {
     let bytes = value.encoded();
     assert_eq!(&T::decode_all(Bytes::from(bytes.clone())).expect("it was encoded"), value);
     for length in 0..bytes.len() {
@@ -94,15 +97,16 @@ fn bears<T: Encode + Decode + PartialEq + std::fmt::Debug>(value: &T, rng: &mut 
     }
 }
 
-// Goal: whatever is encoded is read back, whatever is not is refused, and nothing panics.
-// Method: messages and records at random, cut, prolonged and with a bit changed; and any bytes.
+// Goal: every encoding is read back, other bytes are refused, and nothing panics.
+// Method: random messages and records, whose encodings are cut, extended, or changed in one bit.
+// Also random bytes.
 #[test]
 fn encodings_are_read_back_or_refused() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     for _ in 0..2_000 {
         let (message, record) = (message(&mut rng), record(&mut rng));
-        bears(&message, &mut rng);
-        bears(&record, &mut rng);
+        check_damaged_encodings(&message, &mut rng);
+        check_damaged_encodings(&record, &mut rng);
         let length = rng.next_u64() % 60;
         let any: Vec<u8> = (0..length).map(|_| (rng.next_u64() % 9) as u8).collect();
         if let Ok(message) = Message::decode_all(Bytes::from(any.clone())) {
@@ -114,10 +118,10 @@ fn encodings_are_read_back_or_refused() {
     }
 }
 
-// Goal: a length is checked against what is there before anything is allocated, and a ballot has a
-// node, a tag a meaning.
+// Goal: a length is compared with the available bytes before memory is allocated. A ballot without
+// a node and an unknown tag are refused.
 #[test]
-fn bad_encodings_are_told_apart() {
+fn invalid_encodings_are_refused() {
     let mut bytes = vec![3];
     bytes.extend(1_u64.to_le_bytes());
     bytes.extend(1_u64.to_le_bytes());
@@ -139,7 +143,7 @@ fn bad_encodings_are_told_apart() {
 }
 
 /// Draws any input that a host may hand to a role.
-fn input(rng: &mut ChaCha8Rng, seat: Seat, written: Token) -> Input<Role> {
+fn input(rng: &mut ChaCha8Rng, seat: RoleId, written: Token) -> Input<Role> {
     let ticket = Ticket(rng.next_u64());
     match rng.next_u64() % 12 {
         0 => Input::Tick,
@@ -156,11 +160,11 @@ fn input(rng: &mut ChaCha8Rng, seat: Seat, written: Token) -> Input<Role> {
     }
 }
 
-// Goal: no message makes a role panic or go back on what it said, and what it writes can be read
-// back by a restart.
-// Method: many random inputs from members and strangers.
+// Goal: no message makes a role panic or contradict its earlier messages. A restart can read back
+// the records that the role has written.
+// Method: many random inputs, from members and from other nodes.
 #[test]
-fn roles_bear_whatever_comes() {
+fn no_input_panics_a_role_or_breaks_a_promise() {
     for (round, seat) in (0..ROUNDS).flat_map(|round| Role::SEATS.map(|seat| (round, seat))) {
         let mut rng = ChaCha8Rng::seed_from_u64(round << 2 | u64::from(seat.0));
         let (mut role, mut now) = (role(seat), Time::ZERO);
@@ -201,9 +205,9 @@ fn roles_bear_whatever_comes() {
     }
 }
 
-// Goal: who is no member is not heard, by any role, whatever it says.
+// Goal: every role ignores all messages of nodes that are not members.
 #[test]
-fn strangers_are_not_heard() {
+fn messages_of_non_members_are_ignored() {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     for seat in Role::SEATS {
         let mut role = role(seat);
@@ -217,10 +221,10 @@ fn ballot_of(round: u64, node: u64) -> Ballot {
     Ballot { round: paxos::Round(round), node: id(node) }
 }
 
-// Goal: nobody begins a ballot, or either of its rounds, but the coordinator that it belongs to;
-// and nobody proposes a value in a fast round.
+// Goal: only the coordinator to which a ballot belongs can begin it, or one of its rounds. No
+// coordinator can propose a value in a fast round.
 #[test]
-fn nobody_speaks_for_another_coordinator() {
+fn only_its_coordinator_can_use_a_ballot() {
     let mut role = role(ACCEPTOR);
     let (ballot, value) = (ballot_of(1, 2), Bytes::from_static(b"x"));
     let fast = Proposal { round: Round::fast(ballot), value: value.clone() };
@@ -236,7 +240,8 @@ fn nobody_speaks_for_another_coordinator() {
     }
 }
 
-// Goal: what an acceptor has voted for is replaced in a later round only, whatever else it is told.
+// Goal: an acceptor's vote is replaced only in a later round, whatever messages the acceptor
+// receives.
 #[test]
 fn only_later_rounds_change_a_vote() {
     let mut rng = ChaCha8Rng::seed_from_u64(10);
@@ -251,8 +256,8 @@ fn only_later_rounds_change_a_vote() {
             let from = NodeId::new(1 + rng.next_u64() % 4).expect("it is positive");
             receive(&mut role, from, message);
         }
-        // A coordinator that is broken, and proposes twice in one round or opens the one before,
-        // gets no vote replaced.
+        // A faulty coordinator may propose twice in one round, or open the fast round before it.
+        // The vote is not replaced.
         let other = Proposal { value: Bytes::from_static(b"other"), ..proposal.clone() };
         receive(&mut role, id(2), Message::Accept { proposal: other });
         receive(&mut role, id(2), Message::Any { ballot });
@@ -261,10 +266,10 @@ fn only_later_rounds_change_a_vote() {
     }
 }
 
-// Goal: a coordinator bears what no coordinator can have brought about: two values in one classic
-// round, in promises of a quorum.
+// Goal: a coordinator does not fail if promises of a quorum contain two values for one classic
+// round. No correct coordinator can cause that.
 #[test]
-fn lies_about_votes_are_borne() {
+fn contradicting_promises_do_not_panic_a_coordinator() {
     let mut role = role(PROPOSER);
     let mut out = Effects::default();
     role.step(Time::ZERO, Input::Tick, &mut out);
@@ -273,7 +278,7 @@ fn lies_about_votes_are_borne() {
         let voted = Some(Proposal { round, value: Bytes::from_static(value) });
         receive(&mut role, id(node), Message::Promise { ballot: ballot_of(1, 3), voted });
     }
-    // The present ballot is 1.1, after which nobody has voted: another is begun by a read.
+    // The present ballot is 1.1, in which no acceptor has voted. A read starts another one.
     role.step(Time::ZERO, Input::Control(Control::Read(vec![Ticket(1)])), &mut out);
     for node in [2, 3] {
         receive(&mut role, id(node), Message::Promise { ballot: ballot_of(1, 1), voted: None });

@@ -1,4 +1,4 @@
-//! How traces write Fast Paxos down.
+//! Formats the messages, records and states of Fast Paxos for traces.
 
 use consensus_core::{
     GroupId, Members, NodeId,
@@ -67,7 +67,7 @@ impl Tested for Role {
         }
     }
 
-    fn told(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Self::Proposer(proposer) => {
                 let (phase, at) = proposer.phase();

@@ -1,9 +1,10 @@
-//! Nodes that host the roles of Multi-Paxos together, moved one event at a time.
+//! Nodes that each host all roles of Multi-Paxos, moved one event at a time.
 //!
-//! Messages between nodes wait on directed links, and records before disks, until a test moves
-//! them; what roles of one node say to each other is part of the step. Every message and record
-//! passes through its encoding. After every step the protocol's invariants are checked, that all
-//! replicas decide the same, and that nobody is answered twice: until a script forges a message.
+//! Messages between nodes wait on directed links, and records wait before disks, until a test moves
+//! them. Messages between the roles of one node are part of the step. Every message and record is
+//! encoded and decoded. After every step the protocol's invariants are checked, that all replicas
+//! decide the same entries, and that no ticket is answered twice. These checks end when a script
+//! forges a message.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -16,7 +17,7 @@ use consensus_core::{
     Change, Decided, Effect, Effects, Index, Input, NodeId, Process, Read, ReadLevel, Submission,
     Ticket, Token,
     client::Admin,
-    ensemble::Addressed,
+    colocated_roles::Addressed,
     multi_paxos::{
         Control, Message,
         invariants::{Observer, Violation},
@@ -31,17 +32,17 @@ use super::{
 };
 use crate::{bug, kv, links::Links, trace::node as known};
 
-type Parcel = Addressed<Message>;
+type RoutedMessage = Addressed<Message>;
 
 /// Nodes, their disks, and the links between them.
 #[derive(Debug)]
 pub(super) struct Cluster {
     nodes: BTreeMap<NodeId, Node>,
-    links: Links<Parcel>,
+    links: Links<RoutedMessage>,
     observer: Observer,
-    /// Whether nothing was forged, so that invariants hold.
+    /// Whether no message was forged, so that invariants must hold.
     is_honest: bool,
-    /// What was decided, and what it answered on the first replica that applied it.
+    /// The decided commands, each with the reply of the first replica that applied it.
     decided: Vec<(Option<Bytes>, Option<Reply>)>,
     tickets: u64,
     trace: Vec<String>,
@@ -78,7 +79,7 @@ impl Cluster {
         self.nodes.get_mut(&node).expect("the test names a node of the cluster")
     }
 
-    /// Takes the lines that were written since the last call.
+    /// Returns and removes the lines that were written since the last call.
     pub(super) fn take_trace(&mut self) -> Vec<String> {
         mem::take(&mut self.trace)
     }
@@ -95,7 +96,7 @@ impl Cluster {
 
     // Inputs.
 
-    /// Lets time pass on one node, and lets it look at the clock.
+    /// Advances the clock of one node, and sends it a tick if it runs.
     pub(super) fn tick(&mut self, node: NodeId, passed: Duration) {
         self.pause(node, passed);
         if self.node(node).up {
@@ -103,7 +104,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass on a node that does not look at the clock.
+    /// Advances the clock of one node without a tick.
     pub(super) fn pause(&mut self, node: NodeId, passed: Duration) {
         self.node_mut(node).clock += passed;
     }
@@ -120,7 +121,7 @@ impl Cluster {
     pub(super) fn read(&mut self, node: NodeId, query: Bytes, level: ReadLevel) {
         let floor = match level {
             ReadLevel::Linearizable | ReadLevel::Lease => Index(self.decided.len() as u64),
-            // What a stale read may see depends on clocks, which scripts show.
+            // How old the state of a stale read may be depends on clocks. Scripts test that.
             ReadLevel::Stale { .. } => Index::ZERO,
             ReadLevel::After { index } => index,
         };
@@ -134,27 +135,27 @@ impl Cluster {
         self.control(node, Control::Resign(ticket));
     }
 
-    /// Asks a node to hand over the lead.
+    /// Asks a node to hand over leadership.
     pub(super) fn transfer(&mut self, node: NodeId, to: Option<NodeId>) {
         let ticket = self.ticket(node, None);
         self.control(node, Control::Admin(ticket, Admin::Transfer { to }));
     }
 
-    /// Asks a node to change who takes part.
+    /// Asks a node to change the membership, with all steps in one change.
     pub(super) fn change(&mut self, node: NodeId, mut steps: Vec<Change>) {
         let ticket = self.ticket(node, None);
         let change = if steps.len() == 1 { steps.remove(0) } else { Change::All(steps) };
         self.control(node, Control::Admin(ticket, Admin::Change(change)));
     }
 
-    /// Tells a node how its host stands.
+    /// Sends a control input to a node.
     pub(super) fn control(&mut self, node: NodeId, control: Control) {
         self.step(node, Input::Control(control));
     }
 
-    /// Writes the oldest snapshot that a node is to take, if there is one.
+    /// Writes the oldest snapshot that was requested from a node. Returns false if there is none.
     pub(super) fn save(&mut self, node: NodeId) -> bool {
-        let Some(saved) = self.node_mut(node).shelf.save() else { return false };
+        let Some(saved) = self.node_mut(node).snapshots.save() else { return false };
         self.note(format!("{node} saves snapshot {}", saved.id));
         self.step(node, Input::Snapshot(Report::Saved(saved)));
         true
@@ -163,7 +164,7 @@ impl Cluster {
     /// Changes a bit in each snapshot of a node that is down.
     pub(super) fn damage(&mut self, node: NodeId) {
         assert!(!self.node(node).up, "{node} runs");
-        self.node_mut(node).shelf.damage();
+        self.node_mut(node).snapshots.damage();
     }
 
     fn ticket(&mut self, node: NodeId, read: Option<(Index, Bytes)>) -> Ticket {
@@ -176,48 +177,48 @@ impl Cluster {
 
     // The network.
 
-    /// Returns the links, with what is on its way over them.
-    pub(super) fn links(&self) -> &Links<Parcel> {
+    /// Returns the links with the messages in flight.
+    pub(super) fn links(&self) -> &Links<RoutedMessage> {
         &self.links
     }
 
-    /// Returns the links, to lose, repeat or cut.
-    pub(super) fn links_mut(&mut self) -> &mut Links<Parcel> {
+    /// Returns the links, so that a test can cut them, or drop and duplicate messages.
+    pub(super) fn links_mut(&mut self) -> &mut Links<RoutedMessage> {
         &mut self.links
     }
 
     /// Delivers the message at position `at` of a link.
     pub(super) fn deliver(&mut self, from: NodeId, to: NodeId, at: usize) {
-        let parcel = self.links.take(from, to, at);
+        let routed = self.links.take(from, to, at);
         if !self.node(to).up {
-            self.note(format!("{to} is down: lost {}", trace::message(&parcel)));
+            self.note(format!("{to} is down: lost {}", trace::message(&routed)));
             return;
         }
-        self.receive(from, to, parcel);
+        self.receive(from, to, routed);
     }
 
-    /// Makes a node receive a message that nobody sent. Nothing need hold from then on.
-    pub(super) fn forge(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
+    /// Makes a node receive a message that no node sent. No invariants are checked from then on.
+    pub(super) fn forge(&mut self, from: NodeId, to: NodeId, routed: RoutedMessage) {
         self.is_honest = false;
-        self.receive(from, to, parcel);
+        self.receive(from, to, routed);
     }
 
-    fn receive(&mut self, from: NodeId, to: NodeId, parcel: Parcel) {
-        self.note(format!("{to} <- {from} {}", trace::message(&parcel)));
-        self.step(to, Input::Receive { from, message: parcel });
+    fn receive(&mut self, from: NodeId, to: NodeId, routed: RoutedMessage) {
+        self.note(format!("{to} <- {from} {}", trace::message(&routed)));
+        self.step(to, Input::Receive { from, message: routed });
     }
 
-    fn put(&mut self, from: NodeId, to: NodeId, parcel: &Parcel) {
-        self.judge(|observer, _| observer.sent(from, &parcel.message));
-        let line = trace::message(parcel);
-        let arrow = if self.links.put(from, to, parcel) { "->" } else { "-x" };
+    fn put(&mut self, from: NodeId, to: NodeId, routed: &RoutedMessage) {
+        self.judge(|observer, _| observer.sent(from, &routed.message));
+        let line = trace::message(routed);
+        let arrow = if self.links.put(from, to, routed) { "->" } else { "-x" };
         self.note(format!("{from} {arrow} {to} {line}"));
     }
 
     // Disks, crashes and restarts.
 
-    /// Makes the oldest `count` waiting records of a node durable, sends what waited for them, and
-    /// tells the roles. Returns how many there were.
+    /// Makes the oldest `count` waiting records of a node durable, sends the messages that waited
+    /// for them, and reports the records to the roles. Returns how many there were.
     pub(super) fn persist(&mut self, node: NodeId, count: usize) -> usize {
         let mut written = 0;
         while written < count
@@ -226,10 +227,10 @@ impl Cluster {
             written += 1;
             self.judge(|observer, _| observer.durable(node, token));
             self.note(format!("{node} durable #{}", token.0));
-            let free = |held: &mut (Token, NodeId, Parcel)| held.0 == token;
+            let free = |held: &mut (Token, NodeId, RoutedMessage)| held.0 == token;
             let free: Vec<_> = self.node_mut(node).held.extract_if(.., free).collect();
-            for (_, to, parcel) in free {
-                self.put(node, to, &parcel);
+            for (_, to, routed) in free {
+                self.put(node, to, &routed);
             }
         }
         if written > 0 {
@@ -239,17 +240,17 @@ impl Cluster {
         written
     }
 
-    /// Stops a node; of the records that wait, the oldest `kept` reach the disk all the same.
+    /// Stops a node. The oldest `kept` of its waiting records still become durable.
     pub(super) fn crash(&mut self, node: NodeId, kept: usize) {
         self.note(format!("{node} crashes"));
         self.node_mut(node).crash(kept);
-        // What the disk would bring back is what counts while it is down.
+        // While the node is down, the state that its disk would restore is checked.
         self.check_recovered(node);
     }
 
-    /// Starts a node from what its disk holds.
+    /// Starts a node from the contents of its disk.
     pub(super) fn restart(&mut self, node: NodeId) {
-        self.node_mut(node).begin_life();
+        self.node_mut(node).restart_from_disk();
         let line = self.node(node).describe();
         self.note(format!("{node} restarts: {line}"));
         self.check_recovered(node);
@@ -260,15 +261,16 @@ impl Cluster {
         self.judge(|observer, nodes| observer.recovered(&nodes[&node].process));
     }
 
-    /// Restores what the log of a node rests on, and tells it of the snapshots that it has.
+    /// Restores the snapshot that a node's log starts from, and reports all snapshots on its disk
+    /// to the roles.
     fn find_snapshots(&mut self, node: NodeId) {
         let cut = self.node(node).cut();
         let covered = cut.as_ref().map_or(Index::ZERO, |cut| cut.index);
-        let whole = self.node_mut(node).shelf.open();
+        let whole = self.node_mut(node).snapshots.open();
         if let Some(cut) = cut {
             let mine = whole.iter().find(|saved| saved.cut == cut).map(|saved| saved.id);
             let host = self.node_mut(node);
-            match mine.map(|id| host.shelf.restore(id)) {
+            match mine.map(|id| host.snapshots.restore(id)) {
                 Some(replica) => host.replica = replica,
                 None => {
                     self.note(format!("{node} has lost snapshot {}", cut.index));
@@ -288,17 +290,17 @@ impl Cluster {
         assert!(self.node(id).up, "{id} is down and steps no more");
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
-            let before = self.node(id).office();
+            let before = self.node(id).role_and_ballot();
             let mut out = Effects::default();
             let node = self.node_mut(id);
             node.process.step(node.now(), input, &mut out);
-            let after = self.node(id).office();
+            let after = self.node(id).role_and_ballot();
             if before != after {
                 self.note(format!("{id} {before} becomes {after}"));
             }
             self.judge(|observer, nodes| observer.observe(&nodes[&id].process, out.as_slice()));
             out.drain().for_each(|effect| self.carry_out(id, effect));
-            inputs.extend(self.node_mut(id).shelf.reports.drain(..).map(Input::Snapshot));
+            inputs.extend(self.node_mut(id).snapshots.reports.drain(..).map(Input::Snapshot));
         }
     }
 
@@ -348,17 +350,17 @@ impl Cluster {
             Order::Take(cut) => {
                 self.note(format!("{id} takes snapshot {}", cut.index));
                 let node = self.node_mut(id);
-                node.shelf.taking.push_back((cut, node.replica.clone()));
+                node.snapshots.taking.push_back((cut, node.replica.clone()));
             }
             Order::Decline => self.note(format!("{id} takes no snapshot")),
             Order::Restore(snapshot) => {
                 self.note(format!("{id} restores snapshot {snapshot}"));
                 let node = self.node_mut(id);
-                node.replica = node.shelf.restore(snapshot);
+                node.replica = node.snapshots.restore(snapshot);
                 self.answer_reads(id);
             }
             Order::Fetch { .. } | Order::Store { .. } | Order::Prune { .. } => {
-                self.node_mut(id).shelf.carry_out(order);
+                self.node_mut(id).snapshots.carry_out(order);
             }
         }
     }

@@ -1,17 +1,17 @@
-//! Messages that scripts make up.
+//! Forged messages, which scripts describe.
 
 use std::error::Error;
 
 use consensus_core::{
     Index, Members, NodeId, WallTime,
-    ensemble::Addressed,
+    colocated_roles::Addressed,
     multi_paxos::{Message, Value, Values, Vote},
 };
 
-use super::verbs::{Numbered, Verb};
-use crate::{kv, raft::parse};
+use super::verbs::{BallotArgument, Verb};
+use crate::{kv, raft::parse_command};
 
-/// Makes the message that a verb names.
+/// Makes the message that a `forge` command describes.
 pub(super) fn message(verb: &Verb) -> Result<Addressed<Message>, Box<dyn Error>> {
     #[rustfmt::skip]
     let Verb::Forge {
@@ -21,8 +21,8 @@ pub(super) fn message(verb: &Verb) -> Result<Addressed<Message>, Box<dyn Error>>
     let (first, upto, last, base) = (slot(first), slot(upto), slot(last), slot(base));
     let (chosen, values) = (slot(chosen), read_values(values.as_deref())?);
     let round = round.unwrap_or(0);
-    let ballot = ballot.map(|Numbered(it)| it).ok_or("of which ballot is it?");
-    let by = by.map(|Numbered(it)| it);
+    let ballot = ballot.map(|BallotArgument(it)| it).ok_or("of which ballot is it?");
+    let by = by.map(|BallotArgument(it)| it);
     let message = match kind.as_str() {
         "canvass" => Message::Canvass { ballot: ballot? },
         "support" => Message::Support { ballot: ballot?, chosen },
@@ -54,7 +54,7 @@ pub(super) fn message(verb: &Verb) -> Result<Addressed<Message>, Box<dyn Error>>
     Ok(Addressed { seat: message.seat(), message })
 }
 
-/// Reads `put a 1, noop, <1 2 3>`. The same text is the same command wherever it stands.
+/// Reads `put a 1, noop, <1 2 3>`. The same text always gives the same command.
 fn read_values(text: Option<&str>) -> Result<Values, Box<dyn Error>> {
     let texts = text.into_iter().flat_map(|text| text.split(", "));
     texts.map(read_value).collect::<Result<Vec<_>, _>>().map(Into::into)
@@ -70,7 +70,7 @@ fn read_value(text: &str) -> Result<Value, Box<dyn Error>> {
         return Ok(Value::Membership(voters.into()));
     }
     let words: Vec<_> = text.split(' ').map(str::to_owned).collect();
-    Ok(Value::Command(kv::keyed(text, WallTime(0), &parse(&words)?)))
+    Ok(Value::Command(kv::keyed(text, WallTime(0), &parse_command(&words)?)))
 }
 
 /// Reads `3@1.2 put a 1, 4@1.2 noop`.
@@ -79,7 +79,7 @@ fn read_votes(text: Option<&str>) -> Result<Vec<Vote>, Box<dyn Error>> {
     let vote = |text: &str| {
         let (at, value) = text.split_once(' ').ok_or("a vote is written 3@1.2 noop")?;
         let (slot, ballot) = at.split_once('@').ok_or("a vote is written 3@1.2 noop")?;
-        let Numbered(ballot) = ballot.parse()?;
+        let BallotArgument(ballot) = ballot.parse()?;
         Ok(Vote { slot: Index(slot.parse()?), ballot, value: read_value(value)? })
     };
     texts.map(vote).collect()

@@ -1,4 +1,4 @@
-//! Messages that no role sends, and bytes that nobody encoded.
+//! Tests with messages that no role sends, and with bytes that no encoder wrote.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,7 +7,7 @@ use consensus_core::{
     Effect, Effects, GroupId, Index, Input, Members, Membership, NodeId, Process, Read, ReadLevel,
     Submission, Ticket, Time, Token,
     codec::{Decode, DecodeError, Encode},
-    ensemble::{Addressed, Entry},
+    colocated_roles::{Addressed, Entry},
     multi_paxos::{
         ACCEPTOR, Ballot, Config, Control, LEARNER, Message, PROPOSER, Record, Role, Value, Values,
         Vote,
@@ -21,13 +21,13 @@ use rand_chacha::{
 };
 
 use super::MultiPaxos;
-use crate::{hostile::hurtful, node::id};
+use crate::{hostile::boundary_value, node::id};
 
 const ROUNDS: u64 = 1_600;
 const STEPS: u64 = 200;
 
 fn number(rng: &mut ChaCha8Rng) -> u64 {
-    hurtful(rng, 8)
+    boundary_value(rng, 8)
 }
 
 fn slot(rng: &mut ChaCha8Rng) -> Index {
@@ -38,12 +38,12 @@ fn flip(rng: &mut ChaCha8Rng) -> bool {
     rng.next_u64().is_multiple_of(2)
 }
 
-/// Draws a ballot; mostly one of a round near `round`, so that it is not merely stale.
+/// Draws a ballot. Its round is mostly close to `round`, since most others are outdated.
 fn ballot(rng: &mut ChaCha8Rng, round: u64) -> Ballot {
     let node = NodeId::new(1 + rng.next_u64() % 4).expect("it is positive");
     let near = !rng.next_u64().is_multiple_of(4);
     let round = if near { round.saturating_add(rng.next_u64() % 3) } else { number(rng) };
-    // Now and then of an era that nobody knows.
+    // Sometimes the ballot has a configuration that no node knows.
     let era = if rng.next_u64().is_multiple_of(200) { slot(rng) } else { Index::ZERO };
     Ballot { era, round: Round(round), node }
 }
@@ -52,7 +52,7 @@ fn value(rng: &mut ChaCha8Rng) -> Value {
     let commands: [&'static [u8]; 3] = [b"", b"x", b"another value"];
     let command = Bytes::from_static(commands[(rng.next_u64() % 3) as usize]);
     match rng.next_u64() % 100 {
-        // Seldom: a node that was removed does not lead any more.
+        // This is rare, since a node that was removed does not lead any more.
         0 => Value::Membership(membership(rng)),
         1..=50 => Value::NoOp,
         _ => Value::Command(command),
@@ -85,7 +85,7 @@ fn snapshot(rng: &mut ChaCha8Rng) -> SnapshotId {
     SnapshotId { index: slot(rng), term: number(rng), digest: number(rng) }
 }
 
-/// Draws any message that roles of several nodes send, or of one.
+/// Draws a random message, between nodes or between the roles of one node.
 fn message(rng: &mut ChaCha8Rng, round: u64) -> Message {
     let (ballot, first, chosen) = (ballot(rng, round), slot(rng), slot(rng));
     match rng.next_u64() % 30 {
@@ -178,8 +178,11 @@ fn promised(process: &MultiPaxos) -> Option<Ballot> {
     }
 }
 
-/// Bytes that begin as an encoding does come to a value or an error, and never to a panic.
-fn bears<T: Encode + Decode + PartialEq + std::fmt::Debug>(value: &T, rng: &mut ChaCha8Rng) {
+/// Checks that changed encodings of a value are decoded or refused, without a panic.
+fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
+    value: &T,
+    rng: &mut ChaCha8Rng,
+) {
     let bytes = value.encoded();
     assert_eq!(&T::decode_all(Bytes::from(bytes.clone())).expect("it was encoded"), value);
     for length in 0..bytes.len() {
@@ -197,8 +200,9 @@ fn bears<T: Encode + Decode + PartialEq + std::fmt::Debug>(value: &T, rng: &mut 
     }
 }
 
-// Goal: whatever is encoded is read back, whatever is not is refused, and nothing panics.
-// Method: messages and records at random, cut, prolonged and with a bit changed; and any bytes.
+// Goal: every encoding is read back, other bytes are refused, and nothing panics.
+// Method: random messages and records, whose encodings are cut, extended, or changed in one bit.
+// Also random bytes.
 #[test]
 fn encodings_are_read_back_or_refused() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
@@ -207,10 +211,10 @@ fn encodings_are_read_back_or_refused() {
         let remote = !message.is_local();
         let message = Addressed { seat: message.seat(), message };
         if remote {
-            bears(&message, &mut rng);
+            check_damaged_encodings(&message, &mut rng);
         }
         let seat = [PROPOSER, ACCEPTOR, LEARNER][(rng.next_u64() % 3) as usize];
-        bears(&Entry { seat, token: Token(number(&mut rng)), record }, &mut rng);
+        check_damaged_encodings(&Entry { seat, token: Token(number(&mut rng)), record }, &mut rng);
         let length = rng.next_u64() % 60;
         let any: Vec<u8> = (0..length).map(|_| (rng.next_u64() % 30) as u8).collect();
         if let Ok(message) = Message::decode_all(Bytes::from(any.clone())) {
@@ -222,7 +226,7 @@ fn encodings_are_read_back_or_refused() {
     }
 }
 
-/// Answers what a node asks, as a node that knows nothing would.
+/// Answers a request as a node without any state does.
 fn answer(message: Message) -> Option<Message> {
     Some(match message {
         Message::Canvass { ballot } => Message::Support { ballot, chosen: Index::ZERO },
@@ -248,7 +252,7 @@ fn answer(message: Message) -> Option<Message> {
     })
 }
 
-/// Draws any input that a host may hand to a node; messages come from others only.
+/// Draws any input that a host may hand to a node. Messages come only from other nodes.
 fn input(rng: &mut ChaCha8Rng, round: u64, written: Token) -> Input<MultiPaxos> {
     let ticket = Ticket(rng.next_u64());
     match rng.next_u64() % 24 {
@@ -269,7 +273,7 @@ fn input(rng: &mut ChaCha8Rng, round: u64, written: Token) -> Input<MultiPaxos> 
         _ => {
             let from = NodeId::new(2 + rng.next_u64() % 4).expect("it is positive");
             let mut message = message(rng, round);
-            // Only the proposer that it belongs to speaks for a ballot.
+            // Only the proposer to which a ballot belongs sends messages for it.
             if flip(rng)
                 && let Message::Prepare { ballot, .. }
                 | Message::Accept { ballot, .. }
@@ -283,18 +287,18 @@ fn input(rng: &mut ChaCha8Rng, round: u64, written: Token) -> Input<MultiPaxos> 
     }
 }
 
-/// What a node has said so far, by its effects.
+/// The effects of a node so far.
 #[derive(Default)]
-struct Said {
+struct NodeHistory {
     records: Vec<(Token, Entry<Record>)>,
     written: Token,
     promised: Option<Ballot>,
     applied: Index,
-    /// What it asked others last.
+    /// The last message that it sent.
     asked: Option<Message>,
 }
 
-impl Said {
+impl NodeHistory {
     fn note(&mut self, effect: Effect<MultiPaxos>) {
         match effect {
             Effect::Persist { token, record } => {
@@ -326,16 +330,16 @@ impl Said {
     }
 }
 
-// Goal: no message makes a node panic or go back on what it promised, nothing is promised without a
-// record, and what it writes can be read back by a restart.
-// Method: many random inputs from members and strangers; now and then a fitting answer, so that the
-// node comes to lead.
+// Goal: no message makes a node panic or break a promise. The node promises nothing without a
+// record, and a restart can read back the records that it has written.
+// Method: many random inputs, from members and from other nodes. Some are valid answers to the
+// node's requests, so that it becomes the leader in some runs.
 #[test]
-fn nodes_bear_whatever_comes() {
-    let mut offices = BTreeMap::new();
+fn no_input_panics_a_node_or_breaks_a_promise() {
+    let mut steps_by_role = BTreeMap::new();
     for round in 0..ROUNDS {
         let mut rng = ChaCha8Rng::seed_from_u64(round);
-        let (mut process, mut now, mut said) = (process(), Time::ZERO, Said::default());
+        let (mut process, mut now, mut said) = (process(), Time::ZERO, NodeHistory::default());
         for _ in 0..STEPS {
             now = now + Duration::from_millis(rng.next_u64() % 300);
             let answer = said.asked.take().filter(|_| flip(&mut rng)).and_then(answer);
@@ -349,7 +353,7 @@ fn nodes_bear_whatever_comes() {
             };
             let mut out = Effects::default();
             process.step(now, input, &mut out);
-            *offices.entry(process.status().role).or_insert(0) += 1;
+            *steps_by_role.entry(process.status().role).or_insert(0) += 1;
             assert!(out.as_slice().len() < 200, "one input asks for little");
             out.drain().for_each(|effect| said.note(effect));
             assert_eq!(promised(&process), said.promised, "what is promised is written");
@@ -357,13 +361,14 @@ fn nodes_bear_whatever_comes() {
         let again = MultiPaxos::recover(config(), now, said.records);
         assert_eq!(promised(&again.expect("it wrote this itself")), said.promised);
     }
-    assert!(offices.len() == 4 && offices.values().all(|steps| *steps > 500), "{offices:?}");
+    let is_tried = steps_by_role.len() == 4 && steps_by_role.values().all(|steps| *steps > 500);
+    assert!(is_tried, "every role was tried: {steps_by_role:?}");
 }
 
-// Goal: who is no member is counted by nobody, whatever it answers.
-// Method: whatever a node that campaigns asks, a stranger answers.
+// Goal: answers from a node that is not a member do not count.
+// Method: such a node answers every request of a node that campaigns.
 #[test]
-fn strangers_do_not_count() {
+fn answers_of_non_members_do_not_count() {
     let (mut process, mut now) = (process(), Time::ZERO);
     for _ in 0..200 {
         now = now + Duration::from_millis(700);
@@ -389,9 +394,9 @@ fn strangers_do_not_count() {
     }
 }
 
-// Goal: what roles of one node say to each other is heard from no other node.
+// Goal: messages that only roles of the same node send are ignored if they come from another node.
 #[test]
-fn roles_of_other_nodes_are_not_taken_for_ones_own() {
+fn local_messages_from_other_nodes_are_ignored() {
     let mut rng = ChaCha8Rng::seed_from_u64(8);
     let mut process = process();
     for _ in 0..2_000 {

@@ -1,9 +1,10 @@
-//! Golden scripts for Multi-Paxos: each file in `tests/scripts/multi_paxos` shows one property.
+//! Golden scripts for Multi-Paxos. Each file in `tests/scripts/multi_paxos` shows one property.
 //!
-//! They are written as Raft's are. In traces `3.2` is the ballot of round 3 that belongs to node 2,
-//! `4 put a 1` a command in slot 4, `4@3.2` what was accepted there in that ballot; `#4` is a
-//! record of the node, with the role that wrote it (`p`, `a`, `l`), `t1` a caller; `->` goes onto a
-//! link, `-x` is lost, `..` waits for a record to be durable, `<-` arrives.
+//! They have the format of Raft's scripts. In traces `3.2` is the ballot of round 3 that belongs to
+//! node 2, `4 put a 1` is a command in slot 4, and `4@3.2` is the value that was accepted there in
+//! that ballot. `#4` is a record of the node, with the role that wrote it (`p`, `a`, `l`), and `t1`
+//! is a caller. `->` marks a message that is put on a link, `-x` one that is lost, `..` one that
+//! waits for a record to be durable, and `<-` one that arrives.
 
 mod cluster;
 mod forged;
@@ -17,7 +18,7 @@ use std::{error::Error, path::Path, time::Duration};
 
 use consensus_core::{
     Index, NodeId, ReadLevel,
-    ensemble::{Addressed, Ensemble},
+    colocated_roles::{Addressed, ColocatedRoles},
     multi_paxos::{Ballot, Control, Message, PROPOSER, Role},
     paxos::Round,
     sim::Simulated,
@@ -28,7 +29,7 @@ use self::{cluster::Cluster, node::Options, verbs::Verb};
 use crate::kv;
 
 /// The roles of a node, hosted together.
-type MultiPaxos = Ensemble<Role>;
+type MultiPaxos = ColocatedRoles<Role>;
 
 test_each_path! { in "./consensus-core/tests/scripts/multi_paxos" as scripts => run }
 
@@ -37,7 +38,7 @@ fn run(path: &Path) {
     goldenscript::run(&mut runner, path).unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Runs a script and returns it with the trace that it left.
+/// Runs a script, and returns it with its trace.
 #[cfg(feature = "mutants")]
 pub(crate) fn traced(script: &str) -> std::io::Result<String> {
     let mut runner = Runner { cluster: Cluster::new(&Options::default()) };
@@ -48,7 +49,7 @@ struct Runner {
     cluster: Cluster,
 }
 
-/// Beyond it every election timer has run out: timeouts are drawn from T to 2T.
+/// The time after which every election timer has run out. Timeouts are drawn from T to 2T.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
 impl goldenscript::Runner for Runner {
@@ -61,17 +62,19 @@ impl goldenscript::Runner for Runner {
                 self.cluster = Cluster::new(&options(verb));
                 leader.iter().for_each(|leader| self.elect(*leader));
             }
-            Verb::Timeout(nodes) => self.pass(nodes, ELECTION_TIMEOUT_MAX),
+            Verb::Timeout(nodes) => self.advance(nodes, ELECTION_TIMEOUT_MAX),
             Verb::Heartbeat(node) => self.cluster.tick(*node, Options::default().heartbeat),
             Verb::Campaign { node, round } => self.campaign(*node, *round),
-            Verb::Advance { passed, nodes } if nodes.is_empty() => self.pass(&self.all(), passed.0),
-            Verb::Advance { passed, nodes } => self.pass(nodes, passed.0),
+            Verb::Advance { passed, nodes } if nodes.is_empty() => {
+                self.advance(&self.all(), passed.0);
+            }
+            Verb::Advance { passed, nodes } => self.advance(nodes, passed.0),
             Verb::Pause { passed, nodes } => {
                 nodes.iter().for_each(|node| self.cluster.pause(*node, passed.0));
             }
-            Verb::Run(passed) => self.live(passed.0)?,
+            Verb::Run(passed) => self.run_for(passed.0)?,
             Verb::Submit { node, command } => {
-                self.cluster.submit(*node, &crate::raft::parse(command)?);
+                self.cluster.submit(*node, &crate::raft::parse_command(command)?);
             }
             Verb::Read { node, key, stale, after, lease } => {
                 let level = match (stale, after) {
@@ -84,7 +87,7 @@ impl goldenscript::Runner for Runner {
                 self.cluster.read(*node, query, level);
             }
             Verb::Change { node, steps } => {
-                let steps = steps.iter().map(|step| crate::raft::changed(step));
+                let steps = steps.iter().map(|step| crate::raft::parse_change(step));
                 self.cluster.change(*node, steps.collect::<Result<_, _>>()?);
             }
             Verb::Members => self.all().iter().for_each(|node| shown += &self.members(*node)),
@@ -94,14 +97,14 @@ impl goldenscript::Runner for Runner {
                 self.cluster.persist(*node, count.unwrap_or(usize::MAX));
             }
             Verb::Deliver { from, to, at, count } => {
-                for _ in 0..self.chosen(*from, *to, *at, *count)? {
+                for _ in 0..self.count_selected(*from, *to, *at, *count)? {
                     self.cluster.deliver(*from, *to, at.unwrap_or(0));
                 }
             }
             Verb::Drop { from, to, at, count } => {
-                for _ in 0..self.chosen(*from, *to, *at, *count)? {
-                    let parcel = self.cluster.links_mut().take(*from, *to, at.unwrap_or(0));
-                    shown += &format!("{from} -x {to} {}\n", trace::message(&parcel));
+                for _ in 0..self.count_selected(*from, *to, *at, *count)? {
+                    let routed = self.cluster.links_mut().take(*from, *to, at.unwrap_or(0));
+                    shown += &format!("{from} -x {to} {}\n", trace::message(&routed));
                 }
             }
             Verb::Duplicate { from, to, at } => {
@@ -136,7 +139,7 @@ impl goldenscript::Runner for Runner {
     }
 }
 
-/// Returns what a new cluster is made of.
+/// Returns the options of a `cluster` command.
 fn options(verb: &Verb) -> Options {
     let plain = Options::default();
     #[rustfmt::skip]
@@ -163,7 +166,7 @@ impl Runner {
         self.cluster.nodes().map(|(id, _)| id).collect()
     }
 
-    fn pass(&mut self, nodes: &[NodeId], passed: Duration) {
+    fn advance(&mut self, nodes: &[NodeId], passed: Duration) {
         nodes.iter().for_each(|node| self.cluster.tick(*node, passed));
     }
 
@@ -172,12 +175,13 @@ impl Runner {
         self.stabilize(&self.all()).expect("an election ends");
         self.cluster.tick(node, Options::default().heartbeat);
         self.stabilize(&self.all()).expect("a heartbeat ends");
-        let leads = self.cluster.node(node).office().starts_with("leader");
+        let leads = self.cluster.node(node).role_and_ballot().starts_with("leader");
         assert!(leads, "an undisturbed candidate is elected");
         self.cluster.take_trace();
     }
 
-    /// Has a node hear of the round before, time out, and find support.
+    /// Makes a node start a ballot of this round. The node learns of the round before, times out,
+    /// and gets support from all other nodes.
     fn campaign(&mut self, node: NodeId, round: u64) {
         let say = |message: Message| Addressed { seat: PROPOSER, message };
         let ballot = |round| Ballot { era: Index::ZERO, round: Round(round), node };
@@ -198,8 +202,8 @@ impl Runner {
         self.cluster.persist(node, usize::MAX);
     }
 
-    /// Returns how many messages of a link a verb is about.
-    fn chosen(
+    /// Returns how many messages of a link a command selects.
+    fn count_selected(
         &self,
         from: NodeId,
         to: NodeId,
@@ -221,11 +225,11 @@ impl Runner {
         }
     }
 
-    fn live(&mut self, passed: Duration) -> Result<(), Box<dyn Error>> {
+    fn run_for(&mut self, passed: Duration) -> Result<(), Box<dyn Error>> {
         let (all, step) = (self.all(), Options::default().heartbeat);
         let mut left = passed;
         while !left.is_zero() {
-            self.pass(&all, step);
+            self.advance(&all, step);
             left = left.saturating_sub(step);
             self.stabilize(&all)?;
         }
@@ -291,8 +295,8 @@ impl Runner {
     fn network(&self) -> String {
         let links = self.cluster.links().busy();
         let messages = links.iter().flat_map(|((from, to), _)| {
-            let parcels = self.cluster.links().in_flight(*from, *to).into_iter();
-            parcels.map(move |parcel| format!("{from} -> {to} {}\n", trace::message(&parcel)))
+            let in_flight = self.cluster.links().in_flight(*from, *to).into_iter();
+            in_flight.map(move |routed| format!("{from} -> {to} {}\n", trace::message(&routed)))
         });
         messages.collect()
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use consensus_core::{
     GroupId, Index, Members, Membership, NodeId, Process, Ticket, Time, Token,
-    ensemble::{Addressed, Entry},
+    colocated_roles::{Addressed, Entry},
     multi_paxos::{ACCEPTOR, Builder, Config, LEARNER, Message, Record, Role},
     paxos::Quorums,
     replica::Replica,
@@ -15,20 +15,20 @@ use consensus_core::{
 use super::{MultiPaxos, cluster::empty, trace};
 use crate::{
     bug,
-    disk::{Disk, Reading},
+    disk::{Disk, RecordView},
     kv::Kv,
     node::id,
-    shelf::Shelf,
+    snapshot_host::SnapshotHost,
 };
 
 /// All nodes of a cluster.
 pub(super) type Nodes = BTreeMap<NodeId, Node>;
 
-/// What a cluster is made of.
+/// The options of a cluster.
 #[derive(Clone, Debug)]
 pub(super) struct Options {
     pub(super) nodes: u64,
-    /// Nodes that are no members.
+    /// The number of nodes that are not members.
     pub(super) new: u64,
     pub(super) quorums: Option<(usize, usize)>,
     pub(super) election_timeout: Duration,
@@ -87,11 +87,11 @@ impl Options {
     }
 }
 
-/// The observer reads the records.
+/// Stores nothing about the records. The observer checks them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Unread;
+pub(super) struct NoView;
 
-impl Reading for Unread {
+impl RecordView for NoView {
     type Record = Entry<Record>;
 
     fn note(&mut self, _: &Entry<Record>) {}
@@ -102,21 +102,22 @@ impl Reading for Unread {
 pub(super) struct Node {
     builder: Builder,
     group: GroupId,
-    lives: u64,
-    /// What runs, or what the disk would bring back while the node is down.
+    starts: u64,
+    /// The running roles. While the node is down, those that its disk would restore.
     pub(super) process: MultiPaxos,
     pub(super) up: bool,
-    /// Time since the host started; hosts' clocks differ.
+    /// The time since the host started. It differs between hosts.
     pub(super) clock: Duration,
-    pub(super) disk: Disk<Unread>,
+    pub(super) disk: Disk<NoView>,
     /// Messages that wait for a record to be durable.
     pub(super) held: Vec<(Token, NodeId, Addressed<Message>)>,
     pub(super) replica: Replica<Kv>,
-    /// Snapshots that are whole, and those that are to be written.
-    pub(super) shelf: Shelf,
-    /// Commands and reads that were taken, a read with what it must see and its query.
+    /// The complete snapshots, and those that are still to be written.
+    pub(super) snapshots: SnapshotHost,
+    /// The accepted commands and reads without an answer. A read has the index that it must see,
+    /// and its query.
     pub(super) open: BTreeMap<Ticket, Option<(Index, Bytes)>>,
-    /// Reads that wait until the replica has applied this much.
+    /// Reads that wait until the replica has applied the index.
     pub(super) ready: Vec<(Index, Ticket, Bytes)>,
 }
 
@@ -128,14 +129,14 @@ impl Node {
         Self {
             builder,
             group,
-            lives: 1,
+            starts: 1,
             process: MultiPaxos::recover(config, Time::ZERO, []).expect("nothing is wrong"),
             up: true,
             clock: Duration::ZERO,
             disk: Disk::default(),
             held: Vec::new(),
             replica: empty(group),
-            shelf: Shelf::new(group, options.chunk_bytes, 2),
+            snapshots: SnapshotHost::new(group, options.chunk_bytes, 2),
             open: BTreeMap::new(),
             ready: Vec::new(),
         }
@@ -145,13 +146,13 @@ impl Node {
         Time::after_start(self.clock)
     }
 
-    /// Tells the office of its proposer.
-    pub(super) fn office(&self) -> String {
+    /// Returns the role and the ballot of its proposer, for traces.
+    pub(super) fn role_and_ballot(&self) -> String {
         let status = self.process.status();
         format!("{}@{}", status.role, status.term)
     }
 
-    /// Tells what its roles hold.
+    /// Returns the state of its roles, for traces.
     pub(super) fn describe(&self) -> String {
         let (status, mut promised) = (self.process.status(), None);
         let mut votes = String::new();
@@ -163,17 +164,17 @@ impl Node {
                 }
             }
         }
-        let (office, promised) = (self.office(), trace::ballot(promised));
+        let (role, promised) = (self.role_and_ballot(), trace::ballot(promised));
         let (leader, chosen) = (crate::trace::node(status.leader), status.committed);
         let snapshot = status.snapshot;
         format!(
-            "{office} leader={leader} promised={promised} chosen={chosen} snapshot={snapshot} \
+            "{role} leader={leader} promised={promised} chosen={chosen} snapshot={snapshot} \
              accepted=[{}]",
             votes.trim_start()
         )
     }
 
-    /// Returns the point that its log rests on.
+    /// Returns the position of the snapshot that its log starts from.
     pub(super) fn cut(&self) -> Option<Cut> {
         match self.process.role(LEARNER) {
             Some(Role::Learner(learner)) => learner.snapshot(),
@@ -181,7 +182,8 @@ impl Node {
         }
     }
 
-    /// Loses what is not durable; of the records that wait, the oldest `kept` are.
+    /// Stops the node. The oldest `kept` of its waiting records become durable, and all others are
+    /// lost.
     pub(super) fn crash(&mut self, kept: usize) {
         (0..kept).for_each(|_| {
             self.disk.write();
@@ -191,17 +193,17 @@ impl Node {
         self.open.clear();
         self.ready.clear();
         self.replica = empty(self.group);
-        self.shelf.crash();
+        self.snapshots.crash();
         self.up = false;
         self.process = self.recovered();
     }
 
-    /// Begins another life, which numbers its requests where none was before.
-    pub(super) fn begin_life(&mut self) {
+    /// Starts the node again. Each start numbers its requests from another offset.
+    pub(super) fn restart_from_disk(&mut self) {
         assert!(!self.up, "{:?} runs", self.process.node());
         (self.up, self.clock) = (true, Duration::ZERO);
-        self.builder = self.builder.clone().reads_from(self.lives * 100);
-        self.lives += 1;
+        self.builder = self.builder.clone().reads_from(self.starts * 100);
+        self.starts += 1;
         self.process = self.recovered();
     }
 

@@ -1,9 +1,9 @@
-//! Groups under Multi-Paxos under every fault, from seeds.
+//! Simulations of groups under Multi-Paxos with every fault, from seeds.
 
 use std::time::Duration;
 
 use consensus_core::{
-    ensemble::Ensemble,
+    colocated_roles::ColocatedRoles,
     multi_paxos::Role,
     replica::Rejection,
     sim::{
@@ -11,7 +11,7 @@ use consensus_core::{
     },
 };
 
-type MultiPaxos = Ensemble<Role>;
+type MultiPaxos = ColocatedRoles<Role>;
 
 fn plan(seed: u64) -> Plan {
     let builder = Plan::builder().seed(seed).nodes(3 + seed % 3);
@@ -22,8 +22,9 @@ fn report(plan: &Plan) -> Report {
     run::<MultiPaxos, Store>(plan, &StoreWorkload).expect("operations can be made up")
 }
 
-// Goal: a node of the former release that was removed before the group was raised may stop there.
-// Method: a seed that came to that.
+// Goal: a node of the former release may stop at the entry that raises the group, if it was removed
+// before that entry.
+// Method: a seed in which this happens.
 #[test]
 fn removed_node_of_the_former_release_may_stop() {
     let plan = Plan::builder().seed(734).nodes(3).operations(400);
@@ -32,9 +33,9 @@ fn removed_node_of_the_former_release_may_stop() {
     assert_eq!(report(&plan).failure.map(|failure| failure.to_string()), None);
 }
 
-// Goal: a leader that has had itself made a learner follows the next one, also where that was
-// elected before its own last ballot was durable.
-// Method: a seed that came to that; it stayed a candidate for ever.
+// Goal: a leader that has made itself a learner follows the next leader, even if that one was
+// elected before the learner's own last ballot was durable.
+// Method: a seed in which this happens. If the rule is broken, the node stays a candidate for ever.
 #[test]
 fn former_acceptor_gives_up_its_last_ballot() {
     let plan = Plan::builder().seed(7_492).nodes(5).operations(400);
@@ -43,9 +44,9 @@ fn former_acceptor_gives_up_its_last_ballot() {
     assert_eq!(report(&plan).failure.map(|failure| failure.to_string()), None);
 }
 
-// Goal: under every fault nothing that must hold breaks, every fault that the protocol can have
-// happens, and most callers are served.
-// Method: seeded runs; `consensus sim` runs many more.
+// Goal: no fault breaks an invariant, every fault that the protocol supports happens, and most
+// operations are answered.
+// Method: seeded runs. The command `consensus sim` runs many more.
 #[test]
 fn faults_break_nothing() {
     let runs = 60;
@@ -64,14 +65,14 @@ fn faults_break_nothing() {
     assert!(answered * 10 > asked * 7, "{answered} of {asked} were answered");
 }
 
-// Goal: a group whose acceptors still have what is chosen goes on, though the only node that knew
-// it to be chosen has let go of it and lost its snapshot to its disk.
-// Method: two seeds that came to that; nobody would lead.
+// Goal: a group continues if its acceptors still have the chosen values, although the only node
+// that knew that they were chosen has discarded them, and its disk has lost the snapshot.
+// Method: two seeds in which this happens. If the rule is broken, no node becomes the leader.
 #[test]
-fn what_one_node_has_lost_others_bring_back() {
+fn values_lost_by_one_node_are_recovered_from_others() {
     for seed in [6_548, 9_730] {
         let plan = Plan::builder().seed(seed).nodes(3).operations(400);
-        // As it was when those who take part did not change.
+        // The seeds lead to this case only without membership changes.
         let plan = plan.faults(Profile::All.faults().without(Fault::MembershipChange));
         let plan = plan.duration(Duration::from_secs(20)).build().expect("the values fit");
         let failure = report(&plan).failure.map(|failure| failure.to_string());
@@ -79,17 +80,19 @@ fn what_one_node_has_lost_others_bring_back() {
     }
 }
 
-// Goal: who has become the only voter and has not heard so asks, and then leads.
-// Method: a seed that came to that; the others knew, and could not campaign.
+// Goal: a node that has become the only voter, and has not received that change, asks the other
+// nodes and then leads.
+// Method: a seed in which this happens. The other nodes know of the change, and cannot campaign.
 #[test]
-fn only_voter_finds_out_that_it_is() {
+fn only_voter_learns_of_its_role_and_leads() {
     let plan = Plan::builder().seed(4_664).nodes(3).operations(400).faults(Profile::All.faults());
     let plan = plan.duration(Duration::from_secs(20)).build().expect("the values fit");
     let failure = report(&plan).failure.map(|failure| failure.to_string());
     assert_eq!(failure, None);
 }
 
-// Goal: a seed decides a run, so that a failure can be looked at again, recorded or not.
+// Goal: a seed determines a run, so that a failure can be reproduced, with or without a recorded
+// trace.
 #[test]
 fn same_seed_gives_same_trace() {
     for seed in 0..4 {
@@ -102,10 +105,10 @@ fn same_seed_gives_same_trace() {
     assert_ne!(report(&plan(1)).digest, report(&plan(4)).digest);
 }
 
-// Goal: without faults every operation is answered, and nothing is counted but the snapshots that
-// replicas take.
+// Goal: without faults every operation is answered, and nothing is counted except the snapshots
+// that replicas take.
 #[test]
-fn calm_is_calm() {
+fn run_without_faults_answers_every_operation() {
     for seed in 0..5 {
         let plan = Plan::builder().seed(seed).operations(100).duration(Duration::from_secs(5));
         let report = report(&plan.faults(Faults::NONE).build().expect("the values fit"));
@@ -129,11 +132,11 @@ mod mutants {
 
     use super::*;
 
-    // Goal: no bug shows while nothing goes wrong, so that only faults, and what judges them, find
-    // it.
-    // Method: runs without faults, by what callers are told; invariants are not judged.
+    // Goal: no bug shows in a run without faults, so only faults and the checks can find it.
+    // Method: runs without faults, checked by the results that callers get. Invariants are not
+    // checked.
     #[test]
-    fn multi_paxos_bugs_do_not_show_in_a_calm_cluster() {
+    fn multi_paxos_bugs_do_not_show_without_faults() {
         for bug in Bug::of_multi_paxos() {
             for seed in 0..4 {
                 let plan = Plan::builder().seed(seed).nodes(3 + seed % 2 * 2).operations(60);

@@ -1,16 +1,16 @@
-//! How traces write things down: `3.2` is the ballot of round 3 that belongs to node 2, `4 put a 1`
-//! a command in slot 4, `4@3.2` the same as that ballot proposed it.
+//! Formats values for traces: `3.2` is the ballot of round 3 that belongs to node 2, `4 put a 1` is
+//! a command in slot 4, and `4@3.2` is the value that was proposed there in that ballot.
 
 use consensus_core::{
-    Index, Seat,
-    ensemble::{Addressed, Entry},
+    Index, RoleId,
+    colocated_roles::{Addressed, Entry},
     multi_paxos::{ACCEPTOR, Ballot, LEARNER, Message, PROPOSER, Record, Value, Vote},
 };
 
 use crate::kv;
 
-/// Writes the letter of a seat down.
-pub(super) fn letter(seat: Seat) -> char {
+/// Returns the letter of a role.
+pub(super) fn letter(seat: RoleId) -> char {
     match seat {
         PROPOSER => 'p',
         ACCEPTOR => 'a',
@@ -19,7 +19,7 @@ pub(super) fn letter(seat: Seat) -> char {
     }
 }
 
-/// Writes a ballot down that may be none.
+/// Formats a ballot, or `none`.
 pub(super) fn ballot(ballot: Option<Ballot>) -> String {
     ballot.map_or_else(|| "none".into(), |ballot| ballot.to_string())
 }
@@ -33,13 +33,13 @@ fn value(value: &Value) -> String {
 }
 
 fn values(first: Index, values: &[Value]) -> String {
-    // Forged slots may be the last that there are.
+    // A forged slot may be the highest number.
     let slots = (0..).zip(values);
     let slots = slots.map(|(place, it)| format!("{} {}", first.0.wrapping_add(place), value(it)));
     format!("[{}]", slots.collect::<Vec<_>>().join(", "))
 }
 
-/// Writes a message down.
+/// Formats a message.
 pub(super) fn message(Addressed { message, .. }: &Addressed<Message>) -> String {
     match message {
         Message::Canvass { ballot } => format!("Canvass {ballot}"),
@@ -63,8 +63,8 @@ pub(super) fn message(Addressed { message, .. }: &Addressed<Message>) -> String 
         Message::Nack { ballot, promised } => format!("Nack {ballot} promised={promised}"),
         Message::Accepted { ballot, first, last } => format!("Accepted {ballot} {first}..{last}"),
         Message::HeartbeatReply { ballot, round, promise, .. } => {
-            let loyal = promise.map_or_else(String::new, |it| format!(" loyal for {it:?}"));
-            format!("HeartbeatReply {ballot} round={round}{loyal}")
+            let promise = promise.map_or_else(String::new, |it| format!(" promise={it:?}"));
+            format!("HeartbeatReply {ballot} round={round}{promise}")
         }
         Message::ReadIndex { id, lease } => {
             format!("ReadIndex {id}{}", if *lease { " or lease" } else { "" })
@@ -83,7 +83,8 @@ pub(super) fn message(Addressed { message, .. }: &Addressed<Message>) -> String 
             let what = if bytes.is_some() { "" } else { " is gone" };
             format!("Part {snapshot} part {part}{what}")
         }
-        // Roles of one node say it to each other: it goes onto no link.
+        // The messages from here on are sent only between roles of one node, so they are never put
+        // on a link.
         Message::Recall { first } => format!("Recall from {first}"),
         Message::Forget { upto } => format!("Forget up to {upto}"),
         Message::Heard { ballot } => format!("Heard {ballot}"),
@@ -98,7 +99,7 @@ pub(super) fn message(Addressed { message, .. }: &Addressed<Message>) -> String 
     }
 }
 
-/// Writes a record down.
+/// Formats a record.
 pub(super) fn record(Entry { seat, record, .. }: &Entry<Record>) -> String {
     let what = match record {
         Record::Round(round) => format!("round {}", round.0),

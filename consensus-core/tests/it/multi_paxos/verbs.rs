@@ -1,4 +1,4 @@
-//! What Multi-Paxos's golden scripts may say.
+//! The commands of Multi-Paxos's golden scripts.
 
 use std::str::FromStr;
 
@@ -6,32 +6,32 @@ use consensus_core::{Index, NodeId, multi_paxos::Ballot, paxos::Round};
 
 use crate::verbs::Millis;
 
-/// What a script may say.
+/// A command of a script.
 #[derive(goldenscript::Command)]
 pub(super) enum Verb {
     /// Starts a new cluster.
     Cluster {
-        /// How many nodes there are.
+        /// How many nodes are members.
         #[arg(key)]
         nodes: Option<u64>,
-        /// How many nodes there are besides that are no members.
+        /// How many further nodes are not members.
         #[arg(key)]
         new: Option<u64>,
-        /// A node that leads already, as all know.
+        /// The node that leads at the start. All nodes know it.
         #[arg(key)]
         leader: Option<NodeId>,
-        /// How many must promise, and accept, if not majorities.
+        /// How many acceptors must promise, and how many must accept. Majorities by default.
         #[arg(key)]
         prepare: Option<usize>,
         #[arg(key)]
         accept: Option<usize>,
-        /// Whether members keep leases.
+        /// Whether members use leases.
         #[arg(key)]
         lease: Option<bool>,
-        /// The bytes of commands after which a message is full.
+        /// The number of command bytes at which a message is full.
         #[arg(key)]
         bytes: Option<usize>,
-        /// How many Accepts an acceptor may owe an answer to.
+        /// How many Accepts to one acceptor may be unanswered.
         #[arg(key)]
         window: Option<usize>,
         /// How many commands may be in flight.
@@ -40,7 +40,7 @@ pub(super) enum Verb {
         /// After how many slots a snapshot is taken.
         #[arg(key)]
         snapshots: Option<u64>,
-        /// How many slots behind a snapshot stay.
+        /// How many slots that a snapshot covers are kept.
         #[arg(key)]
         tail: Option<u64>,
         /// The length of a snapshot's chunks.
@@ -49,50 +49,51 @@ pub(super) enum Verb {
     },
     /// Lets time pass on some nodes until their election timers have run out.
     Timeout(Vec<NodeId>),
-    /// Lets a heartbeat's time pass on a node.
+    /// Advances a node's clock by one heartbeat interval.
     Heartbeat(NodeId),
-    /// Lets a node begin the ballot of a round, supported by all others, its round durable. Nobody
-    /// has had its Prepare.
+    /// Makes a node start a ballot of this round. All other nodes support it, and its round is
+    /// durable. No node has received its Prepare.
     Campaign { node: NodeId, round: u64 },
-    /// Lets time pass on all nodes, or on those named, which look at their clocks.
+    /// Advances the clocks of all nodes, or of those named, and sends them a tick.
     Advance {
         passed: Millis,
         #[arg(optional)]
         nodes: Vec<NodeId>,
     },
-    /// Lets time pass on nodes that stand still: they do not look at their clocks.
+    /// Advances the clocks of nodes without a tick, as if their processes were paused.
     Pause { passed: Millis, nodes: Vec<NodeId> },
-    /// Lets time pass on all nodes, a heartbeat at a time, while everything arrives and all disks
-    /// write.
+    /// Lets time pass on all nodes, one heartbeat interval at a time, while all messages arrive and
+    /// all disks write.
     Run(Millis),
     /// Submits a command: `submit 1 put a 1`.
     Submit { node: NodeId, command: Vec<String> },
-    /// Asks for the value of a key, linearizably or at another level.
+    /// Reads the value of a key, linearizably or at another level.
     Read {
         node: NodeId,
         key: String,
         /// How old the state may be.
         #[arg(key)]
         stale: Option<Millis>,
-        /// The slot that the state must have seen.
+        /// The slot that the state must include.
         #[arg(key)]
         after: Option<u64>,
-        /// Whether the answer may rest on a lease.
+        /// Whether the answer may depend on a lease.
         #[arg(key)]
         lease: Option<bool>,
     },
-    /// Asks a node to change who takes part, all in one step: `change 1 "voter 4" "remove 3"`.
+    /// Asks a node to change the membership, with all steps in one change:
+    /// `change 1 "voter 4" "remove 3"`.
     Change { node: NodeId, steps: Vec<String> },
-    /// Shows by which configuration each node goes.
+    /// Shows the configuration that each node uses.
     Members,
-    /// Asks a node to hand over the lead.
+    /// Asks a node to hand over leadership.
     Transfer { node: NodeId, to: Option<NodeId> },
-    /// Tells a node that it is about to end.
+    /// Tells a node that its process is about to end.
     Resign(NodeId),
     /// Makes the oldest records of a node durable, all by default.
     Persist { node: NodeId, count: Option<usize> },
-    /// Delivers messages of a link, oldest first: all, or as many as are said, or the one `at` a
-    /// place, from 0.
+    /// Delivers messages of a link, oldest first: all of them, or `count`. With `at`, it delivers
+    /// the message at that position, counted from 0.
     Deliver {
         from: NodeId,
         to: NodeId,
@@ -101,7 +102,7 @@ pub(super) enum Verb {
         #[arg(optional)]
         count: Option<usize>,
     },
-    /// Loses messages of a link, as `deliver` delivers them.
+    /// Drops messages of a link. It selects them as `deliver` does.
     Drop {
         from: NodeId,
         to: NodeId,
@@ -110,14 +111,15 @@ pub(super) enum Verb {
         #[arg(optional)]
         count: Option<usize>,
     },
-    /// Puts a copy of a message of a link behind all others.
+    /// Copies a message of a link to the end of the link.
     Duplicate {
         from: NodeId,
         to: NodeId,
         #[arg(key)]
         at: Option<usize>,
     },
-    /// Makes a node receive a message that nobody sent; from then on the script alone judges.
+    /// Makes a node receive a message that no node sent. From then on no invariants are checked,
+    /// only the trace.
     ///
     /// `kind` is the message's name. `values` are written `put a 1, noop`, `votes` are written
     /// `3@1.2 put a 1, 4@1.2 noop`.
@@ -126,10 +128,11 @@ pub(super) enum Verb {
         to: NodeId,
         kind: String,
         #[arg(key)]
-        ballot: Option<Numbered>,
-        /// The leader that told the sender to, or the ballot that was promised.
+        ballot: Option<BallotArgument>,
+        /// The ballot of the leader that told the sender to campaign, or the ballot that was
+        /// promised.
         #[arg(key)]
-        by: Option<Numbered>,
+        by: Option<BallotArgument>,
         #[arg(key)]
         first: Option<u64>,
         #[arg(key)]
@@ -149,13 +152,13 @@ pub(super) enum Verb {
         #[arg(key)]
         votes: Option<String>,
     },
-    /// Cuts some nodes off from all others, both ways.
+    /// Cuts all links between these nodes and all others, in both directions.
     Partition(Vec<NodeId>),
-    /// Cuts a link one way.
+    /// Cuts a link in one direction.
     Cut { from: NodeId, to: NodeId },
-    /// Mends all links.
+    /// Repairs all links.
     Heal,
-    /// Stops a node. Of the records that wait, the oldest `kept` reach the disk all the same.
+    /// Stops a node. The oldest `kept` of its waiting records still become durable.
     Crash {
         node: NodeId,
         #[arg(key)]
@@ -163,32 +166,32 @@ pub(super) enum Verb {
     },
     /// Starts a node from its disk.
     Restart(NodeId),
-    /// Asks a node for a snapshot of what is chosen.
+    /// Asks a node for a snapshot of the chosen values.
     Snapshot(NodeId),
-    /// Writes the oldest snapshot that a node is to take.
+    /// Writes the oldest snapshot that was requested from a node.
     Save(NodeId),
     /// Changes a bit in each snapshot of a node that is down.
     Damage(NodeId),
-    /// Asks a node to write anew what it rests on, so that the journal can give up old records.
+    /// Asks a node to write its state again, so that the journal can delete old records.
     Makeroom(NodeId),
-    /// Fills a node's disk.
+    /// Reports to a node that its disk is full.
     Full(NodeId),
-    /// Makes room on a node's disk.
+    /// Reports to a node that its disk has room again.
     Room(NodeId),
-    /// Tells a node that it has more to apply than it may.
+    /// Reports to a node that too many entries wait to be applied.
     Behind(NodeId),
-    /// Tells a node that it has caught up.
+    /// Reports to a node that its replica has caught up.
     Caughtup(NodeId),
-    /// Delivers and persists until nothing is left to do, among the nodes named, or all. No time
-    /// passes.
+    /// Delivers messages and writes records until there are none left, among the nodes named, or
+    /// all. No time passes.
     Stabilize(#[arg(optional)] Vec<NodeId>),
-    /// Shows all nodes.
+    /// Shows the status of all nodes.
     Status,
     /// Shows for how long a node holds a lease.
     Lease(NodeId),
-    /// Shows what the replicas hold.
+    /// Shows the state of all replicas.
     State,
-    /// Shows what is on the disks of nodes.
+    /// Shows the records on the disks of these nodes.
     Journal(Vec<NodeId>),
     /// Shows the messages in flight.
     Network,
@@ -196,9 +199,9 @@ pub(super) enum Verb {
 
 /// A ballot such as `3.2`, or `7/3.2` under the configuration of slot 7.
 #[derive(Clone, Copy)]
-pub(super) struct Numbered(pub(super) Ballot);
+pub(super) struct BallotArgument(pub(super) Ballot);
 
-impl FromStr for Numbered {
+impl FromStr for BallotArgument {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {

@@ -1,8 +1,8 @@
 //! Nodes with a proposer, an acceptor and a learner each, moved one event at a time.
 //!
-//! Messages wait on directed links, those to another role of the same node too, and records before
-//! the disk of each role, until a test moves them. Every message and record passes through its
-//! encoding. After every step the protocol's invariants are checked, and that nobody is answered
+//! Messages wait on directed links, also those between roles of the same node, and records wait
+//! before the disk of each role, until a test moves them. Every message and record is encoded and
+//! decoded. After every step the protocol's invariants are checked, and that no caller is answered
 //! twice.
 
 use std::{
@@ -15,7 +15,8 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Address, Effect, Effects, Index, Input, Members, NodeId, Seat, Submission, Ticket, Time, Token,
+    Address, Effect, Effects, Index, Input, Members, NodeId, RoleId, Submission, Ticket, Time,
+    Token,
     codec::{Decode, DecodeError, Encode, take_u8},
     paxos::CHOSEN,
     sim::{Broken, Deciding, DecisionJudge},
@@ -23,46 +24,46 @@ use consensus_core::{
 
 use super::trace;
 use crate::{
-    disk::{Disk, Reading},
+    disk::{Disk, RecordView},
     links::Links,
     node::id,
 };
 
-/// A protocol by which proposers, acceptors and learners choose one value, in the seats that Basic
-/// Paxos has.
+/// A protocol with which proposers, acceptors and learners choose one value. It has the same roles
+/// as Basic Paxos.
 pub(crate) trait Tested:
     Deciding<
         Message: Encode + Decode + PartialEq,
         Record: Encode + Decode + PartialEq,
-        Config = (Self::Settings, Seat),
+        Config = (Self::Settings, RoleId),
     >
 {
-    /// What its roles are built from.
+    /// The configuration of its roles.
     type Settings: Clone + Debug;
 
     /// Makes the configuration of a node.
     fn settings(node: NodeId, acceptors: &Members, options: &Options) -> Self::Settings;
 
-    /// Writes a message down.
+    /// Formats a message.
     fn message(message: &Self::Message) -> String;
 
-    /// Writes a record down.
+    /// Formats a record.
     fn record(record: &Self::Record) -> String;
 
-    /// Tells what a role holds.
-    fn told(&self) -> String;
+    /// Returns the role's state, for traces.
+    fn describe(&self) -> String;
 }
 
-/// What a cluster is made of.
+/// The options of a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub(crate) acceptors: u64,
-    /// Nodes that propose and learn, and accept nothing.
+    /// The number of nodes that propose and learn, but do not accept.
     pub(crate) learners: u64,
-    /// How many make each phase; majorities if nothing is said.
+    /// The quorum sizes of the two phases. Majorities by default.
     pub(crate) quorums: Option<(usize, usize)>,
-    /// How many make a fast quorum, where there are such; the fewest that will do if nothing is
-    /// said.
+    /// The size of a fast quorum, if the protocol has fast quorums. The smallest valid size by
+    /// default.
     pub(crate) fast: Option<usize>,
     pub(crate) retry: Duration,
 }
@@ -85,56 +86,56 @@ impl Options {
         (1..=self.acceptors + self.learners).map(id)
     }
 
-    /// Returns those that learn.
+    /// Returns the nodes that learn.
     pub(crate) fn learners(&self) -> Members {
         Members::new(self.nodes()).expect("there are some")
     }
 }
 
-/// A message on its way from one seat to another.
+/// A message in flight from one role to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Parcel<M> {
-    from: Seat,
-    to: Seat,
+pub(crate) struct RoutedMessage<M> {
+    from: RoleId,
+    to: RoleId,
     message: M,
 }
 
-impl<M: Encode> Encode for Parcel<M> {
+impl<M: Encode> Encode for RoutedMessage<M> {
     fn encode(&self, out: &mut Vec<u8>) {
         out.extend([self.from.0, self.to.0]);
         self.message.encode(out);
     }
 }
 
-impl<M: Decode> Decode for Parcel<M> {
+impl<M: Decode> Decode for RoutedMessage<M> {
     fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        let (from, to) = (Seat(take_u8(input)?), Seat(take_u8(input)?));
+        let (from, to) = (RoleId(take_u8(input)?), RoleId(take_u8(input)?));
         Ok(Self { from, to, message: M::decode(input)? })
     }
 }
 
-/// Writes a message down as it goes from one node to another: `how` is the arrow.
+/// Formats a message between two nodes. `how` is the arrow.
 pub(crate) fn line<P: Tested>(
-    parcel: &Parcel<P::Message>,
+    routed: &RoutedMessage<P::Message>,
     from: NodeId,
     how: &str,
     to: NodeId,
 ) -> String {
-    let (from, to) = (trace::spot(from, parcel.from), trace::spot(to, parcel.to));
-    format!("{from} {how} {to} {}", P::message(&parcel.message))
+    let (from, to) = (trace::role_label(from, routed.from), trace::role_label(to, routed.to));
+    format!("{from} {how} {to} {}", P::message(&routed.message))
 }
 
-/// The observer reads the records.
+/// Stores nothing about the records. The observer checks them.
 #[derive(Clone, Debug)]
-pub(crate) struct Unread<R>(PhantomData<R>);
+pub(crate) struct NoView<R>(PhantomData<R>);
 
-impl<R> Default for Unread<R> {
+impl<R> Default for NoView<R> {
     fn default() -> Self {
         Self(PhantomData)
     }
 }
 
-impl<R: Encode + Decode + PartialEq + Debug> Reading for Unread<R> {
+impl<R: Encode + Decode + PartialEq + Debug> RecordView for NoView<R> {
     type Record = R;
 
     fn note(&mut self, _: &R) {}
@@ -142,25 +143,24 @@ impl<R: Encode + Decode + PartialEq + Debug> Reading for Unread<R> {
 
 /// A role and its disk.
 #[derive(Debug)]
-pub(crate) struct Side<P: Tested> {
+pub(crate) struct RoleWithDisk<P: Tested> {
     pub(crate) role: P,
-    disk: Disk<Unread<P::Record>>,
+    disk: Disk<NoView<P::Record>>,
     /// Messages that wait for a record to be durable.
     held: Vec<(Token, Address, P::Message)>,
 }
 
-/// A node.
 #[derive(Debug)]
 pub(crate) struct Node<P: Tested> {
     config: P::Settings,
-    pub(crate) sides: BTreeMap<Seat, Side<P>>,
+    pub(crate) roles: BTreeMap<RoleId, RoleWithDisk<P>>,
     pub(crate) up: bool,
-    /// Time since the node started; nodes' clocks differ.
+    /// The time since the node started. It differs between nodes.
     clock: Duration,
-    /// What was chosen, as this life knows.
+    /// The chosen value, if the node has learned it since its start.
     pub(crate) applied: Option<Bytes>,
     open: BTreeSet<Ticket>,
-    /// Callers that wait until that is known.
+    /// Callers that wait until the node knows the value.
     ready: Vec<Ticket>,
 }
 
@@ -174,7 +174,7 @@ impl<P: Tested> Node<P> {
 #[derive(Debug)]
 pub(crate) struct Cluster<P: Tested> {
     nodes: BTreeMap<NodeId, Node<P>>,
-    links: Links<Parcel<P::Message>>,
+    links: Links<RoutedMessage<P::Message>>,
     judge: P::Judge,
     tickets: u64,
     trace: Vec<String>,
@@ -187,13 +187,13 @@ impl<P: Tested> Cluster<P> {
         let mut nodes = BTreeMap::new();
         for node in options.nodes() {
             let config = P::settings(node, &acceptors, options);
-            let sides = P::SEATS.iter().map(|seat| {
+            let roles = P::SEATS.iter().map(|seat| {
                 let role = P::recover((config.clone(), *seat), Time::ZERO, []);
                 let role = role.expect("nothing is wrong with nothing");
-                (*seat, Side { role, disk: Disk::default(), held: Vec::new() })
+                (*seat, RoleWithDisk { role, disk: Disk::default(), held: Vec::new() })
             });
             let node_and_host = Node {
-                sides: sides.collect(),
+                roles: roles.collect(),
                 config,
                 up: true,
                 clock: Duration::ZERO,
@@ -204,8 +204,8 @@ impl<P: Tested> Cluster<P> {
             nodes.insert(node, node_and_host);
         }
         let mut judge = P::Judge::default();
-        for side in nodes.values().flat_map(|node: &Node<P>| node.sides.values()) {
-            holds(judge.recovered(&side.role));
+        for entry in nodes.values().flat_map(|node: &Node<P>| node.roles.values()) {
+            holds(judge.recovered(&entry.role));
         }
         Self { nodes, links: Links::default(), judge, tickets: 0, trace: Vec::new() }
     }
@@ -219,15 +219,15 @@ impl<P: Tested> Cluster<P> {
         self.nodes.get_mut(&node).expect("the test names a node of the cluster")
     }
 
-    fn side_mut(&mut self, node: NodeId, seat: Seat) -> &mut Side<P> {
-        self.node_mut(node).sides.get_mut(&seat).expect("a node has all seats")
+    fn role_mut(&mut self, node: NodeId, seat: RoleId) -> &mut RoleWithDisk<P> {
+        self.node_mut(node).roles.get_mut(&seat).expect("a node has all seats")
     }
 
-    fn side(&self, node: NodeId, seat: Seat) -> &Side<P> {
-        &self.nodes[&node].sides[&seat]
+    fn role(&self, node: NodeId, seat: RoleId) -> &RoleWithDisk<P> {
+        &self.nodes[&node].roles[&seat]
     }
 
-    /// Takes the lines that were written since the last call.
+    /// Returns and removes the lines that were written since the last call.
     pub(crate) fn take_trace(&mut self) -> Vec<String> {
         mem::take(&mut self.trace)
     }
@@ -238,7 +238,7 @@ impl<P: Tested> Cluster<P> {
 
     // Inputs.
 
-    /// Lets time pass on one node, and lets its roles look at the clock.
+    /// Advances the clock of one node, and sends its roles a tick.
     pub(crate) fn tick(&mut self, node: NodeId, passed: Duration) {
         self.node_mut(node).clock += passed;
         if self.nodes[&node].up {
@@ -246,7 +246,7 @@ impl<P: Tested> Cluster<P> {
         }
     }
 
-    /// Asks a node's proposer for a value.
+    /// Submits a value to a node's proposer.
     pub(crate) fn propose(&mut self, node: NodeId, value: &str) {
         let ticket = self.ticket(node);
         let command = Bytes::copy_from_slice(value.as_bytes());
@@ -254,7 +254,7 @@ impl<P: Tested> Cluster<P> {
         self.step(node, P::ASKED, input);
     }
 
-    /// Asks a node's proposer what is chosen.
+    /// Asks a node's proposer for the chosen value.
     pub(crate) fn read(&mut self, node: NodeId) {
         let ticket = self.ticket(node);
         self.step(node, P::ASKED, P::read(ticket));
@@ -270,124 +270,125 @@ impl<P: Tested> Cluster<P> {
 
     // The network.
 
-    /// Returns the links, with what is on its way over them.
-    pub(crate) fn links(&self) -> &Links<Parcel<P::Message>> {
+    /// Returns the links with the messages in flight.
+    pub(crate) fn links(&self) -> &Links<RoutedMessage<P::Message>> {
         &self.links
     }
 
-    /// Returns the links, to lose, repeat or cut.
-    pub(crate) fn links_mut(&mut self) -> &mut Links<Parcel<P::Message>> {
+    /// Returns the links, so that a test can cut them, or drop and duplicate messages.
+    pub(crate) fn links_mut(&mut self) -> &mut Links<RoutedMessage<P::Message>> {
         &mut self.links
     }
 
     /// Delivers the message at position `at` of a link.
     pub(crate) fn deliver(&mut self, from: NodeId, to: NodeId, at: usize) {
-        let parcel = self.links.take(from, to, at);
+        let routed = self.links.take(from, to, at);
         if !self.nodes[&to].up {
-            self.note(format!("{to} is down: lost {}", P::message(&parcel.message)));
+            self.note(format!("{to} is down: lost {}", P::message(&routed.message)));
             return;
         }
-        let (seat, sender) = (trace::spot(to, parcel.to), trace::spot(from, parcel.from));
-        self.note(format!("{seat} <- {sender} {}", P::message(&parcel.message)));
-        self.step(to, parcel.to, Input::Receive { from, message: parcel.message });
+        let seat = trace::role_label(to, routed.to);
+        let sender = trace::role_label(from, routed.from);
+        self.note(format!("{seat} <- {sender} {}", P::message(&routed.message)));
+        self.step(to, routed.to, Input::Receive { from, message: routed.message });
     }
 
-    fn put(&mut self, from: (NodeId, Seat), to: Address, message: P::Message) {
+    fn put(&mut self, from: (NodeId, RoleId), to: Address, message: P::Message) {
         holds(self.judge.sent(from.0, &message));
-        let parcel = Parcel { from: from.1, to: to.seat, message };
-        let arrow = if self.links.put(from.0, to.node, &parcel) { "->" } else { "-x" };
-        self.note(line::<P>(&parcel, from.0, arrow, to.node));
+        let routed = RoutedMessage { from: from.1, to: to.seat, message };
+        let arrow = if self.links.put(from.0, to.node, &routed) { "->" } else { "-x" };
+        self.note(line::<P>(&routed, from.0, arrow, to.node));
     }
 
     // Disks, crashes and restarts.
 
-    /// Makes the oldest `count` waiting records of a role durable, sends what waited for them, and
-    /// tells the role. Returns how many there were.
-    pub(crate) fn persist(&mut self, node: NodeId, seat: Seat, count: usize) -> usize {
+    /// Makes the oldest `count` waiting records of a role durable, sends the messages that waited
+    /// for them, and reports the records to the role. Returns how many there were.
+    pub(crate) fn persist(&mut self, node: NodeId, seat: RoleId, count: usize) -> usize {
         let mut written = 0;
         while written < count
-            && let Some(token) = self.side_mut(node, seat).disk.write()
+            && let Some(token) = self.role_mut(node, seat).disk.write()
         {
             written += 1;
             holds(self.judge.durable(node, seat, token));
-            self.note(format!("{} durable #{}", trace::spot(node, seat), token.0));
+            self.note(format!("{} durable #{}", trace::role_label(node, seat), token.0));
             let free = |held: &mut (Token, Address, P::Message)| held.0 == token;
-            let free: Vec<_> = self.side_mut(node, seat).held.extract_if(.., free).collect();
+            let free: Vec<_> = self.role_mut(node, seat).held.extract_if(.., free).collect();
             for (_, to, message) in free {
                 self.put((node, seat), to, message);
             }
         }
         if written > 0 {
-            let upto = self.side(node, seat).disk.upto();
+            let upto = self.role(node, seat).disk.upto();
             self.step(node, seat, Input::Persisted { upto });
         }
         written
     }
 
-    /// Stops a node: what is not durable is lost.
+    /// Stops a node. Records that are not durable are lost.
     pub(crate) fn crash(&mut self, node: NodeId) {
         self.note(format!("{node} crashes"));
         let host = self.node_mut(node);
         (host.up, host.applied) = (false, None);
         host.open.clear();
         host.ready.clear();
-        for side in host.sides.values_mut() {
-            side.disk.crash();
-            side.held.clear();
+        for entry in host.roles.values_mut() {
+            entry.disk.crash();
+            entry.held.clear();
         }
     }
 
-    /// Starts a node from what its disks hold.
+    /// Starts a node from the contents of its disks.
     pub(crate) fn restart(&mut self, node: NodeId) {
         let host = self.node_mut(node);
         assert!(!host.up, "{node} runs");
         (host.up, host.clock) = (true, Duration::ZERO);
         for seat in P::SEATS.iter().copied() {
             let config = (self.nodes[&node].config.clone(), seat);
-            let records = self.side(node, seat).disk.records();
+            let records = self.role(node, seat).disk.records();
             let role = P::recover(config, Time::ZERO, records);
             let role = role.expect("a disk that lost nothing durable recovers");
             holds(self.judge.recovered(&role));
-            let line = format!("{} restarts: {}", trace::spot(node, seat), role.told());
+            let line = format!("{} restarts: {}", trace::role_label(node, seat), role.describe());
             self.note(line);
-            self.side_mut(node, seat).role = role;
+            self.role_mut(node, seat).role = role;
         }
     }
 
     // Steps.
 
-    fn step(&mut self, node: NodeId, seat: Seat, input: Input<P>) {
+    fn step(&mut self, node: NodeId, seat: RoleId, input: Input<P>) {
         assert!(self.nodes[&node].up, "{node} is down and steps no more");
         self.judge.asked(node, &input);
         let (now, mut out) = (self.nodes[&node].now(), Effects::default());
-        self.side_mut(node, seat).role.step(now, input, &mut out);
-        let role = &self.nodes[&node].sides[&seat].role;
+        self.role_mut(node, seat).role.step(now, input, &mut out);
+        let role = &self.nodes[&node].roles[&seat].role;
         holds(self.judge.stepped(role, out.as_slice()));
         for effect in out.drain() {
             self.carry_out(node, seat, effect);
         }
     }
 
-    fn carry_out(&mut self, node: NodeId, seat: Seat, effect: Effect<P>) {
-        let spot = trace::spot(node, seat);
+    fn carry_out(&mut self, node: NodeId, seat: RoleId, effect: Effect<P>) {
+        let role_label = trace::role_label(node, seat);
         match effect {
             Effect::Persist { token, record } => {
-                self.note(format!("{spot} persists #{} {}", token.0, P::record(&record)));
-                self.side_mut(node, seat).disk.push(token, &record);
+                self.note(format!("{role_label} persists #{} {}", token.0, P::record(&record)));
+                self.role_mut(node, seat).disk.push(token, &record);
             }
             Effect::Send { to, message, after } => {
-                let wait = after.filter(|token| *token > self.side(node, seat).disk.upto());
+                let wait = after.filter(|token| *token > self.role(node, seat).disk.upto());
                 let Some(token) = wait else { return self.put((node, seat), to, message) };
-                let parcel = Parcel { from: seat, to: to.seat, message };
-                let held = line::<P>(&parcel, node, "..", to.node);
+                let routed = RoutedMessage { from: seat, to: to.seat, message };
+                let held = line::<P>(&routed, node, "..", to.node);
                 self.note(format!("{held} after #{}", token.0));
-                self.side_mut(node, seat).held.push((token, to, parcel.message));
+                self.role_mut(node, seat).held.push((token, to, routed.message));
             }
             Effect::Apply(decided) => {
                 for entry in decided {
                     assert_eq!(entry.index, CHOSEN, "a group decides once");
                     let value = entry.command.expect("a value is chosen");
-                    self.note(format!("{spot} learns {}", trace::value(&value)));
+                    self.note(format!("{role_label} learns {}", trace::value(&value)));
                     let before = self.node_mut(node).applied.replace(value);
                     assert_eq!(before, None, "a life learns it once");
                 }
@@ -396,16 +397,16 @@ impl<P: Tested> Cluster<P> {
             }
             Effect::ReadReady { ticket, at: Index::ZERO } => {
                 self.close(node, ticket);
-                self.note(format!("{spot} answers t{}: nothing", ticket.0));
+                self.note(format!("{role_label} answers t{}: nothing", ticket.0));
             }
             Effect::ReadReady { ticket, .. } => self.answer(node, ticket),
             Effect::Answer { ticket, error } => {
                 self.close(node, ticket);
-                self.note(format!("{spot} refuses t{}: {error}", ticket.0));
+                self.note(format!("{role_label} refuses t{}: {error}", ticket.0));
             }
             Effect::Compact { before } => {
-                self.note(format!("{spot} compacts before #{}", before.0));
-                self.side_mut(node, seat).disk.compact(before);
+                self.note(format!("{role_label} compacts before #{}", before.0));
+                self.role_mut(node, seat).disk.compact(before);
             }
             Effect::Done { .. } | Effect::Route { .. } | Effect::Snapshot(_) => {
                 panic!("no role of Paxos asks for that")
@@ -413,7 +414,7 @@ impl<P: Tested> Cluster<P> {
         }
     }
 
-    /// Answers a caller with what is chosen, as soon as the node knows.
+    /// Answers a caller with the chosen value, as soon as the node knows it.
     fn answer(&mut self, node: NodeId, ticket: Ticket) {
         let Some(value) = self.nodes[&node].applied.clone() else {
             return self.node_mut(node).ready.push(ticket);

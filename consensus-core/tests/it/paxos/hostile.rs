@@ -1,8 +1,8 @@
-//! Messages that no role sends, and bytes that nobody encoded.
+//! Tests with messages that no role sends, and with bytes that no encoder wrote.
 
 use bytes::Bytes;
 use consensus_core::{
-    Effect, Effects, GroupId, Input, Members, NodeId, Process, Seat, Submission, Ticket, Time,
+    Effect, Effects, GroupId, Input, Members, NodeId, Process, RoleId, Submission, Ticket, Time,
     Token,
     codec::{Decode, DecodeError, Encode},
     paxos::{ACCEPTOR, Ballot, Config, Control, Message, Proposal, Record, Role, Round},
@@ -12,13 +12,13 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use crate::{hostile::hurtful, node::id};
+use crate::{hostile::boundary_value, node::id};
 
 const ROUNDS: u64 = 400;
 const STEPS: u64 = 150;
 
 fn number(rng: &mut ChaCha8Rng) -> u64 {
-    hurtful(rng, 6)
+    boundary_value(rng, 6)
 }
 
 fn ballot(rng: &mut ChaCha8Rng) -> Ballot {
@@ -54,8 +54,8 @@ fn record(rng: &mut ChaCha8Rng) -> Record {
     }
 }
 
-/// Makes a role of node 1, of three that accept and a fourth that learns.
-fn role(seat: Seat) -> Role {
+/// Makes a role of node 1. The group has three acceptors, and a fourth node that only learns.
+fn role(seat: RoleId) -> Role {
     let acceptors = Members::new((1..=3).map(id)).expect("three are some");
     let learners = Members::new((1..=4).map(id)).expect("four are some");
     let config = Config::builder(id(1), GroupId(1), acceptors).learners(learners);
@@ -69,8 +69,11 @@ fn receive(role: &mut Role, from: NodeId, message: Message) -> Effects<Role> {
     out
 }
 
-/// Bytes that begin as an encoding does come to a value or an error, and never to a panic.
-fn bears<T: Encode + Decode + PartialEq + std::fmt::Debug>(value: &T, rng: &mut ChaCha8Rng) {
+/// Checks that changed encodings of a value are decoded or refused, without a panic.
+fn check_damaged_encodings<T: Encode + Decode + PartialEq + std::fmt::Debug>(
+    value: &T,
+    rng: &mut ChaCha8Rng,
+) {
     let bytes = value.encoded();
     assert_eq!(&T::decode_all(Bytes::from(bytes.clone())).expect("it was encoded"), value);
     for length in 0..bytes.len() {
@@ -88,15 +91,16 @@ fn bears<T: Encode + Decode + PartialEq + std::fmt::Debug>(value: &T, rng: &mut 
     }
 }
 
-// Goal: whatever is encoded is read back, whatever is not is refused, and nothing panics.
-// Method: messages and records at random, cut, prolonged and with a bit changed; and any bytes.
+// Goal: every encoding is read back, other bytes are refused, and nothing panics.
+// Method: random messages and records, whose encodings are cut, extended, or changed in one bit.
+// Also random bytes.
 #[test]
 fn encodings_are_read_back_or_refused() {
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     for _ in 0..2_000 {
         let (message, record) = (message(&mut rng), record(&mut rng));
-        bears(&message, &mut rng);
-        bears(&record, &mut rng);
+        check_damaged_encodings(&message, &mut rng);
+        check_damaged_encodings(&record, &mut rng);
         let length = rng.next_u64() % 60;
         let any: Vec<u8> = (0..length).map(|_| (rng.next_u64() % 9) as u8).collect();
         if let Ok(message) = Message::decode_all(Bytes::from(any.clone())) {
@@ -108,10 +112,10 @@ fn encodings_are_read_back_or_refused() {
     }
 }
 
-// Goal: a length is checked against what is there before anything is allocated, and a ballot has a
-// node, a tag a meaning.
+// Goal: a length is compared with the available bytes before memory is allocated. A ballot without
+// a node and an unknown tag are refused.
 #[test]
-fn bad_encodings_are_told_apart() {
+fn invalid_encodings_are_refused() {
     let mut bytes = vec![3];
     bytes.extend(1_u64.to_le_bytes());
     bytes.extend(1_u64.to_le_bytes());
@@ -132,7 +136,7 @@ fn bad_encodings_are_told_apart() {
 }
 
 /// Draws any input that a host may hand to a role.
-fn input(rng: &mut ChaCha8Rng, seat: Seat, written: Token) -> Input<Role> {
+fn input(rng: &mut ChaCha8Rng, seat: RoleId, written: Token) -> Input<Role> {
     let ticket = Ticket(rng.next_u64());
     match rng.next_u64() % 12 {
         0 => Input::Tick,
@@ -149,11 +153,11 @@ fn input(rng: &mut ChaCha8Rng, seat: Seat, written: Token) -> Input<Role> {
     }
 }
 
-// Goal: no message makes a role panic or go back on what it said, and what it writes can be read
-// back by a restart.
-// Method: many random inputs from members and strangers.
+// Goal: no message makes a role panic or contradict its earlier messages. A restart can read back
+// the records that the role has written.
+// Method: many random inputs, from members and from other nodes.
 #[test]
-fn roles_bear_whatever_comes() {
+fn no_input_panics_a_role_or_breaks_a_promise() {
     for (round, seat) in (0..ROUNDS).flat_map(|round| Role::SEATS.map(|seat| (round, seat))) {
         let mut rng = ChaCha8Rng::seed_from_u64(round << 2 | u64::from(seat.0));
         let (mut role, mut now) = (role(seat), Time::ZERO);
@@ -196,9 +200,9 @@ fn roles_bear_whatever_comes() {
     }
 }
 
-// Goal: who is no member is not heard, by any role, whatever it says.
+// Goal: every role ignores all messages of nodes that are not members.
 #[test]
-fn strangers_are_not_heard() {
+fn messages_of_non_members_are_ignored() {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     for seat in Role::SEATS {
         let mut role = role(seat);
@@ -208,9 +212,9 @@ fn strangers_are_not_heard() {
     }
 }
 
-// Goal: nobody begins a ballot, or proposes in it, but the proposer that it belongs to.
+// Goal: only the proposer to which a ballot belongs can begin it, or propose a value in it.
 #[test]
-fn nobody_speaks_for_another_proposer() {
+fn only_its_proposer_can_use_a_ballot() {
     let mut role = role(ACCEPTOR);
     let ballot = Ballot { round: Round(1), node: id(2) };
     let proposal = Proposal { ballot, value: Bytes::from_static(b"x") };
@@ -221,8 +225,8 @@ fn nobody_speaks_for_another_proposer() {
     }
 }
 
-// Goal: PAX-P10, nothing gets around the protocol: what an acceptor has accepted is replaced by a
-// later proposal only, whatever else it is told.
+// Goal: PAX-P10, no message bypasses the protocol: the value that an acceptor has accepted is
+// replaced only by a later proposal, whatever other messages the acceptor receives.
 #[test]
 fn only_proposals_change_what_is_accepted() {
     let mut rng = ChaCha8Rng::seed_from_u64(10);
@@ -238,7 +242,8 @@ fn only_proposals_change_what_is_accepted() {
             let from = NodeId::new(1 + rng.next_u64() % 4).expect("it is positive");
             receive(&mut role, from, message);
         }
-        // A proposer that is broken, and issues two proposals of one ballot, gets none replaced.
+        // A faulty proposer may issue two proposals in one ballot. The accepted one is not
+        // replaced.
         let other = Proposal { value: Bytes::from_static(b"other"), ..proposal.clone() };
         receive(&mut role, id(2), Message::Accept { proposal: other });
         let Role::Acceptor(acceptor) = &role else { unreachable!("it is one") };

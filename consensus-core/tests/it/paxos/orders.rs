@@ -1,13 +1,14 @@
-//! Every order in which the messages of a few ballots can arrive.
+//! Checks every order in which the messages of a few ballots can arrive.
 //!
-//! Proposers with a value and a ballot each, and three acceptors, are stepped as a host steps them,
-//! by disks that write at once. A message that was sent may arrive at any time, again and again, or
-//! never, so what is in the network only grows. Parts are told apart by what they will do
+//! There are three acceptors, and proposers with one value and one ballot each. Their disks write
+//! at once. A sent message may arrive at any time, any number of times, or never, so no message is
+//! ever removed from the network. Two roles count as equal if they will behave equally
 //! (`Role::fingerprint`).
 //!
-//! What is left out changes nothing of what acceptors do: refusals, behind which a proposer would
-//! begin another ballot, which is another proposer here; and that proposers and learners hear what
-//! was accepted. What is chosen is read off the messages: whatever was accepted stays said.
+//! Two things are left out, since they do not affect the acceptors. One is refusals: a proposer
+//! would begin another ballot after a refusal, and here another proposer does that. The other is
+//! the delivery of Accepted messages to proposers and learners. The chosen values are computed from
+//! all Accepted messages that were sent.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Address, Effect, Effects, GroupId, Input, Members, NodeId, Process, Seat, Submission, Ticket,
+    Address, Effect, Effects, GroupId, Input, Members, NodeId, Process, RoleId, Submission, Ticket,
     Time,
     paxos::{ACCEPTOR, Ballot, Config, LEARNER, Message, PROPOSER, Role},
 };
@@ -25,23 +26,24 @@ use crate::{bug, node::id};
 
 const ACCEPTORS: u64 = 3;
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Letter {
+struct RoutedMessage {
     from: NodeId,
     to: Address,
     message: Message,
 }
 
-/// What tells a state from others: its parts, by their numbers, and which letters were sent.
+/// A state of the search: the numbers of all roles, and the set of sent messages.
 type State = ([u32; 6], u128);
 
-/// All that was seen: parts and letters by their numbers, and what comes of a letter for a part.
+/// The roles and messages that were found so far, by their numbers, and the result of each message
+/// at each role.
 #[derive(Default)]
 struct Search {
-    parts: Vec<Role>,
+    roles: Vec<Role>,
     numbers: BTreeMap<u64, u32>,
-    letters: Vec<Letter>,
+    messages: Vec<RoutedMessage>,
     steps: BTreeMap<(u32, usize), (u32, u128)>,
 }
 
@@ -49,15 +51,15 @@ fn value(node: NodeId) -> Bytes {
     Bytes::copy_from_slice(&[b'a' + node.number() as u8])
 }
 
-fn role(node: NodeId, seat: Seat) -> Role {
+fn role(node: NodeId, seat: RoleId) -> Role {
     let acceptors = Members::new((1..=ACCEPTORS).map(id)).expect("there are some");
     let builder = bug::paxos(Config::builder(node, GroupId(1), acceptors));
     let config = builder.build().expect("the values fit");
     Role::recover((config, seat), Time::ZERO, []).expect("nothing is wrong with nothing")
 }
 
-/// Steps a role; its disk writes at once. Returns what it sends.
-fn step(role: &mut Role, input: Input<Role>) -> Vec<Letter> {
+/// Runs a step of a role whose disk writes at once. Returns the messages that it sends.
+fn step(role: &mut Role, input: Input<Role>) -> Vec<RoutedMessage> {
     let (mut sent, mut inputs) = (Vec::new(), VecDeque::from([input]));
     while let Some(input) = inputs.pop_front() {
         let mut out = Effects::default();
@@ -68,7 +70,7 @@ fn step(role: &mut Role, input: Input<Role>) -> Vec<Letter> {
                 Effect::Send { message: Message::Nack { .. }, .. }
                 | Effect::Send { to: Address { seat: LEARNER, .. }, .. } => {}
                 Effect::Send { to, message, .. } => {
-                    sent.push(Letter { from: role.config().id(), to, message });
+                    sent.push(RoutedMessage { from: role.config().id(), to, message });
                 }
                 _ => {}
             }
@@ -82,21 +84,21 @@ impl Search {
         let mut hasher = DefaultHasher::new();
         (role.config().id(), role.seat()).hash(&mut hasher);
         role.fingerprint(&mut hasher);
-        let next = self.parts.len() as u32;
+        let next = self.roles.len() as u32;
         let number = *self.numbers.entry(hasher.finish()).or_insert(next);
         if number == next {
-            self.parts.push(role);
+            self.roles.push(role);
         }
         number
     }
 
-    fn post(&mut self, letters: Vec<Letter>) -> u128 {
+    fn post(&mut self, messages: Vec<RoutedMessage>) -> u128 {
         let mut bits = 0;
-        for letter in letters {
-            let known = self.letters.iter().position(|known| *known == letter);
+        for routed in messages {
+            let known = self.messages.iter().position(|known| *known == routed);
             let number = known.unwrap_or_else(|| {
-                self.letters.push(letter);
-                self.letters.len() - 1
+                self.messages.push(routed);
+                self.messages.len() - 1
             });
             assert!(number < 128, "there are more messages than bits");
             bits |= 1 << number;
@@ -104,61 +106,61 @@ impl Search {
         bits
     }
 
-    /// Returns what a part becomes when a letter arrives, and what it sends then.
-    fn arrives(&mut self, part: u32, letter: usize) -> (u32, u128) {
-        if let Some(known) = self.steps.get(&(part, letter)) {
+    /// Returns the role's next state after a message has arrived, and the messages that it sends.
+    fn deliver(&mut self, role: u32, number: usize) -> (u32, u128) {
+        if let Some(known) = self.steps.get(&(role, number)) {
             return *known;
         }
-        let mut role = self.parts[part as usize].clone();
-        let Letter { from, message, .. } = self.letters[letter].clone();
+        let (before, mut role) = (role, self.roles[role as usize].clone());
+        let RoutedMessage { from, message, .. } = self.messages[number].clone();
         let sent = step(&mut role, Input::Receive { from, message });
         let done = (self.number(role), self.post(sent));
-        self.steps.insert((part, letter), done);
+        self.steps.insert((before, number), done);
         done
     }
 
     fn begin(&mut self, proposers: u64) -> State {
-        let (mut parts, mut sent) = ([0; 6], 0);
+        let (mut roles, mut sent) = ([0; 6], 0);
         for node in 1..=3 {
             let mut proposer = role(id(node), PROPOSER);
             if node <= proposers {
                 let submission = Submission { ticket: Ticket(1), command: value(id(node)) };
-                let letters = step(&mut proposer, Input::Submit(vec![submission]));
-                sent |= self.post(letters);
+                let messages = step(&mut proposer, Input::Submit(vec![submission]));
+                sent |= self.post(messages);
             }
-            parts[node as usize - 1] = self.number(proposer);
-            parts[node as usize + 2] = self.number(role(id(node), ACCEPTOR));
+            roles[node as usize - 1] = self.number(proposer);
+            roles[node as usize + 2] = self.number(role(id(node), ACCEPTOR));
         }
-        (parts, sent)
+        (roles, sent)
     }
 
-    /// Returns the states that may follow.
-    fn next(&mut self, (parts, sent): State) -> Vec<State> {
+    /// Returns the possible next states.
+    fn next(&mut self, (roles, sent): State) -> Vec<State> {
         let mut states = Vec::new();
         let there: Vec<usize> =
-            (0..self.letters.len()).filter(|number| sent >> number & 1 == 1).collect();
-        for letter in there {
-            let Letter { to, message, .. } = &self.letters[letter];
+            (0..self.messages.len()).filter(|number| sent >> number & 1 == 1).collect();
+        for number in there {
+            let RoutedMessage { to, message, .. } = &self.messages[number];
             if matches!(message, Message::Accepted { .. }) {
                 continue;
             }
             let node = to.node.number() as usize;
             let place = if to.seat == ACCEPTOR { node + 2 } else { node - 1 };
-            let (part, more) = self.arrives(parts[place], letter);
-            let mut next = (parts, sent | more);
-            next.0[place] = part;
+            let (role, more) = self.deliver(roles[place], number);
+            let mut next = (roles, sent | more);
+            next.0[place] = role;
             states.push(next);
         }
         states
     }
 
-    /// Returns the values that are chosen, by what acceptors have said.
+    /// Returns the chosen values, according to the Accepted messages that were sent.
     fn chosen(&self, sent: u128) -> BTreeSet<Bytes> {
         let mut votes: BTreeMap<(Ballot, Bytes), BTreeSet<NodeId>> = BTreeMap::new();
-        for (number, letter) in self.letters.iter().enumerate() {
-            if let (Message::Accepted { proposal }, 1) = (&letter.message, sent >> number & 1) {
+        for (number, routed) in self.messages.iter().enumerate() {
+            if let (Message::Accepted { proposal }, 1) = (&routed.message, sent >> number & 1) {
                 let vote = votes.entry((proposal.ballot, proposal.value.clone())).or_default();
-                vote.insert(letter.from);
+                vote.insert(routed.from);
             }
         }
         let chosen = votes.into_iter().filter(|(_, voters)| voters.len() * 2 > ACCEPTORS as usize);
@@ -166,8 +168,8 @@ impl Search {
     }
 }
 
-/// Returns how many states there are, and which values are chosen in any of them; stops at a state
-/// in which two are.
+/// Returns the number of states, and the sets of values that are chosen in them. Stops at a state
+/// in which two values are chosen.
 fn explore(proposers: u64) -> (usize, BTreeSet<BTreeSet<Bytes>>) {
     let mut search = Search::default();
     let first = search.begin(proposers);
@@ -189,10 +191,11 @@ fn explore(proposers: u64) -> (usize, BTreeSet<BTreeSet<Bytes>>) {
     (seen.len(), outcomes)
 }
 
-/// Three ballots, of which each may find what the ones before it left.
+/// The number of ballots. Each ballot may find values of the earlier ones.
 const BALLOTS: u64 = 3;
 
-// Goal: whatever the order in which messages arrive, one value is chosen, and any may be.
+// Goal: in every order of messages, at most one value is chosen. It may be any of the proposed
+// ones.
 #[test]
 fn no_order_of_messages_chooses_two_values() {
     let (states, outcomes) = explore(BALLOTS);
@@ -201,8 +204,8 @@ fn no_order_of_messages_chooses_two_values() {
     assert_eq!(outcomes, [BTreeSet::new()].into_iter().chain(any).collect());
 }
 
-// Goal: the orders show each bug by which two values may be chosen without a crash, a refusal or a
-// later round.
+// Goal: the search finds each bug that can choose two values without a crash, a refusal or a later
+// round.
 #[cfg(feature = "mutants")]
 #[test]
 fn orders_of_messages_find_paxos_bugs() {

@@ -1,4 +1,4 @@
-//! What runs golden scripts for protocols that choose one value.
+//! Runs golden scripts for protocols that choose one value.
 
 use std::{error::Error, path::Path, time::Duration};
 
@@ -7,16 +7,16 @@ use consensus_core::NodeId;
 use super::{
     cluster::{Cluster, Options, Tested, line},
     trace,
-    verbs::{Spot, Verb},
+    verbs::{NodeRole, Verb},
 };
 
-/// Runs a script and compares what it leaves with what it did before.
+/// Runs a script, and compares its trace with the stored one.
 pub(crate) fn run<P: Tested>(path: &Path) {
     let mut runner = Runner { cluster: Cluster::<P>::new(&Options::default()) };
     goldenscript::run(&mut runner, path).unwrap_or_else(|error| panic!("{error}"));
 }
 
-/// Runs a script and returns it with the trace that it left.
+/// Runs a script, and returns it with its trace.
 #[cfg(feature = "mutants")]
 pub(crate) fn traced<P: Tested>(script: &str) -> std::io::Result<String> {
     let mut runner = Runner { cluster: Cluster::<P>::new(&Options::default()) };
@@ -27,7 +27,7 @@ struct Runner<P: Tested> {
     cluster: Cluster<P>,
 }
 
-/// How long a beat lasts.
+/// The duration of a beat.
 const BEAT: Duration = Duration::from_millis(100);
 
 impl<P: Tested> goldenscript::Runner for Runner<P> {
@@ -48,20 +48,22 @@ impl<P: Tested> goldenscript::Runner for Runner<P> {
             }
             Verb::Propose { node, value } => self.cluster.propose(*node, value),
             Verb::Read(node) => self.cluster.read(*node),
-            Verb::Advance { passed, nodes } if nodes.is_empty() => self.pass(&self.all(), passed.0),
-            Verb::Advance { passed, nodes } => self.pass(nodes, passed.0),
-            Verb::Persist { spot: Spot(node, seat), count } => {
+            Verb::Advance { passed, nodes } if nodes.is_empty() => {
+                self.advance(&self.all(), passed.0);
+            }
+            Verb::Advance { passed, nodes } => self.advance(nodes, passed.0),
+            Verb::Persist { role: NodeRole(node, seat), count } => {
                 self.cluster.persist(*node, *seat, count.unwrap_or(usize::MAX));
             }
             Verb::Deliver { from, to, at, count } => {
-                for _ in 0..self.chosen(*from, *to, *at, *count)? {
+                for _ in 0..self.count_selected(*from, *to, *at, *count)? {
                     self.cluster.deliver(*from, *to, at.unwrap_or(0));
                 }
             }
             Verb::Drop { from, to, at, count } => {
-                for _ in 0..self.chosen(*from, *to, *at, *count)? {
-                    let parcel = self.cluster.links_mut().take(*from, *to, at.unwrap_or(0));
-                    shown += &(line::<P>(&parcel, *from, "-x", *to) + "\n");
+                for _ in 0..self.count_selected(*from, *to, *at, *count)? {
+                    let routed = self.cluster.links_mut().take(*from, *to, at.unwrap_or(0));
+                    shown += &(line::<P>(&routed, *from, "-x", *to) + "\n");
                 }
             }
             Verb::Duplicate { from, to, at } => {
@@ -88,12 +90,12 @@ impl<P: Tested> Runner<P> {
         self.cluster.nodes().map(|(id, _)| id).collect()
     }
 
-    fn pass(&mut self, nodes: &[NodeId], passed: Duration) {
+    fn advance(&mut self, nodes: &[NodeId], passed: Duration) {
         nodes.iter().for_each(|node| self.cluster.tick(*node, passed));
     }
 
-    /// Returns how many messages of a link a verb is about.
-    fn chosen(
+    /// Returns how many messages of a link a command selects.
+    fn count_selected(
         &self,
         from: NodeId,
         to: NodeId,
@@ -143,24 +145,24 @@ impl<P: Tested> Runner<P> {
         for ((from, to), count) in self.cluster.links().busy() {
             (0..count).for_each(|_| self.cluster.deliver(from, to, 0));
         }
-        self.pass(&all, BEAT);
+        self.advance(&all, BEAT);
     }
 
     fn status(&self, id: NodeId) -> String {
         let (_, node) = self.cluster.nodes().find(|(it, _)| *it == id).expect("it is there");
         let down = if node.up { "" } else { " down" };
         let applied = node.applied.as_ref().map_or_else(|| "nothing".into(), trace::value);
-        let sides = node.sides.iter();
-        let sides =
-            sides.map(|(seat, side)| format!(" | {} {}", trace::spot(id, *seat), side.role.told()));
-        format!("{id}{down} holds {applied}{}\n", sides.collect::<String>())
+        let roles = node.roles.iter().map(|(seat, entry)| {
+            format!(" | {} {}", trace::role_label(id, *seat), entry.role.describe())
+        });
+        format!("{id}{down} holds {applied}{}\n", roles.collect::<String>())
     }
 
     fn network(&self) -> String {
         let links = self.cluster.links().busy();
         let messages = links.iter().flat_map(|((from, to), _)| {
-            let parcels = self.cluster.links().in_flight(*from, *to).into_iter();
-            parcels.map(move |parcel| line::<P>(&parcel, *from, "->", *to) + "\n")
+            let in_flight = self.cluster.links().in_flight(*from, *to).into_iter();
+            in_flight.map(move |routed| line::<P>(&routed, *from, "->", *to) + "\n")
         });
         messages.collect()
     }

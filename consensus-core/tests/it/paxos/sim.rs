@@ -1,4 +1,4 @@
-//! Decisions under every fault, from seeds, by either protocol.
+//! Simulations of decisions with every fault, from seeds, under both protocols.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use consensus_core::sim::{
 };
 
 under_both! {
-    faults_choose_no_second_value,
+    no_fault_chooses_a_second_value,
     same_seed_gives_same_decisions,
-    calm_decisions_are_calm,
-    nothing_is_left_to_shrink_of_what_holds,
+    decisions_without_faults_answer_every_caller,
+    run_without_failure_is_not_shrunk,
 }
 
 fn plan(seed: u64) -> Plan {
@@ -18,9 +18,10 @@ fn plan(seed: u64) -> Plan {
     builder.operations(160).duration(Duration::from_secs(8)).build().expect("the values fit")
 }
 
-// Goal: under every fault one value is chosen once, every fault happens, and most callers are told.
-// Method: seeded runs of twenty decisions each; the command `consensus sim` runs many more.
-fn faults_choose_no_second_value<P: Deciding>() {
+// Goal: with every fault each decision has one value, every fault happens, and most callers get a
+// result.
+// Method: seeded runs of twenty decisions each. The command `consensus sim` runs many more.
+fn no_fault_chooses_a_second_value<P: Deciding>() {
     let runs = 40;
     let (mut counts, mut asked, mut told) = (Counts::default(), 0, 0);
     for seed in 0..runs {
@@ -36,7 +37,8 @@ fn faults_choose_no_second_value<P: Deciding>() {
     assert!(told * 10 > asked * 6, "{told} of {asked} were told");
 }
 
-// Goal: a seed decides a run, so that a failure can be looked at again, recorded or not.
+// Goal: a seed determines a run, so that a failure can be reproduced, with or without a recorded
+// trace.
 fn same_seed_gives_same_decisions<P: Deciding>() {
     for seed in 0..4 {
         let recorded = decide::<P>(&plan(seed).recording(true));
@@ -48,8 +50,8 @@ fn same_seed_gives_same_decisions<P: Deciding>() {
     assert_ne!(decide::<P>(&plan(1)).digest, decide::<P>(&plan(3)).digest);
 }
 
-// Goal: without faults all callers are told, and nothing is counted.
-fn calm_decisions_are_calm<P: Deciding>() {
+// Goal: without faults all callers get a result, and no fault is counted.
+fn decisions_without_faults_answer_every_caller<P: Deciding>() {
     for seed in 0..5 {
         let plan = Plan::builder().seed(seed).operations(80).faults(Faults::NONE);
         let plan = plan.duration(Duration::from_secs(8)).build().expect("the values fit");
@@ -61,8 +63,8 @@ fn calm_decisions_are_calm<P: Deciding>() {
     }
 }
 
-// Goal: a run that does not fail is not shrunk.
-fn nothing_is_left_to_shrink_of_what_holds<P: Deciding>() {
+// Goal: a run without a failure is not shrunk.
+fn run_without_failure_is_not_shrunk<P: Deciding>() {
     assert!(shrink_decisions::<P>(&plan(0)).is_none());
 }
 
@@ -74,18 +76,18 @@ mod mutants {
 
     under_both! {
         random_decisions_find_bugs,
-        bugs_do_not_show_in_calm_decisions,
+        bugs_do_not_show_in_decisions_without_faults,
         failing_decisions_are_shrunk,
     }
 
-    /// A protocol whose bugs are known.
+    /// A protocol with known bugs.
     trait Known: Deciding {
-        /// One that shows soon.
+        /// A bug that a few seeds are enough to find.
         const OWN_VALUE_FIRST: Bug;
 
         fn bugs() -> Vec<Bug>;
 
-        /// Tells whether a few hundred seeds show it too seldom to be counted on.
+        /// Returns whether a few hundred seeds are not enough to find the bug reliably.
         fn is_rare(bug: Bug) -> bool;
     }
 
@@ -119,8 +121,9 @@ mod mutants {
         builder.build().expect("the values fit")
     }
 
-    // Goal: random runs show each bug that is put back, but for those of which more must come
-    // together; `consensus sim --mutants` runs enough seeds for all but what is seldom.
+    // Goal: random runs find each bug that is put back, except for the rare ones.
+    // `consensus sim --mutants` runs enough seeds for all bugs except those for which `is_seldom`
+    // is true.
     fn random_decisions_find_bugs<P: Known>() {
         for bug in P::bugs().into_iter().filter(|bug| !P::is_rare(*bug)) {
             let fails = |seed: &u64| decide::<P>(&plan_with(bug, *seed)).failure.is_some();
@@ -128,10 +131,10 @@ mod mutants {
         }
     }
 
-    // Goal: no bug shows while nothing goes wrong, so that only faults, and what judges them, find
-    // it.
-    // Method: decisions without faults, by what callers are told; invariants are not judged.
-    fn bugs_do_not_show_in_calm_decisions<P: Known>() {
+    // Goal: no bug shows in a run without faults, so only faults and the checks can find it.
+    // Method: decisions without faults, checked by the results that callers get. Invariants are not
+    // checked.
+    fn bugs_do_not_show_in_decisions_without_faults<P: Known>() {
         for bug in P::bugs() {
             for seed in 0..6 {
                 let plan = Plan::builder().seed(seed).nodes(3 + seed % 2 * 2).operations(80);
@@ -142,7 +145,7 @@ mod mutants {
         }
     }
 
-    // Goal: a run that fails is made small: one decision, and few faults and callers.
+    // Goal: a failing run is shrunk to one decision with few faults and callers.
     fn failing_decisions_are_shrunk<P: Known>() {
         let failing = (0..300).map(|seed| plan_with(P::OWN_VALUE_FIRST, seed));
         let failing = failing.into_iter().find_map(|plan| shrink_decisions::<P>(&plan));

@@ -1,9 +1,10 @@
-//! How traces write things down: `p1`, `a1` and `l1` are the proposer, acceptor and learner of node
-//! 1, `3.2` is the ballot of round 3 that belongs to node 2, `3.2:x` a proposal of value x in it.
+//! Formats values for traces: `p1`, `a1` and `l1` are the proposer, acceptor and learner of node 1,
+//! `3.2` is the ballot of round 3 that belongs to node 2, and `3.2:x` is a proposal of value x in
+//! it.
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Members, NodeId, Seat,
+    GroupId, Members, NodeId, RoleId,
     paxos::{
         ACCEPTOR, Ballot, Config, LEARNER, Message, PROPOSER, Proposal, Quorums, Record, Role,
     },
@@ -12,8 +13,8 @@ use consensus_core::{
 use super::cluster::{Options, Tested};
 use crate::bug;
 
-/// Writes a role down.
-pub(crate) fn spot(node: NodeId, seat: Seat) -> String {
+/// Formats a role of a node.
+pub(crate) fn role_label(node: NodeId, seat: RoleId) -> String {
     let letter = match seat {
         PROPOSER => 'p',
         ACCEPTOR => 'a',
@@ -23,22 +24,22 @@ pub(crate) fn spot(node: NodeId, seat: Seat) -> String {
     format!("{letter}{}", node.number())
 }
 
-/// Writes a value down.
+/// Formats a value.
 pub(crate) fn value(value: &Bytes) -> String {
     String::from_utf8_lossy(value).into_owned()
 }
 
-/// Writes a proposal down.
+/// Formats a proposal.
 pub(super) fn proposal(proposal: &Proposal) -> String {
     format!("{}:{}", proposal.ballot, value(&proposal.value))
 }
 
-/// Writes a proposal down that may be none.
+/// Formats a proposal, or `none`.
 pub(super) fn accepted(accepted: Option<&Proposal>) -> String {
     accepted.map_or_else(|| "none".into(), proposal)
 }
 
-/// Writes a ballot down that may be none.
+/// Formats a ballot, or `none`.
 pub(crate) fn ballot(ballot: Option<Ballot>) -> String {
     ballot.map_or_else(|| "none".into(), |ballot| ballot.to_string())
 }
@@ -81,7 +82,7 @@ impl Tested for Role {
         }
     }
 
-    fn told(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Self::Proposer(proposer) => {
                 let (phase, at) = proposer.phase();

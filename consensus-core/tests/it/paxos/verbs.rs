@@ -1,15 +1,15 @@
-//! What golden scripts of protocols that choose one value may say.
+//! The commands of golden scripts for protocols that choose one value.
 
 use std::str::FromStr;
 
 use consensus_core::{
-    NodeId, Seat,
+    NodeId, RoleId,
     paxos::{ACCEPTOR, LEARNER, PROPOSER},
 };
 
 use crate::verbs::Millis;
 
-/// What a script may say.
+/// A command of a script.
 #[derive(goldenscript::Command)]
 pub(super) enum Verb {
     /// Starts a new cluster.
@@ -17,36 +17,37 @@ pub(super) enum Verb {
         /// How many nodes have all roles.
         #[arg(key)]
         nodes: Option<u64>,
-        /// How many nodes there are besides that accept nothing.
+        /// How many further nodes do not accept.
         #[arg(key)]
         learners: Option<u64>,
-        /// How many must promise, and accept.
+        /// How many acceptors must promise, and how many must accept.
         #[arg(key)]
         prepare: Option<usize>,
         #[arg(key)]
         accept: Option<usize>,
-        /// How many must vote for a value in a fast round, where there are such.
+        /// How many acceptors must vote for a value in a fast round, if the protocol has fast
+        /// rounds.
         #[arg(key)]
         fast: Option<usize>,
     },
-    /// Asks a node's proposer for a value.
+    /// Submits a value to a node's proposer.
     Propose { node: NodeId, value: String },
-    /// Asks a node's proposer what is chosen.
+    /// Asks a node's proposer for the chosen value.
     Read(NodeId),
-    /// Lets time pass on all nodes, or on those named, which look at their clocks.
+    /// Advances the clocks of all nodes, or of those named, and sends them a tick.
     Advance {
         passed: Millis,
         #[arg(optional)]
         nodes: Vec<NodeId>,
     },
-    /// Makes records of a role durable, all that wait unless it is said how many.
+    /// Makes the oldest records of a role durable, all by default.
     Persist {
-        spot: Spot,
+        role: NodeRole,
         #[arg(optional)]
         count: Option<usize>,
     },
-    /// Delivers messages of a link, oldest first: all, or as many as are said, or the one `at` a
-    /// place, from 0.
+    /// Delivers messages of a link, oldest first: all of them, or `count`. With `at`, it delivers
+    /// the message at that position, counted from 0.
     Deliver {
         from: NodeId,
         to: NodeId,
@@ -55,7 +56,7 @@ pub(super) enum Verb {
         #[arg(optional)]
         count: Option<usize>,
     },
-    /// Loses messages of a link, as `deliver` delivers them.
+    /// Drops messages of a link. It selects them as `deliver` does.
     Drop {
         from: NodeId,
         to: NodeId,
@@ -64,7 +65,7 @@ pub(super) enum Verb {
         #[arg(optional)]
         count: Option<usize>,
     },
-    /// Puts a copy of a message of a link behind all others: of the one `at` a place, or the
+    /// Copies a message of a link to the end of the link: the message `at` a position, or the
     /// oldest.
     Duplicate {
         from: NodeId,
@@ -72,23 +73,23 @@ pub(super) enum Verb {
         #[arg(key)]
         at: Option<usize>,
     },
-    /// Cuts some nodes off from all others, both ways.
+    /// Cuts all links between these nodes and all others, in both directions.
     Partition(Vec<NodeId>),
-    /// Cuts a link one way.
+    /// Cuts a link in one direction.
     Cut { from: NodeId, to: NodeId },
-    /// Mends all links.
+    /// Repairs all links.
     Heal,
-    /// Stops a node: what is not durable is lost.
+    /// Stops a node. Records that are not durable are lost.
     Crash(NodeId),
     /// Starts a node from its disks.
     Restart(NodeId),
-    /// Delivers and persists until nothing is left to do, among the nodes named, or all. No time
-    /// passes.
+    /// Delivers messages and writes records until there are none left, among the nodes named, or
+    /// all. No time passes.
     Stabilize(#[arg(optional)] Vec<NodeId>),
-    /// Lets the whole cluster keep step: in each beat of 100 ms all records become durable, what is
-    /// on its way arrives, and all look at their clocks.
+    /// Runs the whole cluster for a number of beats. In each beat of 100 ms all records become
+    /// durable, the messages in flight arrive, and all nodes get a tick.
     Beat(u64),
-    /// Shows all nodes.
+    /// Shows the status of all nodes.
     Status,
     /// Shows the messages in flight.
     Network,
@@ -96,9 +97,9 @@ pub(super) enum Verb {
 
 /// A role of a node, such as `a2`.
 #[derive(Clone, Copy)]
-pub(super) struct Spot(pub(super) NodeId, pub(super) Seat);
+pub(super) struct NodeRole(pub(super) NodeId, pub(super) RoleId);
 
-impl FromStr for Spot {
+impl FromStr for NodeRole {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {

@@ -1,42 +1,46 @@
-//! Pivots, cancelling, and what operators do.
+//! Tests of pivots, cancellation, and orders of operators.
 
 use std::time::Duration;
 
 use consensus_core::saga::{
-    AppendError, Course, Order, OrderError, Outcome, RESUMES_MAX, Reason, Record, Standing, Verdict,
+    AppendError, Direction, Order, OrderError, Outcome, RESUMES_MAX, Reason, Record, Standing,
+    Verdict,
 };
 
 use super::{
     crashes::all_of_four,
-    stage::{ID, Stage, graph},
+    harness::{Harness, ID, graph},
 };
 
-// Goal: a compensation that cannot be done leaves the saga stuck, the others are done, and an
-// operator finishes it.
+// Goal: if a compensation fails, the saga is stuck, the other compensations are done, and an
+// operator can have the saga finished.
 #[test]
 fn s22_failed_undo_is_stuck_until_retried() {
-    let mut stage = Stage::begin(graph("a b<a c<b"));
-    stage.play(&|step| step == "c" || step == "undo b", None);
-    assert_eq!((stage.stuck(), stage.verdict.clone()), (vec!["b"], None));
-    assert_eq!((stage.effect("a"), stage.effect("b")), ((1, 1), (1, 0)));
-    assert_eq!(stage.order(Order::Retry(Some(stage.id("a")))), Err(OrderError::NotStuck));
-    stage.order(Order::Retry(Some(stage.id("b")))).expect("it is stuck");
-    stage.play(&|_| false, None);
-    assert!(matches!(stage.verdict, Some(Verdict::Compensated(_))));
-    stage.check_whole();
+    let mut harness = Harness::begin(graph("a b<a c<b"));
+    harness.play(&|step| step == "c" || step == "undo b", None);
+    assert_eq!((harness.stuck(), harness.verdict.clone()), (vec!["b"], None));
+    assert_eq!((harness.effect("a"), harness.effect("b")), ((1, 1), (1, 0)));
+    assert_eq!(harness.order(Order::Retry(Some(harness.id("a")))), Err(OrderError::NotStuck));
+    harness.order(Order::Retry(Some(harness.id("b")))).expect("it is stuck");
+    harness.play(&|_| false, None);
+    assert!(matches!(harness.verdict, Some(Verdict::Compensated(_))));
+    harness.check_whole();
 }
 
-// Goal: an operator's order is kept with its reason, and an executor that was replaced carries out
-// none.
+// Goal: an operator's order is in the log with its reason. An executor that was replaced cannot
+// carry out orders.
 #[test]
 fn s23_orders_are_logged_and_fenced() {
-    let mut stage = Stage::begin(graph("a b<a"));
-    stage.play(&|step| step == "b" || step == "undo a", None);
-    assert_eq!(stage.stuck(), ["a"]);
-    let old = stage.epoch;
-    let new = stage.ledger.claim();
+    let mut harness = Harness::begin(graph("a b<a"));
+    harness.play(&|step| step == "b" || step == "undo a", None);
+    assert_eq!(harness.stuck(), ["a"]);
+    let old = harness.epoch;
+    let new = harness.ledger.claim();
     let mut out = Vec::new();
-    stage.saga.order(stage.now, Order::Skip(stage.id("a")), "by hand", &mut out).expect("stuck");
+    harness
+        .saga
+        .order(harness.now, Order::Skip(harness.id("a")), "by hand", &mut out)
+        .expect("stuck");
     let entry = out.iter().find_map(|effect| match effect {
         consensus_core::saga::Effect::Append(entry) => Some(entry.clone()),
         _ => None,
@@ -44,180 +48,182 @@ fn s23_orders_are_logged_and_fenced() {
     let entry = entry.expect("it is written");
     assert_eq!(entry.epoch, old);
     assert!(matches!(&entry.record, Record::Ordered { reason, .. } if reason == "by hand"));
-    assert_eq!(stage.ledger.append(ID, entry), Err(AppendError::Stale(new)));
-    stage.crash().expect("the log makes sense");
-    stage.append();
-    stage.order(Order::Skip(stage.id("a"))).expect("it is stuck");
-    assert!(matches!(stage.verdict, Some(Verdict::Compensated(_))));
-    assert_eq!(stage.order(Order::Abandon), Err(OrderError::Over));
+    assert_eq!(harness.ledger.append(ID, entry), Err(AppendError::Stale(new)));
+    harness.crash().expect("the log makes sense");
+    harness.append();
+    harness.order(Order::Skip(harness.id("a"))).expect("it is stuck");
+    assert!(matches!(harness.verdict, Some(Verdict::Compensated(_))));
+    assert_eq!(harness.order(Order::Abandon), Err(OrderError::Over));
 }
 
-// Goal: a step behind the pivot that later ones rest on cannot be skipped; the saga can be
+// Goal: a step after the pivot cannot be skipped if later steps depend on it, but the saga can be
 // abandoned.
 #[test]
 fn s23_needed_step_cannot_be_skipped() {
-    let mut stage = Stage::begin(graph("a! b+<a c+<b"));
-    stage.append();
-    stage.serve("a");
+    let mut harness = Harness::begin(graph("a! b+<a c+<b"));
+    harness.append();
+    harness.serve("a");
     for _ in 0..3 {
-        stage.reject("b");
-        stage.tick(Duration::from_millis(500));
+        harness.reject("b");
+        harness.tick(Duration::from_millis(500));
     }
-    assert_eq!(stage.stuck(), ["b"]);
-    assert_eq!(stage.order(Order::Skip(stage.id("b"))), Err(OrderError::Needed));
-    stage.order(Order::Abandon).expect("it has not ended");
-    assert_eq!(stage.verdict, Some(Verdict::Abandoned));
-    assert_eq!(stage.saga.state().course, Course::Abandoned);
+    assert_eq!(harness.stuck(), ["b"]);
+    assert_eq!(harness.order(Order::Skip(harness.id("b"))), Err(OrderError::Needed));
+    harness.order(Order::Abandon).expect("it has not ended");
+    assert_eq!(harness.verdict, Some(Verdict::Abandoned));
+    assert_eq!(harness.saga.state().course, Direction::Abandoned);
 }
 
-// Goal: the pivot begins when all steps before it are done, whether it names them or not.
+// Goal: the pivot begins when all steps before it are done, even those that it does not name.
 #[test]
 pub(crate) fn s24_pivot_waits_for_all() {
-    let mut stage = Stage::begin(graph("a b c!<a"));
-    stage.append();
-    stage.serve("a");
-    assert_eq!(stage.asked(), ["b"]);
-    stage.serve("b");
-    assert_eq!(stage.asked(), ["c"]);
+    let mut harness = Harness::begin(graph("a b c!<a"));
+    harness.append();
+    harness.serve("a");
+    assert_eq!(harness.requests(), ["b"]);
+    harness.serve("b");
+    assert_eq!(harness.requests(), ["c"]);
 }
 
-// Goal: behind the pivot nothing is undone: what fails there is tried again, then told to
+// Goal: after the pivot nothing is undone. A step that fails there is retried, then reported to
 // operators.
 #[test]
-fn s24_failure_behind_the_pivot_undoes_nothing() {
-    let mut stage = Stage::begin(graph("a b!<a c+<b"));
-    stage.play(&|step| step == "c", None);
-    assert_eq!((stage.stuck(), stage.verdict.clone()), (vec!["c"], None));
-    assert_eq!(stage.done, ["a", "b"]);
-    stage.order(Order::Retry(None)).expect("it is stuck");
-    stage.play(&|_| false, None);
-    assert_eq!(stage.verdict, Some(Verdict::Completed));
+fn s24_failure_after_the_pivot_undoes_nothing() {
+    let mut harness = Harness::begin(graph("a b!<a c+<b"));
+    harness.play(&|step| step == "c", None);
+    assert_eq!((harness.stuck(), harness.verdict.clone()), (vec!["c"], None));
+    assert_eq!(harness.done, ["a", "b"]);
+    harness.order(Order::Retry(None)).expect("it is stuck");
+    harness.play(&|_| false, None);
+    assert_eq!(harness.verdict, Some(Verdict::Completed));
 }
 
-// Goal: a pivot of which nothing is heard is neither undone nor forgotten.
+// Goal: a pivot with an unknown outcome is neither undone nor forgotten.
 #[test]
 fn s24_lost_pivot_waits_for_an_operator() {
-    let mut stage = Stage::begin(graph("a b!<a"));
-    stage.append();
-    stage.serve("a");
-    let call = stage.pick("b");
-    stage.deliver(&call, false);
+    let mut harness = Harness::begin(graph("a b!<a"));
+    harness.append();
+    harness.serve("a");
+    let call = harness.pick("b");
+    harness.deliver(&call, false);
     for _ in 0..3 {
-        stage.tick(Duration::from_secs(1));
-        stage.tick(Duration::from_secs(1));
-        stage.calls.clear();
+        harness.tick(Duration::from_secs(1));
+        harness.tick(Duration::from_secs(1));
+        harness.calls.clear();
     }
-    stage.append();
-    assert_eq!((stage.stuck(), stage.standing("b")), (vec!["b"], Standing::Lost));
-    assert_eq!(stage.order(Order::Cancel), Err(OrderError::Decided));
-    stage.order(Order::Retry(None)).expect("it is stuck");
-    stage.play(&|_| false, None);
-    assert_eq!(stage.verdict, Some(Verdict::Completed));
-    assert_eq!(stage.effect("b"), (1, 0));
+    harness.append();
+    assert_eq!((harness.stuck(), harness.standing("b")), (vec!["b"], Standing::Lost));
+    assert_eq!(harness.order(Order::Cancel), Err(OrderError::Decided));
+    harness.order(Order::Retry(None)).expect("it is stuck");
+    harness.play(&|_| false, None);
+    assert_eq!(harness.verdict, Some(Verdict::Completed));
+    assert_eq!(harness.effect("b"), (1, 0));
 }
 
-// Goal: before the pivot a saga can be cancelled, once; behind it it cannot.
+// Goal: a saga can be cancelled once, and only before the pivot was requested.
 #[test]
 pub(crate) fn s25_cancel_before_pivot_only() {
-    let mut stage = Stage::begin(graph("a b!<a"));
-    stage.append();
-    stage.serve("a");
-    assert_eq!(stage.order(Order::Cancel), Err(OrderError::Decided), "b was asked for");
-    stage.play(&|_| false, None);
-    assert_eq!(stage.verdict, Some(Verdict::Completed));
+    let mut harness = Harness::begin(graph("a b!<a"));
+    harness.append();
+    harness.serve("a");
+    assert_eq!(harness.order(Order::Cancel), Err(OrderError::Decided), "b was asked for");
+    harness.play(&|_| false, None);
+    assert_eq!(harness.verdict, Some(Verdict::Completed));
 
-    let mut stage = Stage::begin(graph("a b!<a"));
-    stage.append();
-    stage.order(Order::Cancel).expect("nothing is decided");
-    assert_eq!(stage.order(Order::Cancel), Err(OrderError::TurnedBack));
-    stage.play(&|_| false, None);
-    assert_eq!(stage.verdict, Some(Verdict::Compensated(Reason::Cancelled)));
-    stage.check_whole();
+    let mut harness = Harness::begin(graph("a b!<a"));
+    harness.append();
+    harness.order(Order::Cancel).expect("nothing is decided");
+    assert_eq!(harness.order(Order::Cancel), Err(OrderError::TurnedBack));
+    harness.play(&|_| false, None);
+    assert_eq!(harness.verdict, Some(Verdict::Compensated(Reason::Cancelled)));
+    harness.check_whole();
 }
 
-// Goal: a saga that was cancelled asks for no step any more, though it does not know what became of
-// one: that one is undone, and refused if it comes later.
-// Method: once before the step is asked for again, once with another executor.
+// Goal: a cancelled saga requests no more steps, even if the outcome of one is unknown. That step
+// is undone, and is refused if its request arrives later.
+// Method: cancel once before the step is requested again, and once with another executor.
 #[test]
-pub(crate) fn s25_cancelled_saga_asks_for_nothing_new() {
-    let mut stage = Stage::begin(graph("a b"));
-    stage.append();
-    stage.serve("a");
-    stage.lose("b");
-    stage.order(Order::Cancel).expect("nothing is decided");
-    assert_eq!(stage.asked(), ["undo a", "undo b"]);
-    stage.play(&|_| false, None);
-    assert_eq!(stage.verdict, Some(Verdict::Compensated(Reason::Cancelled)));
-    assert_eq!((stage.effect("a"), stage.effect("b")), ((1, 1), (0, 0)));
+pub(crate) fn s25_cancelled_saga_requests_no_more_steps() {
+    let mut harness = Harness::begin(graph("a b"));
+    harness.append();
+    harness.serve("a");
+    harness.lose("b");
+    harness.order(Order::Cancel).expect("nothing is decided");
+    assert_eq!(harness.requests(), ["undo a", "undo b"]);
+    harness.play(&|_| false, None);
+    assert_eq!(harness.verdict, Some(Verdict::Compensated(Reason::Cancelled)));
+    assert_eq!((harness.effect("a"), harness.effect("b")), ((1, 1), (0, 0)));
 
-    let mut stage = Stage::begin(graph("a b"));
-    stage.append();
-    stage.serve("a");
-    let late = stage.pick("b");
-    stage.order(Order::Cancel).expect("nothing is decided");
-    assert!(stage.asked().is_empty(), "b may be answered: {:?}", stage.asked());
-    stage.crash().expect("the log makes sense");
-    stage.append();
-    assert_eq!(stage.asked(), ["undo a", "undo b"]);
-    stage.play(&|_| false, None);
-    assert_eq!(stage.deliver(&late, false), Outcome::Unknown);
-    assert_eq!((stage.effect("a"), stage.effect("b")), ((1, 1), (0, 0)));
+    let mut harness = Harness::begin(graph("a b"));
+    harness.append();
+    harness.serve("a");
+    let late = harness.pick("b");
+    harness.order(Order::Cancel).expect("nothing is decided");
+    assert!(harness.requests().is_empty(), "b may be answered: {:?}", harness.requests());
+    harness.crash().expect("the log makes sense");
+    harness.append();
+    assert_eq!(harness.requests(), ["undo a", "undo b"]);
+    harness.play(&|_| false, None);
+    assert_eq!(harness.deliver(&late, false), Outcome::Unknown);
+    assert_eq!((harness.effect("a"), harness.effect("b")), ((1, 1), (0, 0)));
 }
 
-// Goal: a saga that is a step of another is undone when that one turns back, even completed; each
-// step once, after those that rest on it.
-// Method: each graph of four steps, and a crash after each record of both ways.
+// Goal: a nested saga is undone together with its parent, even if it is completed. Each step is
+// undone once, after all steps that depend on it.
+// Method: use each graph of four steps, and crash after each record, both before and during the
+// undo.
 #[test]
 pub(crate) fn s31_completed_saga_is_revoked() {
     for (text, crash_at) in all_of_four().flat_map(|text| (0..20).map(move |at| (text.clone(), at)))
     {
-        let mut stage = Stage::begin(graph(&text));
-        stage.play(&|_| false, Some(crash_at));
-        assert_eq!(stage.verdict, Some(Verdict::Completed));
-        assert_eq!(stage.order(Order::Cancel), Err(OrderError::Over), "nobody else undoes it");
-        stage.order(Order::Revoke).expect("it has no pivot");
-        assert_eq!(stage.order(Order::Revoke), Err(OrderError::TurnedBack));
-        stage.play(&|_| false, Some(crash_at));
-        assert_eq!(stage.verdict, Some(Verdict::Compensated(Reason::Revoked)), "{text}");
-        stage.check_whole();
-        let undone = |name: &str| stage.done.iter().position(|it| *it == format!("undo {name}"));
-        for (_, after) in stage.graph.steps() {
-            for before in after.after.iter().filter_map(|id| stage.graph.step(*id)) {
-                assert!(undone(&after.name) < undone(&before.name), "{text}: {:?}", stage.done);
+        let mut harness = Harness::begin(graph(&text));
+        harness.play(&|_| false, Some(crash_at));
+        assert_eq!(harness.verdict, Some(Verdict::Completed));
+        assert_eq!(harness.order(Order::Cancel), Err(OrderError::Over), "nobody else undoes it");
+        harness.order(Order::Revoke).expect("it has no pivot");
+        assert_eq!(harness.order(Order::Revoke), Err(OrderError::TurnedBack));
+        harness.play(&|_| false, Some(crash_at));
+        assert_eq!(harness.verdict, Some(Verdict::Compensated(Reason::Revoked)), "{text}");
+        harness.check_whole();
+        let undone = |name: &str| harness.done.iter().position(|it| *it == format!("undo {name}"));
+        for (_, after) in harness.graph.steps() {
+            for before in after.after.iter().filter_map(|id| harness.graph.step(*id)) {
+                assert!(undone(&after.name) < undone(&before.name), "{text}: {:?}", harness.done);
             }
         }
     }
 }
 
-// Goal: what a pivot has decided is not revoked, whether it is done or only asked for.
+// Goal: a completed saga cannot be undone if it has a pivot, and neither can a saga whose pivot was
+// requested.
 #[test]
-fn s31_decided_saga_is_not_revoked() {
-    let mut stage = Stage::begin(graph("a b!<a"));
-    stage.append();
-    stage.serve("a");
-    assert_eq!(stage.order(Order::Revoke), Err(OrderError::Decided));
-    stage.play(&|_| false, None);
-    assert_eq!(stage.order(Order::Revoke), Err(OrderError::Decided));
-    assert_eq!(stage.verdict, Some(Verdict::Completed));
+fn s31_saga_after_its_pivot_is_not_revoked() {
+    let mut harness = Harness::begin(graph("a b!<a"));
+    harness.append();
+    harness.serve("a");
+    assert_eq!(harness.order(Order::Revoke), Err(OrderError::Decided));
+    harness.play(&|_| false, None);
+    assert_eq!(harness.order(Order::Revoke), Err(OrderError::Decided));
+    assert_eq!(harness.verdict, Some(Verdict::Completed));
 }
 
-// Goal: a saga that waits for an operator does not grow with every executor that takes it up, nor
-// does it count for poison.
-// Method: more executors than a saga may have that nothing comes of.
+// Goal: the log of a saga that waits for an operator does not grow when another executor resumes
+// it, and the saga is not quarantined.
+// Method: resume it more often than is allowed for a saga without progress.
 #[test]
-fn s32_stuck_saga_is_taken_up_without_a_record() {
-    let mut stage = Stage::begin(graph("a b<a"));
-    stage.play(&|step| step == "b" || step == "undo a", None);
-    assert_eq!(stage.stuck(), ["a"]);
-    let log = stage.ledger.log(ID).to_vec();
+fn s32_resuming_a_stuck_saga_writes_no_record() {
+    let mut harness = Harness::begin(graph("a b<a"));
+    harness.play(&|step| step == "b" || step == "undo a", None);
+    assert_eq!(harness.stuck(), ["a"]);
+    let log = harness.ledger.log(ID).to_vec();
     for _ in 0..2 * RESUMES_MAX {
-        stage.crash().expect("the log makes sense");
-        stage.append();
-        assert!(stage.asked().is_empty());
+        harness.crash().expect("the log makes sense");
+        harness.append();
+        assert!(harness.requests().is_empty());
     }
-    assert_eq!(stage.ledger.log(ID), log);
-    assert_eq!((stage.stuck(), stage.saga.state().is_quarantined()), (vec!["a"], false));
-    stage.order(Order::Retry(None)).expect("it is stuck");
-    stage.play(&|_| false, None);
-    stage.check_whole();
+    assert_eq!(harness.ledger.log(ID), log);
+    assert_eq!((harness.stuck(), harness.saga.state().is_quarantined()), (vec!["a"], false));
+    harness.order(Order::Retry(None)).expect("it is stuck");
+    harness.play(&|_| false, None);
+    harness.check_whole();
 }

@@ -1,4 +1,4 @@
-//! Participants behind their barrier, and executors that were replaced.
+//! Tests of participants with a barrier, and of executors that were replaced.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 
-use super::stage::{ID, Stage, graph, request};
+use super::harness::{Harness, ID, graph, request};
 use crate::bug;
 
 const EPOCH: Epoch = Epoch(3);
@@ -33,23 +33,24 @@ fn done(text: &'static str) -> Answer {
     Answer::Done(Bytes::from_static(text.as_bytes()))
 }
 
-// Goal: a reply that is lost leads to one effect, and to the same answer.
+// Goal: if a reply is lost, the step is executed only once, and the repeated request gets the same
+// answer.
 #[test]
 pub(crate) fn s15_reply_lost_effect_once() {
-    let mut stage = Stage::begin(graph("a"));
-    stage.append();
-    let call = stage.pick("a");
-    let lost = stage.deliver(&call, false);
-    assert_eq!(stage.deliver(&call, false), lost);
-    stage.reply(&call, Outcome::Unknown);
-    stage.play(&|_| false, None);
-    assert_eq!(stage.effect("a"), (1, 0));
-    assert_eq!(stage.verdict, Some(Verdict::Completed));
+    let mut harness = Harness::begin(graph("a"));
+    harness.append();
+    let call = harness.pick("a");
+    let lost = harness.deliver(&call, false);
+    assert_eq!(harness.deliver(&call, false), lost);
+    harness.reply(&call, Outcome::Unknown);
+    harness.play(&|_| false, None);
+    assert_eq!(harness.effect("a"), (1, 0));
+    assert_eq!(harness.verdict, Some(Verdict::Completed));
 }
 
-// Goal: what a saga has done that goes on is remembered when those before it have ended.
+// Goal: the steps of a running saga are remembered when earlier sagas have ended.
 #[test]
-pub(crate) fn s15_what_goes_on_is_not_forgotten() {
+pub(crate) fn s15_steps_of_running_sagas_are_remembered() {
     let mut barrier = barrier();
     for place in [1, 2] {
         let of = Request { age: aged(place, 1), ..request(key(Op::Action), EPOCH) };
@@ -61,7 +62,7 @@ pub(crate) fn s15_what_goes_on_is_not_forgotten() {
     assert_eq!(barrier.len(), 1);
 }
 
-// Goal: a step that comes once more after its compensation is refused.
+// Goal: a request for a step is refused if it arrives again after the step's compensation.
 #[test]
 pub(crate) fn s16_action_after_undo_is_refused() {
     let mut barrier = barrier();
@@ -75,7 +76,8 @@ pub(crate) fn s16_action_after_undo_is_refused() {
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Sealed);
 }
 
-// Goal: a compensation that comes first undoes nothing, and keeps the step away for good.
+// Goal: a compensation that arrives before its step undoes nothing, and the step is refused from
+// then on.
 #[test]
 pub(crate) fn s17_undo_before_action_undoes_nothing() {
     let mut barrier = barrier();
@@ -84,9 +86,10 @@ pub(crate) fn s17_undo_before_action_undoes_nothing() {
     assert_eq!(barrier.admit(request(key(Op::Undo), EPOCH)), Admission::Replay(done("")));
 }
 
-// Goal: of two that come at once one is carried out; the other is told to ask again.
+// Goal: if two equal requests arrive at the same time, one is executed, and the other must be
+// repeated.
 #[test]
-fn s18_one_of_two_at_once() {
+fn s18_one_of_two_equal_requests_is_executed() {
     let mut barrier = barrier();
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Busy);
@@ -100,10 +103,10 @@ fn s18_one_of_two_at_once() {
     assert_eq!(barrier.admit(request(key(Op::Undo), EPOCH)), Admission::Replay(done("")));
 }
 
-// Goal: what was under way when a participant stopped may be asked for again, what was answered
-// not.
+// Goal: after a restart of the participant, a request that was being executed may be repeated, but
+// not one that was answered.
 #[test]
-fn s18_restart_forgets_what_was_under_way() {
+fn s18_restart_resets_running_requests() {
     let mut barrier = barrier();
     let other = Request { age: aged(2, 1), ..request(key(Op::Action), EPOCH) };
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
@@ -114,7 +117,7 @@ fn s18_restart_forgets_what_was_under_way() {
     assert_eq!(barrier.admit(other), Admission::Replay(done("y")));
 }
 
-// Goal: a compensation that was refused is another effect when an operator asks for it again.
+// Goal: a rejected compensation is executed again when an operator has it retried.
 #[test]
 fn s22_refused_undo_runs_again_in_its_next_round() {
     let mut barrier = barrier();
@@ -128,23 +131,23 @@ fn s22_refused_undo_runs_again_in_its_next_round() {
     assert!(matches!(barrier.admit(request(again, EPOCH)), Admission::Run(Some(_))));
 }
 
-// Goal: an executor that was replaced appends nothing.
+// Goal: an executor that was replaced cannot append to the log.
 #[test]
-pub(crate) fn s34_old_executor_cannot_append() {
-    let mut stage = Stage::begin(graph("a b<a"));
-    stage.append();
-    let (old, last) = (stage.epoch, stage.ledger.log(ID).last().cloned().expect("it began"));
-    let new = stage.ledger.claim();
-    let before = stage.ledger.clone();
-    let appended = stage.append_as(old, last.seq.next(), last.clone());
+pub(crate) fn s34_replaced_executor_cannot_append() {
+    let mut harness = Harness::begin(graph("a b<a"));
+    harness.append();
+    let (old, last) = (harness.epoch, harness.ledger.log(ID).last().cloned().expect("it began"));
+    let new = harness.ledger.claim();
+    let before = harness.ledger.clone();
+    let appended = harness.append_as(old, last.seq.next(), last.clone());
     assert_eq!(appended, Err(AppendError::Stale(new)));
-    assert_eq!(stage.ledger.put_away(ID, old), Err(AppendError::Stale(new)));
-    assert_eq!(stage.ledger, before);
+    assert_eq!(harness.ledger.put_away(ID, old), Err(AppendError::Stale(new)));
+    assert_eq!(harness.ledger, before);
 }
 
-// Goal: a participant that has heard of the next executor obeys the former one no more.
+// Goal: a participant that has received a request from the next executor refuses the previous one.
 #[test]
-pub(crate) fn s34_old_executor_cannot_command() {
+pub(crate) fn s34_replaced_executor_is_refused_by_participants() {
     let mut barrier = barrier();
     let other = Request { age: aged(2, 1), ..request(key(Op::Action), Epoch(4)) };
     assert_eq!(barrier.admit(other), Admission::Run(None));
@@ -153,10 +156,10 @@ pub(crate) fn s34_old_executor_cannot_command() {
     assert_eq!(barrier.admit(request(key(Op::Action), Epoch(4))), Admission::Run(None));
 }
 
-// Goal: two coordinators count their epochs each for itself, and neither is taken for a former
-// executor of the other.
+// Goal: two coordinators have separate epochs, so neither counts as a replaced executor of the
+// other.
 #[test]
-fn epochs_of_one_coordinator_say_nothing_of_another() {
+fn coordinators_have_separate_epochs() {
     let mut barrier = barrier();
     assert_eq!(barrier.admit(request(key(Op::Action), Epoch(4))), Admission::Run(None));
     let key = EffectKey { saga: SagaId(8), ..key(Op::Action) };
@@ -164,12 +167,13 @@ fn epochs_of_one_coordinator_say_nothing_of_another() {
     assert_eq!(barrier.admit(other), Admission::Run(None));
 }
 
-// Goal: a participant that keeps rows decides as one that keeps all in memory, whatever comes.
-// Method: two steps, both operations, two rounds, executors that were replaced or not, answers of
-// each kind, and a saga that is forgotten at last, at random; one barrier stays, the other is made
-// anew for each request of the row that the former left.
+// Goal: a participant that keeps its rows in a database decides like one that keeps everything in
+// memory, for any requests.
+// Method: send random requests: two steps, both operations, two rounds, current and replaced
+// executors, all kinds of answers, and finally the end of the saga. One barrier is kept; the other
+// is created for each request from the row that the previous one left.
 #[test]
-fn a_row_is_all_that_a_decision_rests_on() {
+fn decision_depends_only_on_the_row() {
     for seed in 0..200 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let mut draw = |below: u32| random.next_u32() % below;
@@ -201,7 +205,7 @@ fn a_row_is_all_that_a_decision_rests_on() {
     }
 }
 
-// Goal: the text of a key is read as that key, and no other text is.
+// Goal: each key has exactly one text, and only that text is parsed as the key.
 #[test]
 fn a_key_has_one_text() {
     for op in [Op::Action, Op::Undo] {

@@ -1,4 +1,4 @@
-//! Random sagas under faults.
+//! Random runs of sagas with faults.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ fn plan(faults: Faults) -> Plan {
     plan.build().expect("the values fit")
 }
 
-// Goal: whatever is lost, doubled, killed or replaced, each saga is carried out or undone, each
-// effect comes about once, and all kinds of faults and ends are there.
-// Method: 400 random runs of forty sagas each, which in half of the runs hold keys and have steps
-// that are sagas.
+// Goal: each saga is completed or undone and each effect happens once, even if messages are lost or
+// duplicated and executors are killed or replaced. All kinds of faults and results occur.
+// Method: 400 random runs of forty sagas each. In half of the runs, sagas hold keys and have nested
+// sagas.
 #[test]
-fn sagas_end_whole_under_faults() {
+fn sagas_end_completed_or_undone_under_faults() {
     let plan = plan(SAGA_FAULTS.into_iter().collect());
     let mut all = [0; 7];
     let mut counts = consensus_core::sim::Counts::default();
@@ -23,14 +23,14 @@ fn sagas_end_whole_under_faults() {
         assert_eq!(report.failure, None, "seed {seed}");
         counts.add(&report.counts);
         let SagaTally { completed, compensated, helped, refused, nested, waited, denied } = tally;
-        let told = [completed, compensated, helped, refused, nested, waited, denied];
-        all.iter_mut().zip(told).for_each(|(sum, count)| *sum += count);
+        let tallies = [completed, compensated, helped, refused, nested, waited, denied];
+        all.iter_mut().zip(tallies).for_each(|(sum, count)| *sum += count);
     }
     assert!(all.iter().all(|count| *count > 100), "{all:?}");
     assert_eq!(counts.missing(plan.faults(), 400), [] as [Fault; 0]);
 }
 
-// Goal: without faults every saga is carried out, and each that is a step of one.
+// Goal: without faults every saga completes, including nested ones.
 #[test]
 fn sagas_complete_without_faults() {
     for seed in 0..20 {
@@ -48,10 +48,10 @@ fn saga_runs_repeat() {
     assert_ne!(digest(1), digest(2));
 }
 
-// Goal: each known bug of sagas shows within a bounded number of random runs.
+// Goal: each known bug of sagas is found within a limited number of random runs.
 #[cfg(feature = "mutants")]
 #[test]
-fn known_bugs_of_sagas_show() {
+fn random_runs_find_known_bugs_of_sagas() {
     use consensus_core::mutants::Bug;
 
     for bug in Bug::of_sagas() {

@@ -1,0 +1,76 @@
+//! Calls that wait for their answers, and the receivers of calls.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{CommitToken, Outcome, client::Ask};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use crate::{
+    client::call::Answer,
+    error::{Error, Result},
+    transaction::HostedGroupInfo,
+};
+
+/// The maximum number of calls that wait to be handled. Calls in progress are not included.
+pub(crate) const WAITING_MAX: usize = 8_192;
+
+/// A call from outside the actor system.
+pub(crate) struct PendingCall {
+    pub(crate) ask: Ask,
+    /// The commit token for a query that must be answered after it.
+    pub(crate) after: Option<CommitToken>,
+    pub(crate) deadline: Option<Duration>,
+    pub(crate) answer: oneshot::Sender<Result<Answer>>,
+}
+
+impl PendingCall {
+    pub(crate) fn refuse(self, error: Error) {
+        self.answer.send(Err(error)).ok();
+    }
+}
+
+/// A receiver of calls.
+pub(crate) trait CallSink: Send + Sync {
+    /// Accepts a call. The answer, or an error, is always sent to the channel in the call.
+    fn accept(self: Arc<Self>, call: PendingCall);
+
+    /// Returns the group that gets the calls, if this node hosts it.
+    fn group(&self) -> Option<&HostedGroupInfo> {
+        None
+    }
+
+    /// Returns a request as the group gets it.
+    fn address(&self, ask: Ask) -> Ask {
+        ask
+    }
+}
+
+/// Sends calls to the task of a remote client, from any thread.
+pub(crate) struct CallSender {
+    calls: mpsc::UnboundedSender<(PendingCall, OwnedSemaphorePermit)>,
+    /// One permit for each waiting call. The channel itself has no limit.
+    permits: Arc<Semaphore>,
+}
+
+/// The receiving end of a [`CallSender`]. Each call holds its permit until it is dropped.
+pub(crate) type CallReceiver = mpsc::UnboundedReceiver<(PendingCall, OwnedSemaphorePermit)>;
+
+impl CallSender {
+    /// Creates the sender and the receiver.
+    pub(crate) fn new() -> (Arc<Self>, CallReceiver) {
+        let (calls, receiver) = mpsc::unbounded_channel();
+        let permits = Arc::new(Semaphore::new(WAITING_MAX));
+        (Arc::new(Self { calls, permits }), receiver)
+    }
+}
+
+impl CallSink for CallSender {
+    fn accept(self: Arc<Self>, call: PendingCall) {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+            return call.refuse(Error::too_many_waiting(WAITING_MAX));
+        };
+        if let Err(mpsc::error::SendError((call, _))) = self.calls.send((call, permit)) {
+            call.refuse(Error::stopping(Outcome::NotApplied));
+        }
+    }
+}

@@ -1,0 +1,170 @@
+//! Clients in programs that are not members of the cluster:
+//! `CounterClient::connect(addresses, "hits").await?`.
+//!
+//! A client has a thread with one task, the [`ConnectionTask`](connection_task::ConnectionTask). So
+//! it works with any runtime and in a plain `main`, and the clients of a program share nothing. On
+//! request, the task runs on the caller's runtime instead. The core ([`consensus_core::client`])
+//! decides how calls are sent, as in a node. This module provides the connection, the clock and the
+//! channels to callers.
+//!
+//! # The connection
+//!
+//! The task has one connection at a time. It uses the same `client::Client` as a node's replica
+//! does, and a `LeaderDiscovery`, which chooses the address to connect to. Every member reports
+//! which node leads and the addresses of all members, in its answer to the greeting and after each
+//! change. The client then connects to the leader, and sends requests and receives answers on that
+//! connection. While it has found no leader, it sends queries to the connected member
+//! (`client/routing.rs`). That member answers the queries whose level it can serve, and refuses the
+//! others. If the connected node is silent, the client sends an empty frame, which the node must
+//! answer. So while there are calls, the client leaves a node that hangs after 2.5 seconds.
+//!
+//! On the node, the client's requests go to the replica like those of a peer
+//! (`transport/external_client.rs`). Everything that clients can make a node store is limited:
+//!
+//! * the number of clients
+//! * the size of a frame
+//! * the requests in progress; at the limit, the node stops reading from the client
+//! * the answers that wait to be written; beyond the limit they are dropped
+//! * the time for which a client may be silent, or may not read
+//!
+//! Clients do not use the connection slots of peers, so they cannot prevent a peer from connecting.
+//! The greeting names the group, and what the client expects of it: the name of the state machine
+//! and a fingerprint of each operation. The group must have all of them.
+
+mod connection;
+mod connection_task;
+
+use std::{future::IntoFuture, io, marker::PhantomData, pin::Pin, sync::Arc, time::Duration};
+
+use consensus_core::GroupId;
+use tokio::{runtime::Handle, sync::oneshot};
+
+pub(crate) use self::connection_task::{ClientConfig, ConnectionTask};
+use crate::{
+    client::{Client, IntoDuration, pending_call::CallSender},
+    clock::{MachineTimeSource, NodeClock},
+    error::{Code, Error, Result},
+    replicated::Replicated,
+    transport::{Tcp, client_handshake::Greeting},
+};
+
+/// The default time for finding the group.
+const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// The interval between ticks while the client has calls.
+const TICK: Duration = Duration::from_millis(10);
+
+/// A client that is not connected yet. `.await` finds its group and returns the typed client.
+///
+/// It is ready once it has reached any node that hosts the group. The group needs no leader for
+/// that.
+#[must_use = "a client is connected once this is awaited"]
+pub struct Connecting<S> {
+    addresses: Vec<String>,
+    group: String,
+    cluster: Option<String>,
+    deadline: Result<Duration>,
+    /// Whether the client runs on the caller's runtime instead of a thread of its own.
+    on_caller_runtime: bool,
+    state: PhantomData<fn() -> S>,
+}
+
+impl<S: Replicated> Connecting<S> {
+    pub(crate) fn new(
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+        group: impl Into<String>,
+    ) -> Self {
+        Self {
+            addresses: addresses.into_iter().map(Into::into).collect(),
+            group: group.into(),
+            cluster: None,
+            deadline: Ok(DEFAULT_DEADLINE),
+            on_caller_runtime: false,
+            state: PhantomData,
+        }
+    }
+
+    /// Requires the cluster to have this name. Without this, the client accepts the cluster of the
+    /// first node that it reaches, and no other one afterwards.
+    pub fn cluster(mut self, name: impl Into<String>) -> Self {
+        self.cluster = Some(name.into());
+        self
+    }
+
+    /// Runs the client on the tokio runtime on which this is awaited, instead of a thread of its
+    /// own. Calls from that runtime then wake no other thread. The client ends with the runtime,
+    /// and is delayed if the runtime's other tasks block it.
+    pub fn on_this_runtime(mut self) -> Self {
+        self.on_caller_runtime = true;
+        self
+    }
+
+    /// Sets the time for finding the group, 5 s by default: a `Duration`, or text such as
+    /// `"250ms"`, `"2s"`, `"1m"`.
+    pub fn deadline(mut self, deadline: impl IntoDuration) -> Self {
+        self.deadline = deadline.into_duration();
+        self
+    }
+
+    /// Starts the thread of a client, and waits until it has found its group.
+    async fn connect(self) -> Result<Client<S>> {
+        let deadline = self.deadline?;
+        if self.addresses.is_empty() {
+            let message = "a client needs the address of at least one node's peer port";
+            return Err(Error::new(Code::Config, message));
+        }
+        let seed = getrandom::u64().map_err(io::Error::other)?;
+        let greeting = Greeting::of(&self.group, S::NAME, S::INTERFACE, S::optional_arguments)
+            .for_cluster(self.cluster);
+        let group = GroupId::named(&self.group);
+        let (name, seeds) = (self.group.as_str().into(), self.addresses);
+        let (calls, receiver) = CallSender::new();
+        let (found, result) = oneshot::channel();
+        let config = move || ClientConfig {
+            name,
+            group,
+            seeds,
+            seed,
+            greeting,
+            network: Arc::new(Tcp),
+            clock: NodeClock::start(Arc::new(MachineTimeSource)),
+            tick: TICK,
+        };
+        let run =
+            async move { ConnectionTask::new(config()).run(receiver, (found, deadline)).await };
+        if self.on_caller_runtime {
+            let runtime = Handle::try_current().map_err(|_| {
+                let message = "`on_this_runtime` needs a running tokio runtime, and there is none; \
+                               leave it out, and the client has a thread of its own";
+                Error::new(Code::Config, message)
+            })?;
+            runtime.spawn(run);
+        } else {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let thread = std::thread::Builder::new().name("consensus-client".to_owned());
+            thread.spawn(move || runtime.block_on(run))?;
+        }
+        let ended = || Error::new(Code::Application, "the client's thread has failed; report it");
+        result.await.unwrap_or_else(|_| Err(ended()))?;
+        Ok(Client::remote(calls))
+    }
+}
+
+impl<S> std::fmt::Debug for Connecting<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { addresses, group, .. } = self;
+        f.debug_struct("Connecting")
+            .field("addresses", addresses)
+            .field("group", group)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<S: Replicated> IntoFuture for Connecting<S> {
+    type Output = Result<S::Client>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async { self.connect().await.map(S::Client::from) })
+    }
+}

@@ -1,0 +1,256 @@
+//! Families: a replicated state for each key, in several groups.
+
+use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc};
+
+use bytes::Bytes;
+use consensus_core::{Keyed, StateMachine, client::Ask};
+
+use crate::{
+    client::{
+        Client,
+        pending_call::{CallSink, PendingCall},
+    },
+    error::Result,
+    node::{Hosting, Node},
+    replicated::{KeyedState, Replicated},
+    transaction::{Home, HostedGroupInfo, Transaction},
+};
+
+/// A replicated state for each key: `bank.at("alice").deposit(30)`.
+///
+/// [`Node::family`] hosts it. The keys are spread over several groups, each with a leader and a log
+/// of its own.
+pub struct Family<S: KeyedState> {
+    groups: Arc<[Client<Keyed<S>>]>,
+}
+
+impl<S: KeyedState> Clone for Family<S> {
+    fn clone(&self) -> Self {
+        Self { groups: Arc::clone(&self.groups) }
+    }
+}
+
+impl<S: KeyedState> std::fmt::Debug for Family<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Family").field("groups", &self.groups.len()).finish_non_exhaustive()
+    }
+}
+
+impl<S: KeyedState> Family<S> {
+    /// Returns the client of the state with this key. A key that was never used has the default
+    /// state.
+    pub fn at(&self, key: impl Into<S::Key>) -> S::Client {
+        let key = key.into().to_string();
+        let number = group_of(&key, self.groups.len());
+        let group = self.groups.get(number).expect("a family has a group for each number");
+        Client::for_key(group, key).into()
+    }
+
+    /// Begins a transaction. Its calls may also go to other groups and families of this node.
+    pub fn transaction(&self) -> Transaction {
+        let first = self.groups.first().expect("a family has at least one group");
+        Transaction::new(Home::Group(first.sink()))
+    }
+
+    /// Returns the clients of the groups, for example to transfer their leaderships.
+    pub fn groups(&self) -> &[Client<Keyed<S>>] {
+        &self.groups
+    }
+}
+
+/// Returns the number of the group that has a key. It must never change.
+pub(crate) fn group_of(key: &str, groups: usize) -> usize {
+    let hash = twox_hash::XxHash3_64::oneshot(key.as_bytes());
+    (hash % groups.max(1) as u64) as usize
+}
+
+/// Returns the name of a group of a family. Nodes with different numbers of groups never share one,
+/// since they would look for the same key in different groups.
+pub(crate) fn group_name(family: &str, number: usize, groups: usize) -> String {
+    format!("{family}.{}-of-{groups}", number + 1)
+}
+
+/// Returns the family to which a group belongs, by its name.
+pub(crate) fn family_of(group: &str) -> Option<&str> {
+    let (family, place) = group.rsplit_once('.')?;
+    let (number, groups) = place.split_once("-of-")?;
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+    (is_number(number) && is_number(groups)).then_some(family)
+}
+
+/// Adds a key to the calls for one state.
+pub(crate) struct KeySink {
+    group: Arc<dyn CallSink>,
+    /// The encoding that precedes each command and query.
+    prefix: Vec<u8>,
+}
+
+impl KeySink {
+    pub(crate) fn new(group: Arc<dyn CallSink>, key: &str) -> Self {
+        // A list of two items: the key, and the operation.
+        let mut prefix = vec![0x92];
+        rmp_serde::encode::write(&mut prefix, key).expect("a text can be encoded");
+        Self { group, prefix }
+    }
+
+    fn with_key(&self, operation: &[u8]) -> Bytes {
+        [&self.prefix, operation].concat().into()
+    }
+}
+
+impl CallSink for KeySink {
+    fn accept(self: Arc<Self>, call: PendingCall) {
+        let ask = self.address(call.ask);
+        Arc::clone(&self.group).accept(PendingCall { ask, ..call });
+    }
+
+    fn group(&self) -> Option<&HostedGroupInfo> {
+        self.group.group()
+    }
+
+    fn address(&self, ask: Ask) -> Ask {
+        match ask {
+            Ask::Command(command) => Ask::Command(self.with_key(&command)),
+            Ask::Keyed { key, command } => Ask::Keyed { key, command: self.with_key(&command) },
+            Ask::Query { query, level } => Ask::Query { query: self.with_key(&query), level },
+            Ask::Admin(admin) => Ask::Admin(admin),
+        }
+    }
+}
+
+/// Changes how a group of a family is hosted.
+type Configure<S> = Box<dyn Fn(Hosting<Keyed<S>>) -> Hosting<Keyed<S>> + Send>;
+
+/// A family about to be hosted: `.await` hosts its groups.
+#[must_use = "a family is hosted once this is awaited"]
+pub struct HostingFamily<S: KeyedState> {
+    node: Node,
+    name: String,
+    groups: Option<u64>,
+    configure: Option<Configure<S>>,
+    state: PhantomData<fn() -> S>,
+}
+
+impl Node {
+    /// Hosts a family: a replicated state for each key.
+    ///
+    /// ```no_run
+    /// # use consensus_actors::prelude::*;
+    /// # #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+    /// # #[replica(keyed = String)]
+    /// # struct Account { cents: u64 }
+    /// # #[replicated]
+    /// # impl Account {
+    /// #     #[command(tx)] fn deposit(&mut self, cents: u64) -> u64 { self.cents += cents; self.cents }
+    /// # }
+    /// # fn main() {}
+    /// # async fn example(node: Node) -> consensus_actors::Result {
+    /// let bank = node.family::<Account>("bank").await?;
+    /// bank.at("alice").deposit(30).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// The setting `groups` has the number of groups. It cannot be changed later, because keys would
+    /// be looked for in other groups. A node without the setting uses the number of the other nodes.
+    ///
+    /// # Errors
+    /// [`Code::Config`](crate::Code::Config) if the family was founded with another number of
+    /// groups, and the errors of [`Node::host`].
+    pub fn family<S: KeyedState>(&self, name: impl Into<String>) -> HostingFamily<S> {
+        HostingFamily {
+            node: self.clone(),
+            name: name.into(),
+            groups: None,
+            configure: None,
+            state: PhantomData,
+        }
+    }
+
+    /// Begins a transaction with calls to any groups and families of this node.
+    pub fn transaction(&self) -> Transaction {
+        Transaction::new(Home::Node(Arc::clone(&self.shared.transactions)))
+    }
+}
+
+impl<S: KeyedState> HostingFamily<S> {
+    /// Sets the number of groups. Overrides flags, environment and file.
+    pub fn groups(mut self, groups: u64) -> Self {
+        self.groups = Some(groups);
+        self
+    }
+
+    /// Configures each group of the family: `.each(|group| group.snapshot_every(1_000))`.
+    pub fn each(
+        mut self,
+        configure: impl Fn(Hosting<Keyed<S>>) -> Hosting<Keyed<S>> + Send + 'static,
+    ) -> Self {
+        self.configure = Some(Box::new(configure));
+        self
+    }
+}
+
+impl<S: KeyedState> std::fmt::Debug for HostingFamily<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HostingFamily").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl<S: KeyedState> IntoFuture for HostingFamily<S> {
+    type Output = Result<Family<S>>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let Self { node, name, groups, configure, .. } = self;
+            let count = node.shared.found_family(&name, groups).await?;
+            let mut clients = Vec::with_capacity(count);
+            for number in 0..count {
+                let hosting = node.host::<Keyed<S>>(group_name(&name, number, count));
+                let hosting = match &configure {
+                    Some(configure) => configure(hosting),
+                    None => hosting,
+                };
+                clients.push(hosting.await?);
+            }
+            node.shared.transactions.add_family(&name, count);
+            Ok(Family { groups: clients.into() })
+        })
+    }
+}
+
+// Without this attribute, the compiler suggests this type whenever a type is not replicated.
+#[diagnostic::do_not_recommend]
+impl<S: KeyedState> Replicated for Keyed<S>
+where
+    Self: StateMachine,
+{
+    type Client = Client<Self>;
+
+    const NAME: &'static str = S::NAME;
+    const PROTOCOL: crate::Protocol = S::PROTOCOL;
+    const SETTINGS: &'static [(&'static str, &'static str)] = S::SETTINGS;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: each key has one group, and it never changes, so that no state is lost.
+    #[test]
+    fn keys_keep_their_groups() {
+        let groups = ["alice", "bob", "carol", ""].map(|key| group_of(key, 16));
+        assert_eq!(groups, [0, 5, 4, 2]);
+    }
+
+    // Goal: the name of a group tells its family, also if the family's name has dots.
+    #[test]
+    fn groups_are_named_after_their_family() {
+        for family in ["bank", "eu.bank", "a-of-b"] {
+            assert_eq!(family_of(&group_name(family, 2, 16)), Some(family));
+        }
+        for other in ["bank", "bank.3", "bank.x-of-3", "bank.-of-", "3-of-4"] {
+            assert_eq!(family_of(other), None, "{other}");
+        }
+    }
+}

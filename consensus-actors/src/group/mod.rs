@@ -1,0 +1,21 @@
+//! A group on a node: the roles of its protocol, its replica, and the connections between them.
+//!
+//! * `protocols.rs`: the list of protocols; `raft.rs`, `multi_paxos.rs`: their roles as actors
+//! * `role.rs`, `role_slot.rs`: the actor of a role, and the delivery of inputs while roles change
+//! * `split_roles.rs`, `placement.rs`: roles that run in several actors
+//! * `replica.rs`: the actor that applies commands and answers calls
+//! * `wiring.rs`: the connections between the roles and the peers, the clock, the disk and the
+//!   replica
+//! * `status.rs`: the state of the group, for operators and clients
+
+pub(crate) mod backlog;
+pub(crate) mod multi_paxos;
+pub(crate) mod placement;
+pub(crate) mod protocols;
+pub(crate) mod raft;
+pub(crate) mod replica;
+pub(crate) mod role;
+pub(crate) mod role_slot;
+pub(crate) mod split_roles;
+pub(crate) mod status;
+pub(crate) mod wiring;

@@ -1,0 +1,48 @@
+//! Multi-Paxos's roles as actors. By default, one actor has all roles of a node.
+
+use actix::{ArbiterHandle, Recipient};
+use consensus_core::{
+    colocated_roles::Colocated,
+    multi_paxos::{Config, MultiPaxos},
+};
+
+use crate::{
+    error::Result,
+    group::{
+        placement::Placement,
+        role::{Hosted, HostedLog, RoleActor, RoleContext},
+        role_slot::Delivery,
+    },
+    node::{GroupName, NodeActor, StartGroup, Started},
+    replicated::Replicated,
+};
+
+/// The actor with all three roles. They exchange messages without a mailbox.
+pub(crate) type Roles = RoleActor<MultiPaxos, Colocated>;
+
+impl Hosted for MultiPaxos {
+    fn start(
+        role: Colocated,
+        context: Box<RoleContext<Self>>,
+        first: bool,
+    ) -> Recipient<Delivery<Self>> {
+        Roles::launch(role, context, first)
+    }
+}
+
+impl HostedLog for MultiPaxos {}
+
+impl StartGroup for MultiPaxos {
+    fn start_group<S: Replicated>(
+        node: &mut NodeActor,
+        config: Config,
+        placement: Placement,
+        name: GroupName,
+        arbiter: Option<ArbiterHandle>,
+    ) -> Result<Started<S>> {
+        match placement.parts() {
+            [] => node.start_on_one_slot::<S, Self>(config, name, arbiter),
+            parts => node.start_on_several_slots((config, parts), name, arbiter),
+        }
+    }
+}

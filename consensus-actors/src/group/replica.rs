@@ -1,0 +1,462 @@
+//! The actor for a group's replica on this node. It receives users' calls and the protocol's
+//! decisions.
+//!
+//! It applies committed commands, answers the queries of this node's callers whichever node leads,
+//! and sends their commands to the leader. The core decides what to do with each
+//! ([`consensus_core::replica`], [`consensus_core::client`]). This actor has only the mailbox, the
+//! tickets and the channels to callers.
+
+mod apply;
+mod caught_up;
+mod context;
+mod decoded_commands;
+mod inbox;
+mod locks;
+mod reads;
+mod releases;
+mod shutdown;
+mod snapshots;
+mod stamping;
+
+pub(crate) use inbox::{Inbox, Wake};
+pub(crate) use locks::{ReportTransactions, TransactionReport};
+pub(crate) use releases::{PeerReachable, PeerRelease};
+pub(crate) use shutdown::{NotifyWhenIdle, Resign};
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use actix::{Actor, AsyncContext, Context, Handler};
+use bytes::Bytes;
+use consensus_core::{
+    Index, NodeId, Outcome, Read, StateMachine, Submission, SubmitError, Ticket, Time, WallTime,
+    client::{
+        Admin, Answered, Ask, Attempt, Attempted, Client, ClientEffect, Failure, Request, Response,
+    },
+    codec::Encode,
+    releases::{Release, Releases},
+    replica::{self, Rejection, Versions},
+    table::Table,
+};
+use tokio::sync::oneshot;
+
+use caught_up::CaughtUp;
+use decoded_commands::DecodedCommands;
+use locks::Transactions;
+use snapshots::SnapshotWaiter;
+pub(crate) use snapshots::{SnapshotServices, TakeSnapshot};
+use stamping::Stamps;
+
+use crate::{
+    abort::AbortOnPanic,
+    client::{
+        COMMAND_BYTES_MAX,
+        call::{Answer, check_token, lacks_leader},
+        pending_call::PendingCall,
+    },
+    error::Error,
+    group::{backlog::Backlog, role::Decision},
+    transport::{Item, Kind, external_client::ExternalClient},
+};
+
+mod messages;
+
+pub(crate) use context::{ProtocolHandle, ReplicaContext};
+use messages::Flush;
+pub(crate) use messages::{Decisions, FollowerProgress, Requests, Responses, Tick};
+
+/// The maximum number of waiting commands and reads from callers on all nodes. A node can exceed it
+/// only if it repeats requests too often, or ignores its own window, which is smaller.
+const REQUESTS_MAX: usize = 1 << 15;
+
+/// The maximum size of a peer's request: a command and its envelope, whose parts are limited.
+const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1_024;
+
+/// The actor that holds a group's state on this node.
+///
+/// Its address accepts the messages that `#[replicated]` generates for commands and queries:
+/// `addr.send(counter::Add { by: 1 }).await??`.
+pub struct Replica<S: StateMachine> {
+    context: ReplicaContext,
+    pub(crate) replica: replica::Replica<S>,
+    /// The calls of this node's callers, each with the channel for its answer.
+    client: Client<Caller>,
+    /// A buffer for incoming calls, which is reused.
+    new_calls: Vec<PendingCall>,
+    ticket: Ticket,
+    /// Requests to the protocol that do not come from this node's callers, by ticket: the
+    /// requester, and the query if it is one.
+    requests: Table<Ticket, (Requester, Option<Bytes>)>,
+    decoded_commands: DecodedCommands<S::Command>,
+    transactions: Transactions,
+    /// Reads that wait for an index to be applied.
+    pending_reads: BTreeSet<(Index, Ticket)>,
+    backlog: Backlog,
+    /// Whether the state is being restored. Until that is done, nothing is applied.
+    is_restoring: bool,
+    /// Why the state cannot be restored: this program does not know its type or version.
+    restore_error: Option<String>,
+    /// The protocol's decisions since the replica stopped applying entries.
+    held_decisions: VecDeque<Decision>,
+    /// The releases that the members run.
+    releases: Releases,
+    /// When the leader must check next whether releases require an action.
+    review_at: Option<Time>,
+    /// The group's versions that were last reported to operators.
+    shown: Versions,
+    /// Callers that wait for a durable snapshot.
+    snapshot_waiters: Vec<SnapshotWaiter>,
+    /// Whether a warning about slow work was logged.
+    has_warned: bool,
+    caught_up: CaughtUp,
+    stamps: Stamps,
+    outbox: Outbox,
+    is_flush_scheduled: bool,
+    /// Channels to notify when no caller on this node waits for an answer.
+    idle: Vec<oneshot::Sender<()>>,
+}
+
+/// The channel for the answer to a call.
+type Caller = oneshot::Sender<Result<Answer, Error>>;
+
+/// The source of a request that does not come from this node's callers.
+enum Requester {
+    Remote(Origin, Attempt),
+    /// The node, which is shutting down.
+    Node(oneshot::Sender<bool>),
+    /// This replica, to check whether it has caught up.
+    CatchUp,
+}
+
+/// The source of requests from outside this node.
+#[derive(Clone)]
+pub(crate) enum Origin {
+    /// A peer, for its own callers.
+    Peer(NodeId),
+    /// A client that is not a member.
+    ExternalClient(ExternalClient),
+}
+
+/// The output that a handler collects. It is sent once, at the end of the handler.
+#[derive(Default)]
+struct Outbox {
+    submissions: Vec<Submission>,
+    reads: Vec<Read>,
+    admins: Vec<(Ticket, Admin)>,
+    items: BTreeMap<NodeId, Vec<Item>>,
+    effects: Vec<ClientEffect<Caller>>,
+}
+
+/// The first ticket of requests from other sources than this node's callers. For these callers,
+/// tickets are the numbers of their attempts.
+const FIRST_OTHER_TICKET: u64 = 1 << 63;
+
+// No field is pinned, so the user's state need not implement `Unpin`.
+impl<S: StateMachine> Unpin for Replica<S> {}
+
+impl<S: StateMachine> Replica<S> {
+    /// Creates the replica before its first command, or one whose state is being restored.
+    pub(crate) fn new(context: ReplicaContext, is_restoring: bool) -> Self {
+        let own = Release::of::<S>(replica::Program::of::<S>());
+        let releases = Releases::new(own, context.version_max);
+        let node = context.node;
+        Self {
+            replica: replica::Replica::new(context.group),
+            client: Client::new(context.patience)
+                .numbering_from(context.first_attempt)
+                .reading_from(node),
+            transactions: Transactions::new(&context),
+            context,
+            new_calls: Vec::new(),
+            ticket: Ticket(FIRST_OTHER_TICKET),
+            requests: Table::default(),
+            decoded_commands: DecodedCommands::default(),
+            pending_reads: BTreeSet::new(),
+            backlog: Backlog::default(),
+            is_restoring,
+            restore_error: None,
+            held_decisions: VecDeque::new(),
+            releases,
+            review_at: None,
+            shown: Versions::FIRST,
+            snapshot_waiters: Vec::new(),
+            has_warned: false,
+            caught_up: CaughtUp::default(),
+            stamps: Stamps::new(node),
+            outbox: Outbox::default(),
+            is_flush_scheduled: false,
+            idle: Vec::new(),
+        }
+    }
+
+    /// Starts a call that arrived in the actor's mailbox.
+    pub(crate) fn call(&mut self, ask: Ask, answer: Caller, ctx: &mut Context<Self>) {
+        let (now, wall) = self.read_clocks();
+        self.start_call(PendingCall { ask, after: None, deadline: None, answer }, now, wall);
+        // Other messages that wait in the mailbox go into the same batch.
+        if !self.is_flush_scheduled {
+            self.is_flush_scheduled = true;
+            ctx.notify(Flush);
+        }
+    }
+
+    /// Starts a call. Its answer is sent by the deadline.
+    fn start_call(&mut self, call: PendingCall, now: Time, wall: WallTime) {
+        let PendingCall { ask, after, deadline, answer } = call;
+        let checked = check_token(after, self.context.group, &self.context.name);
+        if let Err(error) = checked.and_then(|()| self.check_call(&ask)) {
+            answer.send(Err(error)).ok();
+            return;
+        }
+        let deadline = now + deadline.unwrap_or(self.context.deadline);
+        if let Err((error, answer)) = self.client.call(ask, answer, wall, deadline) {
+            answer.send(Err(Error::of_call(&error, &self.context.name))).ok();
+        }
+    }
+
+    fn next_ticket(&mut self) -> Ticket {
+        self.ticket = Ticket(self.ticket.0 + 1);
+        self.ticket
+    }
+
+    /// Passes on a request that does not come from this node's callers.
+    fn forward_request(&mut self, requester: Requester, request: Request) {
+        let ticket = self.next_ticket();
+        if self.requests.len() >= REQUESTS_MAX {
+            let error = SubmitError::Busy { limit: REQUESTS_MAX };
+            self.requests.insert(ticket, (requester, None));
+            let now = self.context.clock.now();
+            return self.answer(now, ticket, Err(Failure::Refused(error)));
+        }
+        let query = match &request {
+            Request::Query { query, .. } => Some(query.clone()),
+            Request::Propose(_) | Request::Admin(_) => None,
+        };
+        self.requests.insert(ticket, (requester, query));
+        self.send_to_protocol(ticket, request);
+    }
+
+    /// Passes a request to the protocol, under its ticket.
+    fn send_to_protocol(&mut self, ticket: Ticket, request: Request) {
+        match request {
+            Request::Propose(command) => match self.check_entry(&command) {
+                Ok(read) => self.submit(Submission { ticket, command }, read),
+                Err(failure) => self.answer(self.context.clock.now(), ticket, Err(failure)),
+            },
+            Request::Query { level, .. } => self.outbox.reads.push(Read { ticket, level }),
+            Request::Admin(admin) => self.outbox.admins.push((ticket, admin)),
+        }
+    }
+
+    /// Returns the query that was sent to the protocol under a ticket.
+    fn query(&self, ticket: Ticket) -> Option<&Bytes> {
+        match own_attempt(ticket) {
+            Some(attempt) => self.client.query(attempt),
+            None => self.requests.get(ticket).and_then(|(_, query)| query.as_ref()),
+        }
+    }
+
+    /// Sends the result to the requester. `now` is the time when the result arrived.
+    fn answer(&mut self, now: Time, ticket: Ticket, result: Result<Answered, Failure>) {
+        self.transactions.queue.on_finished(ticket);
+        if let Some(attempt) = own_attempt(ticket) {
+            return self.client.answered(now, attempt, result, &mut self.outbox.effects);
+        }
+        match self.requests.remove(ticket) {
+            Some((Requester::Remote(origin, attempt), _)) => {
+                self.respond(&origin, Response { attempt, result });
+            }
+            Some((Requester::Node(resigned), _)) => {
+                resigned.send(shutdown::is_settled(&result)).ok();
+            }
+            Some((Requester::CatchUp, _)) => self.on_catch_up_read(&result),
+            None => tracing::debug!(group = %self.context.name, ?ticket, "answered again"),
+        }
+    }
+
+    fn respond(&mut self, origin: &Origin, response: Response) {
+        match origin {
+            Origin::Peer(node) => self.post(*node, Kind::Response, &response),
+            Origin::ExternalClient(client) => client.answer(response),
+        }
+    }
+
+    fn post(&mut self, to: NodeId, kind: Kind, message: &impl Encode) {
+        let item = Item { group: self.context.group, kind, bytes: message.encoded().into() };
+        self.outbox.items.entry(to).or_default().push(item);
+    }
+
+    fn execute(&mut self, effect: ClientEffect<Caller>) {
+        match effect {
+            ClientEffect::Request { to, attempt, request, .. } if to == self.context.node => {
+                assert!(attempt.0 < FIRST_OTHER_TICKET, "attempts are numbered from below 2^62");
+                self.send_to_protocol(Ticket(attempt.0), request);
+            }
+            // It is sent again later, when another node may lead.
+            ClientEffect::Request { to, request, .. } if !self.may_send(to, &request) => {}
+            ClientEffect::Request { to, attempt, request, .. } => {
+                self.post(to, Kind::Request, &Attempted { attempt, request });
+            }
+            ClientEffect::Finish { caller, result, .. } => {
+                let ReplicaContext { group, name, .. } = &self.context;
+                let cause = lacks_leader(&result).then(|| self.missing_leader_reason()).flatten();
+                let answer = match cause {
+                    Some(cause) => Err(Error::without_leader(name, &cause)),
+                    None => Answer::from_result(result, *group, name),
+                };
+                caller.send(answer).ok();
+            }
+        }
+    }
+
+    /// Returns why this node may know no leader although there is one.
+    fn missing_leader_reason(&self) -> Option<String> {
+        let refusal = self.context.peer_table.standing().refusal().map(str::to_owned);
+        refusal.or_else(|| self.stop_reason())
+    }
+
+    /// Sends the output that the handler has collected, each kind as one batch.
+    fn flush(&mut self) {
+        let (now, wall) = self.read_clocks();
+        self.client.flush(now, wall, &mut self.outbox.effects);
+        // Requests that are refused at once produce new effects.
+        while !self.outbox.effects.is_empty() {
+            let mut effects = std::mem::take(&mut self.outbox.effects);
+            effects.drain(..).for_each(|effect| self.execute(effect));
+            // The buffer is kept for the next time.
+            effects.append(&mut self.outbox.effects);
+            self.outbox.effects = effects;
+        }
+        if !self.outbox.submissions.is_empty() {
+            self.context.protocol.submit(std::mem::take(&mut self.outbox.submissions));
+        }
+        if !self.outbox.reads.is_empty() {
+            self.context.protocol.read(std::mem::take(&mut self.outbox.reads));
+        }
+        if !self.outbox.admins.is_empty() {
+            self.context.protocol.admin(std::mem::take(&mut self.outbox.admins));
+        }
+        let is_waiting =
+            self.review_at.is_some() || self.is_catching_up() || self.has_transactions();
+        self.context.group_status.set_calls(!self.client.is_idle() || is_waiting);
+        for (to, items) in std::mem::take(&mut self.outbox.items) {
+            self.context.links.send(to, items);
+        }
+        if self.client.is_quiet() {
+            self.notify_idle();
+        }
+    }
+}
+
+/// Returns the attempt for a ticket, if the ticket belongs to this node's callers.
+fn own_attempt(Ticket(number): Ticket) -> Option<Attempt> {
+    (number < FIRST_OTHER_TICKET).then_some(Attempt(number))
+}
+
+impl<S: StateMachine> Actor for Replica<S> {
+    type Context = Context<Self>;
+
+    fn started(&mut self, _: &mut Self::Context) {
+        self.report_release();
+        self.flush();
+    }
+
+    fn stopped(&mut self, _: &mut Self::Context) {
+        // In the order of the calls, because the order in a hash table would differ between runs.
+        for caller in self.client.drain() {
+            caller.send(Err(Error::stopping(Outcome::Unknown))).ok();
+        }
+    }
+}
+
+impl<S: StateMachine> Handler<Wake<S>> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, wake: Wake<S>, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        let mut calls = std::mem::take(&mut self.new_calls);
+        wake.take_calls(&mut calls);
+        let (now, wall) = self.read_clocks();
+        calls.drain(..).for_each(|call| self.start_call(call, now, wall));
+        self.new_calls = calls;
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<FollowerProgress> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, FollowerProgress(answer): FollowerProgress, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.context.protocol.request_follower_progress(answer);
+    }
+}
+
+impl<S: StateMachine> Handler<Decisions> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, Decisions(decisions): Decisions, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        let working = !self.backlog.is_empty() && !self.is_restoring;
+        self.look_ahead(&decisions);
+        self.backlog.extend(decisions);
+        self.report_behind();
+        if !working {
+            self.process_backlog(ctx);
+        }
+    }
+}
+
+impl<S: StateMachine> Handler<Requests> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, Requests(from, requests): Requests, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.read_clocks();
+        for Attempted { attempt, request } in requests {
+            if request.size() > REQUEST_BYTES_MAX {
+                let result = Err(Failure::Rejected(Rejection::Malformed));
+                self.respond(&from, Response { attempt, result });
+                continue;
+            }
+            self.forward_request(Requester::Remote(from.clone(), attempt), request);
+        }
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<Responses> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, Responses(responses): Responses, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        let now = self.context.clock.now();
+        for Response { attempt, result } in responses {
+            self.client.answered(now, attempt, result, &mut self.outbox.effects);
+        }
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<Tick> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, _: Tick, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.client.tick(self.context.clock.now(), &mut self.outbox.effects);
+        self.drop_abandoned_reads();
+        self.tend_transactions(ctx);
+        self.review_releases();
+        self.check_caught_up();
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<Flush> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, _: Flush, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.is_flush_scheduled = false;
+        self.flush();
+    }
+}

@@ -1,0 +1,183 @@
+//! How a replica carries out the protocol's decisions: in order, and for a limited time at once.
+
+use std::time::Duration;
+
+use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
+use consensus_core::{
+    Decided, StateMachine, Time,
+    client::{Admin, Answered, Failure, Request},
+    replica::Rejection,
+};
+
+use super::Replica;
+use crate::{abort::AbortOnPanic, group::role::Decision};
+
+/// How long a replica works, and how many entries it applies, before other actors on its thread get
+/// a turn. In between, callers with an answer can call again, and newer entries can be
+/// acknowledged.
+const SLICE: Duration = Duration::from_millis(2);
+const SLICE_ENTRIES: usize = 256;
+
+impl<S: StateMachine> Replica<S> {
+    /// Carries out decisions until none is left or the time is over. Returns true if some are left.
+    fn carry_out_decisions(&mut self, ctx: &mut Context<Self>) -> bool {
+        let until = self.context.clock.now() + SLICE;
+        while !self.is_restoring
+            && let Some(decision) = self.backlog.pop()
+        {
+            match decision {
+                decision @ (Decision::Apply(_) | Decision::TakeSnapshot(_))
+                    if self.is_stopped() =>
+                {
+                    self.held_decisions.push_back(decision);
+                }
+                Decision::Apply(mut decided) => {
+                    let finished = self.apply(&mut decided, until);
+                    self.context.group_status.set_applied(self.replica.applied());
+                    self.answer_ready_reads();
+                    if self.replica.stopped().is_some() {
+                        self.report_stopped();
+                        self.refuse_pending_reads();
+                        self.held_decisions.push_back(Decision::Apply(decided));
+                        continue;
+                    }
+                    if !finished {
+                        self.backlog.put_back(Decision::Apply(decided));
+                        return true;
+                    }
+                }
+                Decision::ReadReady { ticket, at } => {
+                    self.pending_reads.insert((at, ticket));
+                    self.answer_ready_reads();
+                    if self.is_stopped() {
+                        self.refuse_pending_reads();
+                    }
+                }
+                Decision::Answer { ticket, error } => {
+                    let now = self.context.clock.now();
+                    self.answer(now, ticket, Err(Failure::Refused(error)));
+                }
+                Decision::Done { ticket } => {
+                    let reply = Admin::reply(self.client.leader()).into();
+                    let now = self.context.clock.now();
+                    self.answer(now, ticket, Ok(reply));
+                }
+                Decision::Route { leader } => {
+                    self.stamps.expire();
+                    self.client.route(leader);
+                    if leader != Some(self.context.node) {
+                        self.decoded_commands.clear();
+                        self.refuse_waiting(leader);
+                    }
+                    self.review_at = Some(self.context.clock.now());
+                }
+                Decision::TakeSnapshot(cut) => self.take_snapshot(cut, ctx),
+                Decision::DeclineSnapshot => self.decline_snapshot(),
+                Decision::RestoreSnapshot(snapshot) => self.restore_snapshot(snapshot, ctx),
+            }
+        }
+        false
+    }
+
+    /// Applies entries in order. Returns false if the time was over first, or the replica stopped.
+    fn apply(&mut self, decided: &mut std::vec::IntoIter<Decided>, until: Time) -> bool {
+        // The clock is read once for this number of entries.
+        const ENTRIES: usize = 64;
+        let mut applied = 0;
+        while !decided.as_slice().is_empty() {
+            let began = self.context.clock.now();
+            if began >= until || applied >= SLICE_ENTRIES {
+                return false;
+            }
+            applied += ENTRIES;
+            for _ in 0..ENTRIES {
+                let Some(entry) = decided.as_slice().first() else { break };
+                let read = entry.ticket.and_then(|ticket| self.decoded_commands.take(ticket));
+                let reply = self.replica.apply_read(entry, read);
+                if self.replica.stopped().is_some() {
+                    return false;
+                }
+                let Some(entry) = decided.next() else { break };
+                self.backlog.on_apply(&entry);
+                if entry.command.is_none() {
+                    // The membership may have changed.
+                    self.review_at = Some(began);
+                }
+                if reply == Some(Err(Rejection::Panicked)) {
+                    tracing::error!(
+                        node = %self.context.node,
+                        group = %self.context.name,
+                        index = entry.index.0,
+                        "a command panicked; it has the same outcome on every replica"
+                    );
+                }
+                if let (Some(ticket), Some(Err(Rejection::Locked)), Some(command)) =
+                    (entry.ticket, &reply, &entry.command)
+                {
+                    // It waits until the transaction has ended.
+                    self.transactions.queue.on_finished(ticket);
+                    self.send_to_protocol(ticket, Request::Propose(command.clone()));
+                    continue;
+                }
+                if let (Some(ticket), Some(reply)) = (entry.ticket, reply) {
+                    let index = Some(entry.index);
+                    let answered = reply.map(|reply| Answered { reply, index });
+                    self.answer(began, ticket, answered.map_err(Failure::Rejected));
+                }
+            }
+            self.release_waiting();
+            self.warn_if_slow("commands take", began, "to be applied");
+        }
+        true
+    }
+
+    /// Shows committed entries to the replica before it applies them, because one of them may be a
+    /// command to skip an entry. A replica that has stopped at the skipped entry continues.
+    pub(super) fn look_ahead(&mut self, decisions: &[Decision]) {
+        let mut has_resumed = false;
+        for decision in decisions {
+            if let Decision::Apply(decided) = decision {
+                for entry in decided.as_slice() {
+                    has_resumed |= self.replica.look_ahead(entry);
+                }
+            }
+        }
+        if has_resumed {
+            while let Some(decision) = self.held_decisions.pop_back() {
+                self.backlog.put_back(decision);
+            }
+            self.report_stopped();
+        }
+    }
+
+    /// Carries out decisions for a limited time at once, because roles on this thread must send
+    /// heartbeats meanwhile.
+    pub(super) fn process_backlog(&mut self, ctx: &mut Context<Self>) {
+        let has_rest = self.carry_out_decisions(ctx);
+        self.report_behind();
+        self.publish_versions();
+        self.review_releases();
+        self.check_caught_up();
+        if has_rest {
+            let rest = tokio::task::yield_now().into_actor(self).map(|(), replica, ctx| {
+                let _guard = AbortOnPanic("replica");
+                replica.process_backlog(ctx);
+            });
+            ctx.spawn(rest);
+        }
+        self.flush();
+    }
+
+    /// Reports to the protocol when too much waits to be applied, and when that is over.
+    pub(super) fn report_behind(&mut self) {
+        // A leader that has stopped needs another entry to continue. So the entries that it keeps
+        // must not prevent it from accepting new ones.
+        let leads = self.client.leader() == Some(self.context.node);
+        if let Some(is_behind) = self.backlog.behind_change(self.is_stopped() && leads) {
+            let (node, group) = (self.context.node, &self.context.name);
+            let change = if is_behind { "too many" } else { "few enough" };
+            tracing::warn!(%node, %group, "{change} committed entries wait to be applied");
+            self.context.protocol.behind(is_behind);
+        }
+    }
+}

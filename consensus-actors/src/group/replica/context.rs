@@ -1,0 +1,73 @@
+//! The parts of its node and its protocol that a replica uses.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{
+    GroupId, Index, NodeId, Read, Submission, Ticket,
+    client::{Admin, Attempt, Patience},
+    transaction::Heuristic,
+};
+use tokio::sync::oneshot;
+
+use super::snapshots::SnapshotServices;
+use crate::{
+    clock::NodeClock,
+    group::status::GroupStatus,
+    transaction::TransactionServices,
+    transport::{FailureDetector, Features, Links, Network, PeerTable, Reports},
+};
+
+/// The protocol's roles on this node, as the replica sees them.
+pub(crate) trait ProtocolHandle: Send + Sync {
+    /// Proposes commands.
+    fn submit(&self, submissions: Vec<Submission>);
+    /// Requests reads.
+    fn read(&self, reads: Vec<Read>);
+    /// Requests a snapshot of the committed state.
+    fn take_snapshot(&self);
+    /// Reports that the replica has too many entries to apply (true), or can accept more again
+    /// (false).
+    fn behind(&self, behind: bool);
+    /// Passes on operators' requests.
+    fn admin(&self, requests: Vec<(Ticket, Admin)>);
+    /// Reports that the node is shutting down.
+    fn resign(&self, ticket: Ticket);
+    /// Requests how far the log of each follower is known to match.
+    fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>);
+}
+
+/// The identity of a replica, and the parts of its node that it uses.
+pub(crate) struct ReplicaContext {
+    pub(crate) node: NodeId,
+    pub(crate) group: GroupId,
+    pub(crate) name: Arc<str>,
+    pub(crate) protocol: Arc<dyn ProtocolHandle>,
+    pub(crate) links: Links,
+    pub(crate) features: Features,
+    pub(crate) failure_detector: FailureDetector,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) peer_table: PeerTable,
+    /// The stable name of the state machine.
+    pub(crate) machine: &'static str,
+    pub(crate) clock: NodeClock,
+    pub(crate) reports: Reports,
+    pub(crate) group_status: Arc<GroupStatus>,
+    pub(crate) patience: Patience,
+    /// The number of the first attempt. It is random at each start, so that late answers to the
+    /// previous process are not mistaken for new ones.
+    pub(crate) first_attempt: Attempt,
+    pub(crate) deadline: Duration,
+    pub(crate) snapshot_services: SnapshotServices,
+    /// The highest version of its program to which the group is raised.
+    pub(crate) version_max: u32,
+    /// The maximum number of idempotency keys that the leader keeps. At the limit, it refuses new
+    /// ones.
+    pub(crate) keys_max: usize,
+    /// The interval between heartbeats. Other actors on the thread may not be delayed for longer.
+    pub(crate) heartbeat: Duration,
+    pub(crate) transactions: Arc<TransactionServices>,
+    /// What the group decides alone for transactions that stay in doubt.
+    pub(crate) heuristic: Option<Heuristic>,
+    /// Whether the replica runs on another thread than the node's other actors.
+    pub(crate) is_apart: bool,
+}

@@ -1,0 +1,102 @@
+//! Bounded queue of calls for the replica. One wake-up covers all calls that are queued before it
+//! is handled.
+
+use std::{
+    mem,
+    sync::{Arc, Mutex},
+};
+
+use actix::{Addr, Message};
+use consensus_core::StateMachine;
+
+use super::Replica;
+use crate::{
+    client::pending_call::{CallSink, PendingCall, WAITING_MAX},
+    error::Error,
+    sync::lock,
+    transaction::HostedGroupInfo,
+};
+
+/// The calls that wait for the replica in this process.
+pub(crate) struct Inbox<S: StateMachine> {
+    replica: Addr<Replica<S>>,
+    /// The group, unless only the replica's address is known.
+    group: Option<HostedGroupInfo>,
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    calls: Vec<PendingCall>,
+    /// Whether a wake-up was sent that the replica has not handled yet.
+    is_wake_sent: bool,
+}
+
+/// Wakes the replica, because calls wait in its inbox.
+pub(crate) struct Wake<S: StateMachine> {
+    inbox: Arc<Inbox<S>>,
+    is_handled: bool,
+}
+
+impl<S: StateMachine> Message for Wake<S> {
+    type Result = ();
+}
+
+impl<S: StateMachine> Inbox<S> {
+    /// Creates the inbox of a replica.
+    pub(crate) fn new(replica: Addr<Replica<S>>) -> Self {
+        Self { replica, group: None, waiting: Mutex::default() }
+    }
+
+    /// Adds the group.
+    pub(crate) fn of_group(self, group: HostedGroupInfo) -> Self {
+        Self { group: Some(group), ..self }
+    }
+
+    /// Returns the address of the replica.
+    pub(crate) fn replica(&self) -> &Addr<Replica<S>> {
+        &self.replica
+    }
+}
+
+impl<S: StateMachine> CallSink for Inbox<S> {
+    fn accept(self: Arc<Self>, call: PendingCall) {
+        let mut waiting = lock(&self.waiting);
+        if waiting.calls.len() >= WAITING_MAX {
+            drop(waiting);
+            return call.refuse(Error::too_many_waiting(WAITING_MAX));
+        }
+        waiting.calls.push(call);
+        let is_wake_sent = mem::replace(&mut waiting.is_wake_sent, true);
+        drop(waiting);
+        if !is_wake_sent {
+            let replica = self.replica.clone();
+            replica.do_send(Wake { inbox: self, is_handled: false });
+        }
+    }
+
+    fn group(&self) -> Option<&HostedGroupInfo> {
+        self.group.as_ref()
+    }
+}
+
+impl<S: StateMachine> Wake<S> {
+    /// Moves the waiting calls to `calls`, which must be empty.
+    pub(crate) fn take_calls(mut self, calls: &mut Vec<PendingCall>) {
+        assert!(calls.is_empty(), "the buffer of calls is empty");
+        self.is_handled = true;
+        let mut waiting = lock(&self.inbox.waiting);
+        waiting.is_wake_sent = false;
+        mem::swap(calls, &mut waiting.calls);
+    }
+}
+
+impl<S: StateMachine> Drop for Wake<S> {
+    /// Drops the waiting calls if this message was not handled, because the replica has ended.
+    fn drop(&mut self) {
+        if !self.is_handled {
+            let dropped = mem::take(&mut *lock(&self.inbox.waiting));
+            drop(dropped);
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! Roles of a group that run in several actors on this node: the messages between them, their
+//! common sequence of records, and their common status.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, mpsc},
+};
+
+use actix::Arbiter;
+use consensus_core::{
+    Address, Index, Input, NodeId, Process, RecoverError, Status, Token,
+    colocated_roles::{ColocatedRoles, Entry, Roles},
+    record_mux::{FIRST, RecordMux},
+    snapshot::Order,
+};
+use tokio::sync::oneshot;
+
+use super::wiring::{Channels, StatusPublisher};
+use crate::{
+    clock::NodeClock,
+    group::{
+        placement::Part,
+        role::{Decision, EffectSink, HostedLog, Labels, RoleContext},
+        role_slot::{InputSink, RoleSlot},
+    },
+    journal::{Durability, Records},
+    sync::lock,
+    transport::{Arena, send_all},
+};
+
+/// The slots of the parts. A part is a set of roles that share an actor.
+pub(crate) struct SplitRoles<R: Roles> {
+    node: NodeId,
+    parts: &'static [Part],
+    slots: Vec<Arc<RoleSlot<ColocatedRoles<R>>>>,
+}
+
+/// A record of a role, as it is in the journal.
+type JournalRecord<R> = (Token, Entry<<R as Process>::Record>);
+
+/// The data from which a part is started.
+struct RecoveredPart<R: Roles> {
+    process: ColocatedRoles<R>,
+    durable: Token,
+}
+
+/// Parts that are recovered but not started.
+pub(crate) struct RecoveredParts<R: Roles> {
+    parts: &'static [Part],
+    data: Vec<RecoveredPart<R>>,
+    numbering: RecordMux<usize>,
+}
+
+impl<R: Roles> RecoveredParts<R> {
+    /// Recovers each part from the group's records in the journal.
+    ///
+    /// # Errors
+    /// As [`ColocatedRoles::recover_some`].
+    pub(crate) fn recover(
+        common: &R::Common,
+        parts: &'static [Part],
+        clock: &NodeClock,
+        records: Vec<JournalRecord<R>>,
+    ) -> Result<Self, RecoverError> {
+        let oldest = records.first().map(|(number, _)| *number);
+        let last = records.last().map(|(number, _)| *number).unwrap_or_default();
+        let mut own: Vec<Vec<JournalRecord<R>>> = parts.iter().map(|_| Vec::new()).collect();
+        let mut numbers: Vec<_> = parts.iter().map(|_| VecDeque::new()).collect();
+        for (number, entry) in records {
+            // A record of an unknown role is given to the first part, which refuses it.
+            let part = parts.iter().position(|part| part.roles.contains(&entry.seat)).unwrap_or(0);
+            // Each part numbers its own records, starting at `FIRST`.
+            let token = own[part].last().map_or(FIRST, |(token, _)| token.next());
+            own[part].push((token, entry));
+            numbers[part].push_back(number);
+        }
+        let sequence = |(part, numbers)| (part, FIRST, numbers);
+        let sequences = numbers.into_iter().enumerate().map(sequence);
+        let numbering = RecordMux::recover(sequences, (oldest, last));
+        let mut data = Vec::new();
+        for (part, own) in parts.iter().zip(own) {
+            let durable = own.last().map(|(token, _)| *token).unwrap_or_default();
+            let process = ColocatedRoles::recover_some(common, part.roles, clock.now(), own)?;
+            data.push(RecoveredPart { process, durable });
+        }
+        Ok(Self { parts, data, numbering })
+    }
+
+    /// Returns the processes.
+    pub(crate) fn processes(&self) -> impl Iterator<Item = &ColocatedRoles<R>> {
+        self.data.iter().map(|part| &part.process)
+    }
+}
+
+impl<R: Roles> SplitRoles<R>
+where
+    ColocatedRoles<R>: HostedLog,
+{
+    /// Creates the slots for parts that are not started yet.
+    pub(crate) fn new(node: NodeId, parts: &'static [Part]) -> Self {
+        let slots = parts.iter().map(|_| Arc::new(RoleSlot::empty())).collect();
+        Self { node, parts, slots }
+    }
+
+    /// Starts the actor of each part, on its own thread if the placement says so.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        recovered: RecoveredParts<R>,
+        (channels, records, publisher): (Channels, Records, StatusPublisher),
+        clock: &NodeClock,
+        labels: &Labels,
+    ) {
+        let part_records = Arc::new(PartRecords {
+            records: records.clone(),
+            slots: self.slots.clone(),
+            numbering: Mutex::new(recovered.numbering),
+        });
+        records.register(channels.group, Arc::clone(&part_records) as _);
+        let statuses = vec![Status::default(); recovered.parts.len()];
+        let publisher = Arc::new(Mutex::new((statuses, publisher)));
+        for (part, RecoveredPart { process, durable }) in recovered.data.into_iter().enumerate() {
+            let sink = PartEffectSink {
+                part,
+                parts: Arc::clone(self),
+                channels: channels.clone(),
+                part_records: Arc::clone(&part_records),
+                publisher: Arc::clone(&publisher),
+                arena: Arena::default(),
+            };
+            let (clock, labels) = (clock.clone(), labels.clone());
+            let slot = Arc::clone(&self.slots[part]);
+            let start =
+                move || RoleContext::start(process, slot, clock, durable, Box::new(sink), labels);
+            if !recovered.parts[part].own_thread {
+                start();
+                continue;
+            }
+            // Inputs that reach a slot without an actor are lost, so this function waits for the
+            // actor.
+            let (started, has_started) = mpsc::sync_channel(1);
+            Arbiter::new().spawn_fn(move || {
+                start();
+                started.send(()).ok();
+            });
+            has_started.recv().ok();
+        }
+    }
+}
+
+impl<R: Roles> InputSink for SplitRoles<R> {
+    type Process = ColocatedRoles<R>;
+
+    fn send(&self, inputs: Vec<Input<ColocatedRoles<R>>>) {
+        let mut own: Vec<Vec<_>> = self.parts.iter().map(|_| Vec::new()).collect();
+        for input in inputs {
+            let slots = match &input {
+                Input::Receive { message, .. } => std::slice::from_ref(&message.seat),
+                other => R::concerned(other),
+            };
+            let concerns = |part: &Part| slots.iter().any(|slot| part.roles.contains(slot));
+            let concerned: Vec<usize> =
+                (0..own.len()).filter(|part| concerns(&self.parts[*part])).collect();
+            if let [part] = concerned[..] {
+                own[part].push(input);
+                continue;
+            }
+            concerned.into_iter().for_each(|part| own[part].push(input.clone()));
+        }
+        for (slot, inputs) in self.slots.iter().zip(own) {
+            if !inputs.is_empty() {
+                slot.send(inputs);
+            }
+        }
+    }
+
+    fn is_at_rest(&self) -> bool {
+        false
+    }
+
+    fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>) {
+        // The first part has the proposer, which knows the answer.
+        if let Some(slot) = self.slots.first() {
+            slot.request_follower_progress(answer);
+        }
+    }
+
+    fn end_actors(&self) {
+        self.slots.iter().for_each(|slot| slot.end_actors());
+    }
+}
+
+/// The records of all parts in one sequence, because the journal has one sequence for each group.
+struct PartRecords<R: Roles> {
+    records: Records,
+    slots: Vec<Arc<RoleSlot<ColocatedRoles<R>>>>,
+    /// Locked from when records get their numbers until they are sent, so that they are sent in the
+    /// order of their numbers.
+    numbering: Mutex<RecordMux<usize>>,
+}
+
+impl<R: Roles> Durability for PartRecords<R>
+where
+    ColocatedRoles<R>: HostedLog,
+{
+    fn persisted(&self, upto: Token) {
+        let mut durable = Vec::new();
+        lock(&self.numbering).on_durable(upto, &mut durable);
+        for (part, upto) in durable {
+            self.slots[part].send(vec![Input::Persisted { upto }]);
+        }
+    }
+
+    fn storage_full(&self, full: bool) {
+        self.slots.iter().for_each(|slot| slot.storage_full(full));
+    }
+
+    fn make_room(&self) {
+        self.slots.iter().for_each(|slot| slot.make_room());
+    }
+}
+
+/// Carries out the effects of a part.
+struct PartEffectSink<R: Roles> {
+    part: usize,
+    parts: Arc<SplitRoles<R>>,
+    channels: Channels,
+    part_records: Arc<PartRecords<R>>,
+    /// The last status of each part, and the publisher of the combined status.
+    publisher: Arc<Mutex<(Vec<Status>, StatusPublisher)>>,
+    arena: Arena,
+}
+
+impl<R: Roles> EffectSink<ColocatedRoles<R>> for PartEffectSink<R>
+where
+    ColocatedRoles<R>: HostedLog,
+{
+    fn persist(
+        &mut self,
+        records: Vec<(Token, <ColocatedRoles<R> as Process>::Record)>,
+        awaited: bool,
+    ) -> Option<Token> {
+        let (count, last) = (records.len(), records.last().map(|(token, _)| *token));
+        let mut numbering = lock(&self.part_records.numbering);
+        let part = self.part;
+        let numbered = records.into_iter();
+        let numbered = numbered.map(|(token, record)| (numbering.assign(part, token), record));
+        let numbered = numbered.collect();
+        self.part_records.records.append(self.channels.group, numbered, awaited)?;
+        numbering.settle_last(count);
+        last
+    }
+
+    fn send(&mut self, messages: Vec<(Address, <ColocatedRoles<R> as Process>::Message)>) {
+        let from = self.parts.node;
+        let (own, others): (Vec<_>, Vec<_>) =
+            messages.into_iter().partition(|(to, _)| to.node == from);
+        if !own.is_empty() {
+            let received = own.into_iter().map(|(_, message)| Input::Receive { from, message });
+            self.parts.send(received.collect());
+        }
+        send_all(&self.channels.links, &mut self.arena, self.channels.group, others);
+    }
+
+    fn decide(&mut self, decisions: Vec<Decision>) {
+        self.channels.decide(decisions);
+    }
+
+    fn order(&mut self, order: Order) {
+        self.channels.order(order);
+    }
+
+    fn compact(&mut self, before: Token) {
+        let mut numbering = lock(&self.part_records.numbering);
+        if let Some(before) = numbering.give_up(self.part, before) {
+            self.part_records.records.compact(self.channels.group, before);
+        }
+    }
+
+    fn publish(&mut self, status: Status) {
+        let mut publisher = lock(&self.publisher);
+        let (statuses, publisher) = &mut *publisher;
+        if statuses[self.part] == status {
+            return;
+        }
+        statuses[self.part] = status;
+        let all = statuses.iter().skip(1).fold(statuses[0].clone(), Status::and);
+        publisher.publish(all);
+    }
+}

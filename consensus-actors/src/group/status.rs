@@ -1,0 +1,194 @@
+//! The state of a group on this node. The group's actors write it, and operators and clients read
+//! it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use consensus_core::{
+    Index, Membership, NodeId, Status, Time, WallTime, replica::Versions, snapshot::Manifest,
+};
+use tokio::sync::broadcast;
+
+use crate::{archive::SnapshotListener, clock::NodeClock, sync::lock};
+
+/// The state of a group, for operators and clients.
+#[derive(Debug)]
+pub(crate) struct GroupStatus {
+    clock: NodeClock,
+    now: Mutex<(Status, Index)>,
+    /// The snapshots of the group that are on this node, oldest first.
+    snapshots: Mutex<Vec<Manifest>>,
+    release: Mutex<ReleaseStatus>,
+    /// Whether the replica has calls in progress, for which it needs ticks.
+    has_calls: AtomicBool,
+    /// Whether the replica has everything that was committed while it had no leader.
+    caught_up: AtomicBool,
+    /// Notifies of a new leader or membership. Unlike a `watch` channel, it wakes receivers in a
+    /// fixed order, so that test runs can be repeated.
+    changes: broadcast::Sender<()>,
+    /// Notifies of newly applied entries.
+    applies: broadcast::Sender<()>,
+    /// The time by the voters' clocks, and when it was read.
+    voter_time: Mutex<(Time, WallTime)>,
+    transactions: Mutex<TransactionStatus>,
+}
+
+/// What the transactions of a group do, as far as this node knows.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TransactionStatus {
+    /// The number of transactions for which the group waits for the decision.
+    pub(crate) in_doubt: usize,
+    /// Since when it waits for the oldest of them.
+    pub(crate) oldest: Option<WallTime>,
+    /// The number of requests that wait for locks on this node.
+    pub(crate) waiting: usize,
+}
+
+/// The releases of a group's members, as far as this node knows them.
+#[derive(Clone, Debug)]
+pub(crate) struct ReleaseStatus {
+    /// The versions that the group uses.
+    pub(crate) versions: Versions,
+    /// The version of this node's program.
+    pub(crate) program: u32,
+    /// The versions that each member's program knows. `None` for a member that has not reported
+    /// them.
+    pub(crate) members: BTreeMap<NodeId, Option<Versions>>,
+    /// Why this node applies no more entries of the group, if that is so.
+    pub(crate) stopped: Option<String>,
+}
+
+impl GroupStatus {
+    pub(crate) fn new(clock: NodeClock) -> Self {
+        let status = Status { role: "follower", ..Status::default() };
+        let (now, snapshots) = (Mutex::new((status, Index::ZERO)), Mutex::default());
+        let (has_calls, changes) = (AtomicBool::new(false), broadcast::Sender::new(1));
+        let applies = broadcast::Sender::new(1);
+        let release = Mutex::new(ReleaseStatus {
+            versions: Versions::FIRST,
+            program: 1,
+            members: BTreeMap::new(),
+            stopped: None,
+        });
+        let caught_up = AtomicBool::new(false);
+        let voter_time = Mutex::new((clock.now(), WallTime::default()));
+        let transactions = Mutex::default();
+        Self {
+            clock,
+            now,
+            snapshots,
+            release,
+            has_calls,
+            caught_up,
+            changes,
+            applies,
+            voter_time,
+            transactions,
+        }
+    }
+
+    pub(crate) fn set_status(&self, status: Status) {
+        let mut now = lock(&self.now);
+        let Status { leader, membership, .. } = &now.0;
+        let changes = (*leader, membership) != (status.leader, &status.membership);
+        now.0 = status;
+        drop(now);
+        if changes {
+            self.changes.send(()).ok();
+        }
+    }
+
+    pub(crate) fn set_applied(&self, applied: Index) {
+        lock(&self.now).1 = applied;
+        self.applies.send(()).ok();
+    }
+
+    pub(crate) fn set_transactions(&self, transactions: TransactionStatus) {
+        *lock(&self.transactions) = transactions;
+    }
+
+    pub(crate) fn transactions(&self) -> TransactionStatus {
+        *lock(&self.transactions)
+    }
+
+    pub(crate) fn set_voter_time(&self, now: Time, time: WallTime) {
+        *lock(&self.voter_time) = (now, time);
+    }
+
+    /// Returns the time by the voters' clocks, as far as this node knows it.
+    pub(crate) fn voter_time(&self) -> WallTime {
+        let (read, time) = *lock(&self.voter_time);
+        time + self.clock.now().since(read)
+    }
+
+    pub(crate) fn snapshots(&self) -> Vec<Manifest> {
+        lock(&self.snapshots).clone()
+    }
+
+    pub(crate) fn set_release(&self, release: ReleaseStatus) {
+        *lock(&self.release) = release;
+    }
+
+    pub(crate) fn release(&self) -> ReleaseStatus {
+        lock(&self.release).clone()
+    }
+
+    pub(crate) fn set_calls(&self, any: bool) {
+        self.has_calls.store(any, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_caught_up(&self, caught_up: bool) {
+        self.caught_up.store(caught_up, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_calls(&self) -> bool {
+        self.has_calls.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn read(&self) -> (Status, Index) {
+        lock(&self.now).clone()
+    }
+
+    pub(crate) fn membership(&self) -> Membership {
+        lock(&self.now).0.membership.clone()
+    }
+
+    /// Returns whether this replica leads and has a valid lease.
+    pub(crate) fn holds_lease(&self) -> bool {
+        let until = lock(&self.now).0.lease_until;
+        until.is_some_and(|until| self.clock.now() < until)
+    }
+
+    /// Returns a receiver that is notified of a new leader or membership.
+    pub(crate) fn follow(&self) -> broadcast::Receiver<()> {
+        self.changes.subscribe()
+    }
+
+    /// Returns a receiver that is notified of newly applied entries.
+    pub(crate) fn follow_applied(&self) -> broadcast::Receiver<()> {
+        self.applies.subscribe()
+    }
+}
+
+impl SnapshotListener for GroupStatus {
+    fn set_snapshots(&self, snapshots: Vec<Manifest>) {
+        *lock(&self.snapshots) = snapshots;
+    }
+
+    fn is_readable_on(&self, node: NodeId) -> bool {
+        let ReleaseStatus { versions, members, .. } = &*lock(&self.release);
+        match members.get(&node) {
+            Some(Some(known)) => versions.and(*known) == *versions,
+            Some(None) | None => true,
+        }
+    }
+}

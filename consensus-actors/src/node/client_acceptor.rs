@@ -1,0 +1,147 @@
+//! Admits external clients: finds the group that a client wants, and checks that it has the type
+//! that the client expects.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use consensus_core::{Interface, Operation};
+
+use super::Shared;
+use crate::{
+    error::Code,
+    suggest::listed,
+    transport::{
+        Standing,
+        client_handshake::{Greeting, Ground, Refusal},
+        external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit},
+    },
+};
+
+impl ClientAcceptor for Shared {
+    fn client_limit(&self) -> &ConnectionLimit {
+        &self.client_limit
+    }
+
+    fn accept(&self, greeting: &Greeting) -> Result<Arc<dyn ClientEndpoint>, Refusal> {
+        if let Standing::OldDisk(reason) = self.identity.peer_table.standing() {
+            return Err(Refusal { ground: Ground::Stopping, reason });
+        }
+        let group = self.group(&greeting.group).map_err(|error| {
+            let ground = match error.code() {
+                Code::Starting => Ground::Starting,
+                _ => Ground::UnknownGroup,
+            };
+            Refusal { ground, reason: error.message().to_owned() }
+        })?;
+        let accepted = group.interface().accepted(|operation| group.optional_arguments(operation));
+        match find_mismatch(greeting, group.machine(), group.interface(), &accepted) {
+            Some(reason) => Err(Refusal { ground: Ground::OtherType, reason }),
+            None => Ok(group),
+        }
+    }
+}
+
+/// Returns how the group differs from what the client expects, if it does.
+///
+/// `accepted` are the fingerprints of the operations that the client may call.
+fn find_mismatch(
+    greeting: &Greeting,
+    machine: &str,
+    interface: Interface,
+    accepted: &BTreeSet<u64>,
+) -> Option<String> {
+    let name = &greeting.group;
+    let description = describe_machine(machine, interface);
+    if greeting.machine != machine {
+        let wanted = &greeting.machine;
+        return Some(format!(
+            "the group {name:?} is a {description}; the client expects a {wanted:?}: give it the \
+             name of such a group"
+        ));
+    }
+    let called = greeting.operations.iter().chain(&greeting.operations_needed);
+    let unknown = called.filter(|called| !accepted.contains(called)).count();
+    (unknown > 0).then(|| {
+        format!(
+            "the group {name:?} is a {description}; operations of the client with another name or \
+             other arguments: {unknown}; build the client from the same version"
+        )
+    })
+}
+
+/// Describes a state machine by its commands and queries.
+fn describe_machine(machine: &str, interface: Interface) -> String {
+    let names = |of: &[Operation]| -> String {
+        let all: Vec<String> = of.iter().map(ToString::to_string).collect();
+        listed(all.iter().map(String::as_str))
+    };
+    let (commands, queries) = (names(interface.commands), names(interface.queries));
+    format!("{machine:?} with the commands {commands} and the queries {queries}")
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_core::Argument;
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+
+    /// A greeting in the form that clients of the first release send and its nodes read.
+    #[derive(Serialize, Deserialize)]
+    struct First {
+        magic: String,
+        version: u32,
+        cluster: Option<String>,
+        group: String,
+        machine: String,
+        operations: Vec<u64>,
+        features: Vec<String>,
+    }
+
+    const BY: Argument = Argument { name: "by", kind: "i64" };
+    const NOTE: Argument = Argument { name: "note", kind: "String" };
+
+    /// A counter whose command has an optional argument. `OLDER` lacks this argument.
+    const NEWER: Interface = Interface {
+        commands: &[Operation { name: "add", arguments: &[BY, NOTE], doc: "" }],
+        queries: &[Operation { name: "get", arguments: &[], doc: "" }],
+    };
+    const OLDER: Interface =
+        Interface { commands: &[Operation { name: "add", arguments: &[BY], doc: "" }], ..NEWER };
+
+    fn optional(_: &str) -> &'static [&'static str] {
+        &["note"]
+    }
+
+    fn recoded<T: for<'de> Deserialize<'de>>(greeting: &impl Serialize) -> T {
+        let sent = rmp_serde::to_vec_named(greeting).expect("it is encoded");
+        rmp_serde::from_slice(&sent).expect("the other release reads it")
+    }
+
+    // Goal: a client and a node can work together if only one of them knows an optional argument.
+    // This is also true if one of them runs the first release, which compares whole fingerprints.
+    // Any other difference in the arguments is refused.
+    #[test]
+    fn clients_and_nodes_of_the_first_release_are_accepted() {
+        let greeting = |interface| Greeting::of("hits", "counter", interface, optional);
+        let is_accepted = |greeting: &Greeting, interface: Interface| {
+            find_mismatch(greeting, "counter", interface, &interface.accepted(optional)).is_none()
+        };
+        for interface in [OLDER, NEWER] {
+            let mut first: First = recoded(&greeting(interface));
+            for node in [OLDER, NEWER] {
+                let known: BTreeSet<u64> = node.fingerprints().collect();
+                let is_known = first.operations.iter().all(|called| known.contains(called));
+                assert_eq!(is_known, interface == NEWER || node == OLDER);
+                assert!(is_accepted(&greeting(interface), node));
+            }
+            first.operations = interface.fingerprints().collect();
+            assert!(is_accepted(&recoded(&first), NEWER));
+            assert_eq!(is_accepted(&recoded(&first), OLDER), interface == OLDER);
+        }
+        const OTHER: Interface = Interface {
+            commands: &[Operation { name: "add", arguments: &[NOTE, BY, BY], doc: "" }],
+            ..NEWER
+        };
+        assert!(!is_accepted(&greeting(OTHER), NEWER) && !is_accepted(&greeting(NEWER), OTHER));
+    }
+}

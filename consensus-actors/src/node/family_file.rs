@@ -1,0 +1,111 @@
+//! `families.json` in the data directory: the number of groups of each family. It never changes,
+//! because keys would be looked for in other groups.
+
+use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
+
+use consensus_core::{NodeId, Outcome};
+use tokio::sync::oneshot;
+
+use super::{Shared, directory::replace_file};
+use crate::{
+    config::{Layers, table::GROUPS},
+    error::{Code, Error, Result},
+    journal::Records,
+    sync::lock,
+};
+
+/// The maximum number of groups of a family. Each has a leader, a log, and timers.
+const GROUPS_MAX: u64 = 1_024;
+
+const FILE: &str = "families.json";
+
+impl Shared {
+    /// Returns the number of groups of a family. Stores it when this node hosts the family for the
+    /// first time. `groups` is the number that the program sets.
+    ///
+    /// # Errors
+    /// [`Code::Config`] if the family was founded with another number.
+    pub(crate) async fn found_family(
+        self: &Arc<Self>,
+        name: &str,
+        groups: Option<u64>,
+    ) -> Result<usize> {
+        let (configured, is_default, data) = {
+            let mut settings = lock(&self.settings);
+            if let Some(groups) = groups {
+                let mut layers = Layers::default();
+                layers.set_for_group(name, &GROUPS, groups)?;
+                settings.add(name, layers)?;
+            }
+            let family = settings.group(name);
+            (family.get(&GROUPS), family.is_default(&GROUPS), settings.data.clone())
+        };
+        if configured > GROUPS_MAX {
+            let message = format!(
+                "the family {name:?} is configured with {configured} groups, but the limit is \
+                 {GROUPS_MAX}"
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        let is_volatile = matches!(self.records, Records::Volatile);
+        let disk_error = |error: io::Error| {
+            let message = format!("cannot read or write {FILE} in {}: {error}", data.display());
+            Error::new(Code::Disk, message).with_outcome(Outcome::NotApplied)
+        };
+        let stored = if is_volatile { None } else { read(&data, name).map_err(disk_error)? };
+        let (founded, place) = match stored {
+            Some(stored) => (stored, "here".to_owned()),
+            None => match self.find_family(name).await {
+                Some((peer, groups)) => (groups, format!("on {peer}")),
+                None => (configured, String::new()),
+            },
+        };
+        if founded != configured && !is_default {
+            let message = format!(
+                "the family {name:?} was founded with {founded} groups {place}, but `groups` is \
+                 {configured}; set it to {founded}, because the number cannot be changed: keys \
+                 would be looked for in other groups"
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        if stored.is_none() && !is_volatile {
+            store(&data, name, founded).map_err(disk_error)?;
+        }
+        Ok(usize::try_from(founded).unwrap_or(usize::MAX))
+    }
+
+    /// Returns a peer that hosts a family, and the number of its groups there.
+    async fn find_family(self: &Arc<Self>, name: &str) -> Option<(NodeId, u64)> {
+        let (shared, name) = (Arc::clone(self), name.to_owned());
+        let (answer, answered) = oneshot::channel();
+        // The caller's thread may have no timers.
+        self.arbiter.as_ref()?.spawn(async move {
+            let has_peers = !shared.identity.peer_table.peers().is_empty();
+            let found = match shared.transactions.peers() {
+                Some(peers) => peers.find_family(&name, has_peers).await,
+                None => None,
+            };
+            answer.send(found).ok();
+        });
+        answered.await.ok().flatten()
+    }
+}
+
+fn read_all(data: &Path) -> io::Result<BTreeMap<String, u64>> {
+    match fs::read(data.join(FILE)) {
+        Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the number of groups with which this node has hosted a family before.
+fn read(data: &Path, name: &str) -> io::Result<Option<u64>> {
+    Ok(read_all(data)?.get(name).copied())
+}
+
+fn store(data: &Path, name: &str, groups: u64) -> io::Result<()> {
+    let mut families = read_all(data)?;
+    families.insert(name.to_owned(), groups);
+    replace_file(data, FILE, &families)
+}

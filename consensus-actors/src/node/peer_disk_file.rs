@@ -1,0 +1,169 @@
+//! Stores what is known of the peers' disks across restarts, in the file `peers` of the data
+//! directory.
+//!
+//! The information changes with each batch that a peer makes durable. So each peer has a sector of
+//! its own, which is overwritten in place. If the process is killed, the file has everything that
+//! the node received. If the machine loses power, only the last seconds are lost.
+
+use std::{
+    collections::BTreeMap,
+    fs::{File, OpenOptions},
+    io::{self, Read},
+    os::unix::fs::FileExt,
+    path::Path,
+    sync::mpsc::{Receiver, TrySendError, sync_channel},
+    thread,
+    time::Duration,
+};
+
+use consensus_core::{
+    NodeId,
+    identity::{Process, Record},
+};
+use tokio::time::{Instant, sleep};
+
+use crate::{journal::sync_directory, transport::Disks};
+
+/// The size of a sector. A disk writes a sector completely or not at all.
+const SECTOR_BYTES: usize = 512;
+
+/// The pause after each write of the file.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// How often the file is synced if no peer has started a new process.
+const SYNC_EVERY: Duration = Duration::from_secs(5);
+
+/// The file and its content.
+#[derive(Debug)]
+pub(super) struct PeerDiskFile {
+    file: File,
+    /// The record of each peer, and the number of its sector.
+    written: BTreeMap<NodeId, (u64, Record)>,
+    sectors: u64,
+    synced: Instant,
+}
+
+impl PeerDiskFile {
+    /// Opens the file, or creates it.
+    ///
+    /// # Errors
+    /// Any error of the file system.
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        let is_new = !path.exists();
+        let mut options = OpenOptions::new();
+        let mut file = options.read(true).write(true).create(true).truncate(false).open(path)?;
+        if is_new {
+            sync_directory(path.parent().unwrap_or(path))?;
+        }
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        let sectors = (0..).zip(bytes.chunks(SECTOR_BYTES));
+        // A damaged sector is ignored, since its content will be learnt again.
+        let read = |(sector, bytes)| read(bytes).map(|(peer, record)| (peer, (sector, record)));
+        let written = sectors.filter_map(read).collect();
+        let sectors = bytes.len().div_ceil(SECTOR_BYTES) as u64;
+        Ok(Self { file, written, sectors, synced: Instant::now() })
+    }
+
+    /// Returns the stored records.
+    pub(super) fn records(&self) -> BTreeMap<NodeId, Record> {
+        self.written.iter().map(|(peer, (_, record))| (*peer, *record)).collect()
+    }
+
+    /// Writes the records that have changed.
+    fn write(&mut self, records: &BTreeMap<NodeId, Record>) -> io::Result<()> {
+        let mut is_urgent = self.synced.elapsed() >= SYNC_EVERY;
+        for (peer, record) in records {
+            let former = self.written.get(peer).copied();
+            if former.is_some_and(|(_, former)| former == *record) {
+                continue;
+            }
+            let sector = former.map_or(self.sectors, |(sector, _)| sector);
+            self.file.write_all_at(&encode(*peer, record), sector * SECTOR_BYTES as u64)?;
+            self.sectors = self.sectors.max(sector + 1);
+            self.written.insert(*peer, (sector, *record));
+            is_urgent |= former.is_none_or(|(_, former)| former.process() != record.process());
+        }
+        if is_urgent {
+            self.file.sync_data()?;
+            self.synced = Instant::now();
+        }
+        Ok(())
+    }
+
+    /// Writes what this node learns about the peers' disks, until the task is dropped. The writes
+    /// are made on a thread of their own, so that a disk that stalls delays no message.
+    pub(super) async fn store_changes(self, disks: Disks) {
+        let (learned, records) = sync_channel(1);
+        let thread = thread::Builder::new().name("consensus-peers".to_owned());
+        if let Err(error) = thread.spawn(move || self.write_all(&records)) {
+            tracing::warn!(%error, "cannot start a thread to store {CONTENT}");
+            return;
+        }
+        loop {
+            disks.changed().await;
+            while let Err(TrySendError::Full(_)) = learned.try_send(disks.records()) {
+                sleep(PAUSE).await;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn write_all(mut self, records: &Receiver<BTreeMap<NodeId, Record>>) {
+        let mut has_failed = false;
+        while let Ok(records) = records.recv() {
+            let written = self.write(&records);
+            if let Err(error) = &written
+                && !has_failed
+            {
+                tracing::warn!(%error, "cannot store {CONTENT}");
+            }
+            has_failed = written.is_err();
+        }
+    }
+}
+
+/// Names, in log messages, what is lost at the end of the process if it cannot be written.
+const CONTENT: &str = "how far the journals of the peers are";
+
+fn encode(peer: NodeId, record: &Record) -> Vec<u8> {
+    let process = record.process().map_or(0, |process| process.0);
+    let text = format!("{} {process:016x} {}", peer.number(), record.batches());
+    format!("{text:<width$}\n", width = SECTOR_BYTES - 1).into_bytes()
+}
+
+fn read(sector: &[u8]) -> Option<(NodeId, Record)> {
+    let mut words = std::str::from_utf8(sector).ok()?.strip_suffix('\n')?.split_whitespace();
+    let peer = NodeId::new(words.next()?.parse().ok()?)?;
+    let process = u64::from_str_radix(words.next()?, 16).ok()?;
+    let batches = words.next()?.parse().ok()?;
+    Some((peer, Record::kept((process != 0).then_some(Process(process)), batches)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: all records are read back, and each peer keeps its sector. A damaged sector loses only
+    // its own record, and its peer gets another sector.
+    #[test]
+    fn records_survive() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("peers");
+        let node = |number| NodeId::new(number).expect("positive");
+        let record = |process, batches| Record::kept(Some(Process(process)), batches);
+        let mut file = PeerDiskFile::open(&path).expect("it is made");
+        assert!(file.records().is_empty());
+        let mut records = BTreeMap::from([(node(2), record(7, 1)), (node(3), record(8, 2))]);
+        file.write(&records).expect("there is room");
+        records.insert(node(2), record(u64::MAX, u64::MAX));
+        file.write(&records).expect("there is room");
+        let file = PeerDiskFile::open(&path).expect("it is there");
+        assert_eq!(file.records(), records);
+        file.file.write_all_at(&[0; 9], 0).expect("there is room");
+        let mut file = PeerDiskFile::open(&path).expect("it is there");
+        assert_eq!(file.records(), BTreeMap::from([(node(3), record(8, 2))]));
+        file.write(&records).expect("there is room");
+        assert_eq!(PeerDiskFile::open(&path).expect("it is there").records(), records);
+    }
+}

@@ -1,0 +1,93 @@
+//! Tests of leaders that hand over: because their disk stalls, or because their node is about to
+//! end.
+
+use std::{cell::Cell, rc::Rc, time::Duration};
+
+use tokio::{
+    task::spawn_local,
+    time::{Instant, sleep},
+};
+
+use super::{
+    paused,
+    single_cases::{add_name, stop_all, three_nodes},
+    world::ELECTION_TIMEOUT,
+};
+
+// Goal: a leader whose disk stalls hands over to a node with a good disk, and calls continue. When
+// the disk is good again, all nodes have the same state.
+// Method: each sync of the leader's disk takes a minute. Check every second which node leads.
+#[test]
+fn leader_whose_disk_stalls_hands_over() {
+    paused(async {
+        let (world, leader, follower) = three_nodes().await;
+        let node = world.running_node(follower).expect("the node is running");
+        add_name(&node, 1).await;
+        world.disk(leader).set_sync_delay(Duration::from_secs(60));
+        // The first write keeps the disk busy, and the second one has to wait.
+        add_name(&node, 2).await;
+        add_name(&node, 3).await;
+        let began = Instant::now();
+        while world.leader() == Some(leader) {
+            assert!(began.elapsed() < ELECTION_TIMEOUT * 2, "it still leads");
+            sleep(Duration::from_secs(1)).await;
+        }
+        assert!(world.running_node(leader).is_some(), "it is running");
+        let began = Instant::now();
+        add_name(&node, 4).await;
+        assert!(began.elapsed() < Duration::from_secs(2), "the others do not wait for it");
+
+        world.disk(leader).set_sync_delay(Duration::ZERO);
+        sleep(Duration::from_secs(180)).await;
+        let states = world.states().await;
+        assert_eq!(states.len(), 3);
+        assert!(states.iter().all(|state| state.names() == [1, 2, 3, 4]), "{states:?}");
+        stop_all(&world);
+    });
+}
+
+// Goal: a node that is about to end hands over its leadership, and no call is delayed. Each call
+// takes a small part of an election timeout.
+// Method: four callers on all three nodes. The leader resigns, and then the next leader.
+#[test]
+fn call_takes_no_longer_while_the_lead_is_handed_over() {
+    paused(async {
+        let (world, ..) = three_nodes().await;
+        let (over, slowest) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(Duration::ZERO)));
+        let caller = |number: u64| {
+            let node = world.running_node(number % 3 + 1).expect("the node is running");
+            let (over, slowest) = (Rc::clone(&over), Rc::clone(&slowest));
+            spawn_local(async move {
+                let mut calls = 0;
+                while !over.get() {
+                    let began = Instant::now();
+                    add_name(&node, number << 32 | calls).await;
+                    slowest.set(slowest.get().max(began.elapsed()));
+                    calls += 1;
+                    sleep(Duration::from_millis(20)).await;
+                }
+                calls
+            })
+        };
+        let callers: Vec<_> = (0..4).map(caller).collect();
+        // Two nodes resign. They do not lead again, so the third one would have no node to hand
+        // over to.
+        for _ in 0..2 {
+            sleep(Duration::from_secs(2)).await;
+            let leader = world.leader().expect("one of three leads");
+            assert!(world.resign(leader).await, "node {leader} hands over");
+            assert_ne!(world.leader(), Some(leader));
+        }
+        sleep(Duration::from_secs(2)).await;
+        over.set(true);
+        let mut calls = 0;
+        for caller in callers {
+            calls += caller.await.expect("every call is answered");
+        }
+        assert!(calls > 400, "only {calls} calls");
+        let longest = ELECTION_TIMEOUT / 10;
+        assert!(slowest.get() < longest, "a call took {:?}, of {longest:?}", slowest.get());
+        eprintln!("{calls} calls, the slowest {:?}", slowest.get());
+        stop_all(&world);
+    });
+}

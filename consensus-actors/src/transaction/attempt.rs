@@ -1,0 +1,234 @@
+//! One attempt at a transaction: carries out what the core's coordinator requests, and tells it the
+//! answers.
+
+use std::{sync::Arc, time::Duration};
+
+use actix::Addr;
+use bytes::Bytes;
+use consensus_core::{
+    Index, Outcome, WallTime,
+    transaction::{self, Effect, Event, Role, TransactionId, Verdict},
+};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep_until},
+};
+
+use super::{
+    branch::{Plan, Target},
+    coordinator::{Coordinator, Finished, draw_id},
+    replies::Replies,
+};
+use crate::error::{Code, Error, Result};
+
+/// How an attempt ended for its caller.
+pub(super) enum End {
+    /// The caller gets this result.
+    Answered(Result<Vec<Bytes>>),
+    /// Another transaction was in the way. This one can be repeated.
+    Conflict,
+}
+
+/// What a participant has answered.
+pub(super) enum Answered {
+    /// The replies to its calls, and the index of the state that they come from.
+    Replies(Vec<Bytes>, Index),
+    /// The transaction was committed before, with these replies.
+    Repeated(Vec<Bytes>, Bytes),
+    /// The reason why the transaction fails, if the coordinator decides so.
+    Failed(Error),
+    Nothing,
+}
+
+/// An event for the coordinator, with the answer of the participant. `None` is the home.
+pub(super) type Received = (Event, Option<usize>, Answered);
+
+/// One attempt.
+pub(super) struct Attempt {
+    pub(super) plan: Arc<Plan>,
+    pub(super) roles: Vec<Role>,
+    pub(super) id: TransactionId,
+    pub(super) expires: WallTime,
+    deadline: Instant,
+    coordinator: transaction::Coordinator,
+    effects: Vec<Effect>,
+    pub(super) replies: Replies,
+    /// The index at which each reader has answered.
+    pub(super) read_at: Vec<Index>,
+    /// Why the transaction fails.
+    error: Option<Error>,
+    ended: Option<oneshot::Sender<End>>,
+    actor: Addr<Coordinator>,
+    events: (mpsc::UnboundedSender<Received>, mpsc::UnboundedReceiver<Received>),
+    /// The number of requests without an answer.
+    waiting: usize,
+}
+
+impl Attempt {
+    /// Prepares an attempt. `is_ordered` is set after a conflict, and `locks_reads` after several.
+    pub(super) fn new(
+        plan: Arc<Plan>,
+        (is_ordered, locks_reads): (bool, bool),
+        deadline: Instant,
+        (ended, actor): (oneshot::Sender<End>, Addr<Coordinator>),
+    ) -> Result<Self> {
+        let mut effects = Vec::new();
+        let roles = plan.roles(locks_reads);
+        let coordinator = transaction::Coordinator::start(
+            roles.clone(),
+            is_ordered,
+            plan.key.is_some(),
+            &mut effects,
+        );
+        let left = deadline.saturating_duration_since(Instant::now());
+        Ok(Self {
+            id: draw_id()?,
+            expires: plan.home.status.voter_time() + left,
+            deadline,
+            coordinator,
+            effects,
+            replies: Replies::new(plan.calls),
+            read_at: vec![Index::ZERO; roles.len()],
+            error: None,
+            ended: Some(ended),
+            actor,
+            events: mpsc::unbounded_channel(),
+            waiting: 0,
+            roles,
+            plan,
+        })
+    }
+
+    /// Runs until all participants know the decision, or have not answered in time.
+    pub(super) async fn run(mut self) {
+        loop {
+            for effect in std::mem::take(&mut self.effects) {
+                self.carry_out(effect);
+            }
+            if self.waiting == 0 {
+                return;
+            }
+            let is_answered = self.ended.is_none();
+            let received = tokio::select! {
+                received = self.events.1.recv() => {
+                    self.waiting -= 1;
+                    received
+                }
+                () = sleep_until(self.deadline), if !is_answered => {
+                    Some((Event::Deadline, None, Answered::Nothing))
+                }
+            };
+            let Some((event, participant, answered)) = received else { return };
+            self.note(participant, answered);
+            self.coordinator.on_event(event, &mut self.effects);
+        }
+    }
+
+    /// Stores the answer of a participant.
+    fn note(&mut self, participant: Option<usize>, answered: Answered) {
+        let branch = match participant {
+            Some(participant) => self.plan.branches.get(participant),
+            None => self.home_branch().and_then(|at| self.plan.branches.get(at)),
+        };
+        match answered {
+            Answered::Replies(replies, index) => {
+                if let Some(branch) = branch {
+                    self.replies.set(&branch.positions, replies);
+                }
+                if let Some(place) = participant.and_then(|at| self.read_at.get_mut(at)) {
+                    *place = index;
+                }
+            }
+            Answered::Repeated(home, others) => {
+                let home_positions = branch.map(|it| it.positions.clone()).unwrap_or_default();
+                let result = self.replies.repeated(&home_positions, home, &others);
+                self.answer(End::Answered(result));
+            }
+            Answered::Failed(error) => {
+                self.error.get_or_insert(error);
+            }
+            Answered::Nothing => {}
+        }
+    }
+
+    /// Returns the branch of the home, if it has calls.
+    pub(super) fn home_branch(&self) -> Option<usize> {
+        self.plan.branches.iter().position(|branch| match &branch.target {
+            Target::Group { info, .. } => info.id == self.plan.home.id,
+            Target::Service { .. } => false,
+        })
+    }
+
+    fn answer(&mut self, end: End) {
+        if let Some(ended) = self.ended.take() {
+            ended.send(end).ok();
+        }
+    }
+
+    /// Sends a request, and passes its answer to the coordinator.
+    pub(super) fn request(&mut self, request: impl Future<Output = Received> + 'static) {
+        self.waiting += 1;
+        let events = self.events.0.clone();
+        actix_rt::spawn(async move {
+            events.send(request.await).ok();
+        });
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+    }
+
+    fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Begin => self.begin(),
+            Effect::Read(participant) => self.read(participant),
+            Effect::Prepare { participant, waits } => self.prepare(participant, waits),
+            Effect::Check(participant) => self.check(participant),
+            Effect::Commit => self.commit(),
+            Effect::Resolve => self.resolve(),
+            Effect::Finish(participant, decision) => self.finish(participant, decision),
+            Effect::Forget => {
+                self.actor.do_send(Finished { home: self.plan.home.id, id: self.id });
+            }
+            Effect::Answer(verdict) => self.end(verdict),
+        }
+    }
+
+    /// Answers the caller, or lets the transaction be repeated.
+    fn end(&mut self, verdict: Verdict) {
+        let error = self.error.take();
+        let late = |participant: Option<usize>| {
+            let branch = participant.and_then(|at| self.plan.branches.get(at));
+            let name = branch.map_or(&*self.plan.home.name, |branch| branch.name());
+            let message = format!("{name:?} did not answer before the deadline of the transaction");
+            Error::new(Code::Deadline, message)
+        };
+        let end = match verdict {
+            Verdict::Committed => End::Answered(self.replies.take()),
+            Verdict::Conflict => End::Conflict,
+            Verdict::CommittedWithoutReplies => {
+                let message =
+                    "the transaction is committed, but its replies are lost; read the state";
+                let error = Error::new(Code::AlreadyAnswered, message);
+                End::Answered(Err(error.with_outcome(Outcome::Applied)))
+            }
+            Verdict::Refused(participant) | Verdict::TimedOut(participant) => {
+                End::Answered(Err(error.unwrap_or_else(|| late(participant))))
+            }
+            Verdict::Expired => {
+                let message = "the transaction took longer than its timeout; allow more time";
+                End::Answered(Err(error.unwrap_or_else(|| Error::new(Code::Deadline, message))))
+            }
+            Verdict::Unknown => {
+                let message = format!(
+                    "the deadline passed while {:?} committed the transaction {}; it may have been \
+                     applied: read the state before you repeat it, or use an idempotency key",
+                    self.plan.home.name, self.id
+                );
+                let error = Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown);
+                End::Answered(Err(error))
+            }
+        };
+        self.answer(end);
+    }
+}

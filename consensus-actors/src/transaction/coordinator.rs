@@ -1,0 +1,193 @@
+//! The actor that runs the transactions of a node. It makes no decisions:
+//! [`consensus_core::transaction::Coordinator`] does.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, Outcome,
+    transaction::{FORGET_MAX, TransactionCommand, TransactionId},
+};
+use tokio::{sync::oneshot, time::Instant};
+
+use super::{
+    atomic_commit::{self, CommitProtocol},
+    attempt::{Attempt, End},
+    branch::{Plan, PlannedCall},
+    services::TransactionServices,
+};
+use crate::{
+    abort::AbortOnPanic,
+    error::{Code, Error, Result},
+};
+
+/// How many times a transaction is tried before the groups that it only reads are locked, too.
+const OPTIMISTIC_ATTEMPTS: u32 = 3;
+
+/// How long the coordinator collects finished transactions before it tells their homes.
+const FORGET_AFTER: Duration = Duration::from_millis(100);
+
+/// Runs the transactions that begin on a node.
+pub(crate) struct Coordinator {
+    services: Arc<TransactionServices>,
+    /// Transactions whose homes can forget the decision.
+    finished: BTreeMap<GroupId, Vec<TransactionId>>,
+}
+
+/// Runs a transaction.
+pub(crate) struct Run {
+    pub(crate) plan: Plan,
+    pub(crate) timeout: Duration,
+    /// Gets the replies, in the order of the calls.
+    pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
+}
+
+/// Runs a transaction of services, whose decision is stored outside of groups.
+pub(crate) struct RunWithoutGroup {
+    pub(crate) protocol: CommitProtocol,
+    pub(crate) calls: Vec<PlannedCall>,
+    pub(crate) timeout: Duration,
+    /// Gets the replies, in the order of the calls.
+    pub(crate) answer: oneshot::Sender<Result<Vec<Bytes>>>,
+}
+
+/// All participants have carried out a transaction, so its home can forget the decision.
+pub(super) struct Finished {
+    pub(super) home: GroupId,
+    pub(super) id: TransactionId,
+}
+
+/// Tells the homes which decisions they can forget.
+struct Forget;
+
+impl Message for Run {
+    type Result = ();
+}
+
+impl Message for RunWithoutGroup {
+    type Result = ();
+}
+
+impl Message for Finished {
+    type Result = ();
+}
+
+impl Message for Forget {
+    type Result = ();
+}
+
+impl Coordinator {
+    /// Starts the coordinator of a node on this thread.
+    pub(crate) fn launch(services: &Arc<TransactionServices>) {
+        let coordinator = Self { services: Arc::clone(services), finished: BTreeMap::new() };
+        services.set_coordinator(coordinator.start());
+    }
+}
+
+impl Actor for Coordinator {
+    type Context = Context<Self>;
+}
+
+impl Handler<Run> for Coordinator {
+    type Result = ();
+
+    fn handle(&mut self, run: Run, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("coordinator");
+        let coordinator = ctx.address();
+        let task = async move {
+            let Run { plan, timeout, answer } = run;
+            answer.send(repeat(plan, timeout, coordinator).await).ok();
+        };
+        ctx.spawn(task.into_actor(self));
+    }
+}
+
+impl Handler<RunWithoutGroup> for Coordinator {
+    type Result = ();
+
+    fn handle(&mut self, run: RunWithoutGroup, ctx: &mut Self::Context) {
+        let RunWithoutGroup { protocol, calls, timeout, answer } = run;
+        let services = Arc::clone(&self.services);
+        let task = async move {
+            answer.send(atomic_commit::commit(services, protocol, calls, timeout).await).ok();
+        };
+        ctx.spawn(task.into_actor(self));
+    }
+}
+
+impl Handler<Finished> for Coordinator {
+    type Result = ();
+
+    fn handle(&mut self, Finished { home, id }: Finished, ctx: &mut Self::Context) {
+        if self.finished.is_empty() {
+            ctx.notify_later(Forget, FORGET_AFTER);
+        }
+        let finished = self.finished.entry(home).or_default();
+        finished.push(id);
+        if finished.len() >= FORGET_MAX {
+            self.forget(ctx);
+        }
+    }
+}
+
+impl Handler<Forget> for Coordinator {
+    type Result = ();
+
+    fn handle(&mut self, _: Forget, ctx: &mut Self::Context) {
+        self.forget(ctx);
+    }
+}
+
+impl Coordinator {
+    fn forget(&mut self, ctx: &mut Context<Self>) {
+        for (home, ids) in std::mem::take(&mut self.finished) {
+            let services = Arc::clone(&self.services);
+            let task = async move {
+                // If this fails, the leader of the home forgets them later.
+                services.send_to_group(home, &TransactionCommand::Forget { ids }, None).await.ok();
+            };
+            ctx.spawn(task.into_actor(self).map(|(), _, _| ()));
+        }
+    }
+}
+
+/// Runs a transaction, and repeats it if another one was in the way, until the time is over.
+async fn repeat(
+    plan: Plan,
+    timeout: Duration,
+    coordinator: actix::Addr<Coordinator>,
+) -> Result<Vec<Bytes>> {
+    let plan = Arc::new(plan);
+    let deadline = Instant::now() + timeout;
+    for number in 0.. {
+        let locks_reads = number >= OPTIMISTIC_ATTEMPTS;
+        let (ended, end) = oneshot::channel();
+        let attempt = Attempt::new(
+            Arc::clone(&plan),
+            (number > 0, locks_reads),
+            deadline,
+            (ended, coordinator.clone()),
+        )?;
+        // It continues after the caller has its answer, until the participants have theirs.
+        actix_rt::spawn(attempt.run());
+        match end.await {
+            Ok(End::Answered(result)) => return result,
+            Ok(End::Conflict) if Instant::now() < deadline => {}
+            Ok(End::Conflict) => break,
+            Err(_) => return Err(Error::stopping(Outcome::Unknown)),
+        }
+    }
+    let message = "until the deadline, other transactions had locked or changed what this one uses; \
+                   call again";
+    Err(Error::new(Code::Conflict, message))
+}
+
+/// Returns a random id.
+pub(super) fn draw_id() -> Result<TransactionId> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|error| {
+        Error::new(Code::Disk, format!("cannot draw the id of a transaction: {error}"))
+    })?;
+    Ok(TransactionId(u128::from_le_bytes(bytes)))
+}

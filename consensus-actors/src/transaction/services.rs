@@ -1,0 +1,193 @@
+//! What the transactions of a node need: the groups that it hosts, the services that take part, and
+//! the coordinator.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, OnceLock, Weak},
+    time::Duration,
+};
+
+use actix::Addr;
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, Outcome,
+    client::Ask,
+    codec::{Decode, Encode},
+    replica::GroupCommand,
+    transaction::{Answer, TransactionCommand},
+};
+use tokio::sync::oneshot;
+
+use super::{
+    atomic_commit::BranchHost, coordinator::Coordinator, participant::Participant,
+    peer_requests::PeerRequests,
+};
+use crate::{
+    client::{
+        call::await_answer,
+        pending_call::{CallSink, PendingCall},
+    },
+    error::{Code, Error, Result},
+    group::status::GroupStatus,
+    sync::lock,
+};
+
+/// The name of a group, and the receiver of its calls. The receiver ends with the group's clients.
+type NamedSink = (Arc<str>, Weak<dyn CallSink>);
+
+/// The groups and services of a node that can take part in transactions.
+#[derive(Default)]
+pub(crate) struct TransactionServices {
+    groups: Mutex<BTreeMap<GroupId, NamedSink>>,
+    services: Mutex<BTreeMap<String, Arc<dyn Participant>>>,
+    /// How many branches of each service are in doubt; `None` if the service cannot tell.
+    in_doubt: Mutex<BTreeMap<String, Option<usize>>>,
+    /// The hosted families, with the number of their groups.
+    families: Mutex<BTreeMap<String, usize>>,
+    coordinator: OnceLock<Addr<Coordinator>>,
+    peers: OnceLock<Arc<PeerRequests>>,
+    /// The actors for transactions without a home group, by the id that stands for the group.
+    branch_hosts: Mutex<BTreeMap<GroupId, Addr<BranchHost>>>,
+}
+
+/// A hosted group, as the receiver of calls knows it.
+#[derive(Clone)]
+pub(crate) struct HostedGroupInfo {
+    pub(crate) id: GroupId,
+    pub(crate) name: Arc<str>,
+    pub(crate) status: Arc<GroupStatus>,
+    /// The deadline of calls that have none of their own.
+    pub(crate) deadline: Duration,
+    pub(crate) services: Arc<TransactionServices>,
+}
+
+impl TransactionServices {
+    /// Adds a hosted group.
+    pub(crate) fn add_group(&self, id: GroupId, name: Arc<str>, sink: &Arc<dyn CallSink>) {
+        lock(&self.groups).insert(id, (name, Arc::downgrade(sink)));
+    }
+
+    /// Adds a service.
+    pub(crate) fn add_service(&self, name: &str, service: Arc<dyn Participant>) -> Result {
+        let mut services = lock(&self.services);
+        if services.contains_key(name) {
+            let message = format!("this node already has a participant {name:?}; use another name");
+            return Err(Error::new(Code::GroupExists, message));
+        }
+        services.insert(name.to_owned(), service);
+        Ok(())
+    }
+
+    /// Returns a service of this node.
+    pub(crate) fn service(&self, name: &str) -> Option<Arc<dyn Participant>> {
+        lock(&self.services).get(name).cloned()
+    }
+
+    pub(super) fn set_in_doubt(&self, service: &str, branches: Option<usize>) {
+        lock(&self.in_doubt).insert(service.to_owned(), branches);
+    }
+
+    /// Returns how many branches of each service of this node are in doubt for more than a second;
+    /// `None` if the service cannot tell.
+    pub(crate) fn in_doubt(&self) -> BTreeMap<String, Option<usize>> {
+        lock(&self.in_doubt).clone()
+    }
+
+    /// Returns the name of a hosted group.
+    pub(crate) fn group_name(&self, id: GroupId) -> Option<Arc<str>> {
+        lock(&self.groups).get(&id).map(|(name, _)| Arc::clone(name))
+    }
+
+    /// Returns the receiver of calls to a hosted group.
+    pub(crate) fn group(&self, id: GroupId) -> Option<Arc<dyn CallSink>> {
+        lock(&self.groups).get(&id)?.1.upgrade()
+    }
+
+    /// Adds a hosted family.
+    pub(crate) fn add_family(&self, name: &str, groups: usize) {
+        lock(&self.families).insert(name.to_owned(), groups);
+    }
+
+    /// Returns the number of groups of a hosted family.
+    pub(crate) fn groups_of_family(&self, name: &str) -> Option<usize> {
+        lock(&self.families).get(name).copied()
+    }
+
+    pub(super) fn set_coordinator(&self, coordinator: Addr<Coordinator>) {
+        self.coordinator.set(coordinator).ok();
+    }
+
+    /// Returns the coordinator of the node's transactions.
+    pub(super) fn coordinator(&self) -> Option<&Addr<Coordinator>> {
+        self.coordinator.get()
+    }
+
+    /// Adds the actor for a protocol that stores decisions outside of groups.
+    pub(crate) fn add_branch_host(&self, home: GroupId, host: Addr<BranchHost>) {
+        lock(&self.branch_hosts).insert(home, host);
+    }
+
+    /// Returns the actor for transactions with this home, if it is no group.
+    pub(super) fn branch_host(&self, home: GroupId) -> Option<Addr<BranchHost>> {
+        lock(&self.branch_hosts).get(&home).cloned()
+    }
+
+    pub(super) fn branch_hosts(&self) -> Vec<Addr<BranchHost>> {
+        lock(&self.branch_hosts).values().cloned().collect()
+    }
+
+    pub(super) fn set_peers(&self, peers: Arc<PeerRequests>) {
+        self.peers.set(peers).ok();
+    }
+
+    /// Returns the way to the participants of other nodes.
+    pub(crate) fn peers(&self) -> Option<&PeerRequests> {
+        self.peers.get().map(|peers| &**peers)
+    }
+
+    /// Sends an entry of a transaction to a group, and returns the answer. If this node does not
+    /// host the group, another one does.
+    pub(crate) async fn send_to_group(
+        &self,
+        id: GroupId,
+        command: &TransactionCommand,
+        deadline: Option<Duration>,
+    ) -> Result<Answer> {
+        match (self.group(id), self.peers()) {
+            (Some(sink), _) => send(sink, command, deadline).await,
+            (None, Some(peers)) => peers.send_to_group(id, command).await,
+            (None, None) => Err(Error::stopping(Outcome::NotApplied)),
+        }
+    }
+}
+
+/// Sends an entry of a transaction, and returns the group's answer.
+pub(crate) async fn send(
+    sink: Arc<dyn CallSink>,
+    command: &TransactionCommand,
+    deadline: Option<Duration>,
+) -> Result<Answer> {
+    let command = GroupCommand::Transaction(command.clone()).encoded();
+    ask(sink, Ask::Command(command.into()), deadline).await.map(|(answer, _)| answer)
+}
+
+/// Sends a request of a transaction. Returns the answer, and the index of the state that it comes
+/// from.
+pub(super) async fn ask(
+    sink: Arc<dyn CallSink>,
+    ask: Ask,
+    deadline: Option<Duration>,
+) -> Result<(Answer, consensus_core::Index)> {
+    let (answer, answered) = oneshot::channel();
+    sink.accept(PendingCall { ask, after: None, deadline, answer });
+    let answer = await_answer(answered).await?;
+    let index = answer.token.map(|token| token.index()).unwrap_or_default();
+    decode_answer(answer.reply).map(|answer| (answer, index))
+}
+
+fn decode_answer(reply: Bytes) -> Result<Answer> {
+    Answer::decode_all(reply).map_err(|error| {
+        let message = format!("the group's answer cannot be read: {error}; update this program");
+        Error::new(Code::Undecodable, message).with_outcome(Outcome::Unknown)
+    })
+}

@@ -1,0 +1,8 @@
+//! Transactions across replicated actors, on clusters in memory.
+
+mod bank;
+mod families;
+mod idempotency;
+mod isolation;
+mod outcomes;
+mod participants;

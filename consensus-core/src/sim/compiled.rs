@@ -1,0 +1,30 @@
+//! Simulations that are compiled in this crate.
+//!
+//! The compiler reuses generic code that another crate has compiled for the same types. So the
+//! command line and the tests get the optimized code of this crate, and need not compile it again.
+
+use super::{
+    Deciding, Plan, Report, Shrunk, Store, Workload, decide, run, shrink, shrink_decisions,
+};
+use crate::{fast_paxos, log_protocol::LogProtocol, multi_paxos::MultiPaxos, paxos, raft::Raft};
+
+type Run = fn(&Plan, &dyn Workload<Store>) -> Result<Report, String>;
+type Shrink = fn(&Plan, &dyn Workload<Store>) -> Result<Option<Shrunk>, String>;
+
+const fn of_log<P: LogProtocol>() -> (Run, Shrink) {
+    (run::<P, Store>, shrink::<P, Store>)
+}
+
+type Decide = fn(&Plan) -> Report;
+type ShrinkDecisions = fn(&Plan) -> Option<Shrunk>;
+
+const fn of_decisions<P: Deciding>() -> (Decide, ShrinkDecisions) {
+    (decide::<P>, shrink_decisions::<P>)
+}
+
+/// The simulations of stores, by protocol.
+pub static STORE_SIMULATIONS: [(Run, Shrink); 2] = [of_log::<Raft>(), of_log::<MultiPaxos>()];
+
+/// The simulations of decisions, by protocol.
+pub static DECISION_SIMULATIONS: [(Decide, ShrinkDecisions); 2] =
+    [of_decisions::<paxos::Role>(), of_decisions::<fast_paxos::Role>()];

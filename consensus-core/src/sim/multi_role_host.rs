@@ -1,0 +1,125 @@
+//! A simulated node with several roles, each of which has its own records.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+
+use super::{
+    decision::Event,
+    machine::{Clock, Machine},
+    random::Random,
+};
+use crate::{
+    codec::{Decode, DecodeError, Encode},
+    process::{Address, Process, RoleId, Ticket, Token},
+};
+
+/// A node.
+#[derive(Debug)]
+pub(super) struct MultiRoleHost<P: Process> {
+    pub(super) roles: BTreeMap<RoleId, HostedRole<P>>,
+    pub(super) machine: Machine<Event>,
+    /// The decided value, if this run of the process knows it.
+    pub(super) applied: Option<Bytes>,
+    /// The operations whose callers wait for an answer.
+    pub(super) open: BTreeMap<Ticket, usize>,
+    /// Those of them that are answered as soon as the value is known.
+    pub(super) ready: Vec<Ticket>,
+    /// The phase and round of the role that serves callers, when they were last recorded.
+    pub(super) standing: (&'static str, u64),
+}
+
+const NODES: u64 = 8 << 32;
+
+impl<P: Process> MultiRoleHost<P> {
+    /// Makes the node of this number with empty disks.
+    pub(super) fn new(seed: u64, number: u64, seats: &[RoleId], drift: i64) -> Self {
+        Self {
+            roles: seats.iter().map(|seat| (*seat, HostedRole::default())).collect(),
+            machine: Machine::new(Clock::new(drift), Random::new(seed, NODES + number)),
+            applied: None,
+            open: BTreeMap::new(),
+            ready: Vec::new(),
+            standing: ("", 0),
+        }
+    }
+
+    pub(super) fn role(&mut self, seat: RoleId) -> &mut HostedRole<P> {
+        self.roles.get_mut(&seat).expect("a node has all roles")
+    }
+}
+
+/// A role, and the records that it has made durable.
+#[derive(Debug)]
+pub(super) struct HostedRole<P: Process> {
+    /// `None` while the node is down.
+    pub(super) process: Option<P>,
+    written: Vec<(Token, Bytes)>,
+    queue: VecDeque<(Token, Bytes)>,
+    /// Messages that wait for a record.
+    pub(super) held: VecDeque<(Token, Address, P::Message)>,
+    pub(super) is_committing: bool,
+    /// The last record on the disk, and the last one that the role knows to be durable.
+    upto: Token,
+    pub(super) notified: Token,
+}
+
+impl<P: Process> Default for HostedRole<P> {
+    fn default() -> Self {
+        Self {
+            process: None,
+            written: Vec::new(),
+            queue: VecDeque::new(),
+            held: VecDeque::new(),
+            is_committing: false,
+            upto: Token::default(),
+            notified: Token::default(),
+        }
+    }
+}
+
+impl<P: Process<Record: Encode + Decode>> HostedRole<P> {
+    /// Queues a record.
+    pub(super) fn push(&mut self, token: Token, record: &P::Record) {
+        self.queue.push_back((token, Bytes::from(record.encoded())));
+    }
+
+    /// Returns how many records wait to be durable.
+    pub(super) fn waiting(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Makes the oldest `count` waiting records durable. Returns the last record that is durable.
+    pub(super) fn write(&mut self, count: usize) -> Token {
+        for (token, bytes) in self.queue.drain(..count.min(self.queue.len())) {
+            self.upto = token;
+            self.written.push((token, bytes));
+        }
+        self.upto
+    }
+
+    /// Drops records that are not needed to recover.
+    pub(super) fn compact(&mut self, before: Token) {
+        self.written.retain(|(token, _)| *token >= before);
+    }
+
+    /// Ends the role; returns how many records are lost.
+    pub(super) fn crash(&mut self) -> usize {
+        self.process = None;
+        self.held.clear();
+        self.is_committing = false;
+        self.notified = self.upto;
+        self.queue.drain(..).count()
+    }
+
+    /// Empties the disk.
+    pub(super) fn wipe(&mut self) {
+        (self.written, self.upto) = (Vec::new(), Token::default());
+    }
+
+    /// Reads the records back.
+    pub(super) fn records(&self) -> Result<Vec<(Token, P::Record)>, DecodeError> {
+        let records = self.written.iter();
+        records.map(|(token, bytes)| Ok((*token, P::Record::decode_all(bytes.clone())?))).collect()
+    }
+}

@@ -1,0 +1,134 @@
+//! Transactions of callers, for state machines with commands that transactions may use.
+//!
+//! Each transaction has several calls to the group, which all take effect or none. Transactions
+//! across groups have a simulation of their own ([`transactions`](super::transactions)).
+
+use bytes::Bytes;
+
+use super::{
+    random::Random,
+    workload::{Body, Workload},
+};
+use crate::{
+    codec::{Decode, Encode},
+    read::ReadLevel,
+    replica::{GroupCommand, Reply},
+    state_machine::{StateMachine, operation_name},
+    time::WallTime,
+    transaction::{Answer, Call, Site, TransactionCommand, TransactionId, carry_out},
+};
+
+/// The maximum number of calls of a transaction.
+const CALLS_MAX: u64 = 4;
+
+/// The stream of random numbers for transactions. Other streams do not depend on it.
+const TRANSACTIONS: u64 = 6;
+
+/// Returns whether a state machine has commands that transactions may use.
+pub(super) fn has_commands<S: StateMachine>() -> bool {
+    S::INTERFACE.commands.iter().any(|command| S::is_transactional(command.name))
+}
+
+/// Returns an operation as a call of a transaction, if it can be one.
+fn to_call<S: StateMachine>(body: &Body) -> Option<Call> {
+    match body {
+        Body::Query(query) => Some(Call::Query(query.clone())),
+        Body::Command(command) => {
+            let name = operation_name(command).unwrap_or_default();
+            S::is_transactional(name).then(|| Call::Command(command.clone()))
+        }
+    }
+}
+
+/// Turns half of the commands that transactions may use into transactions with further calls.
+pub(super) fn combine<S: StateMachine>(bodies: &mut [(Body, ReadLevel)], seed: u64) {
+    let mut random = Random::new(seed, TRANSACTIONS);
+    let calls: Vec<Call> = bodies.iter().filter_map(|(body, _)| to_call::<S>(body)).collect();
+    for (body, _) in bodies {
+        let Some(first @ Call::Command(_)) = to_call::<S>(body) else { continue };
+        if random.below(2) == 0 {
+            continue;
+        }
+        let others = (0..random.below(CALLS_MAX)).filter_map(|_| random.pick(&calls).cloned());
+        let command = TransactionCommand::Commit {
+            calls: std::iter::once(first).chain(others.collect::<Vec<_>>()).collect(),
+            id: TransactionId(u128::from(random.any()) << 64 | u128::from(random.any())),
+            expires: WallTime(u64::MAX),
+            waits: true,
+            key: None,
+            participants: Vec::new(),
+            replies: Bytes::new(),
+        };
+        *body = Body::Command(GroupCommand::Transaction(command).encoded().into());
+    }
+}
+
+/// Returns the calls of a transaction; `None` for a command of the user.
+pub(super) fn calls_in(command: &[u8]) -> Option<Vec<Call>> {
+    if !GroupCommand::is_encoded_in(command) {
+        return None;
+    }
+    match GroupCommand::decode_all(Bytes::copy_from_slice(command)) {
+        Ok(GroupCommand::Transaction(TransactionCommand::Commit { calls, .. })) => Some(calls),
+        Ok(_) | Err(_) => None,
+    }
+}
+
+/// Carries out the calls of a transaction on a state.
+pub(super) fn execute<S: StateMachine>(state: &mut S, site: Site<'_>, calls: &[Call]) -> Reply {
+    let mut changed = state.clone();
+    let answer = match carry_out(&mut changed, site, calls) {
+        Ok(replies) => {
+            *state = changed;
+            Answer::Accepted { replies }
+        }
+        Err(refused) => refused,
+    };
+    Ok(answer.encoded().into())
+}
+
+fn to_body(call: &Call) -> Body {
+    match call {
+        Call::Command(command) => Body::Command(command.clone()),
+        Call::Query(query) => Body::Query(query.clone()),
+    }
+}
+
+/// Describes an operation, for people.
+pub(super) fn describe<S: StateMachine>(workload: &dyn Workload<S>, body: &Body) -> String {
+    match calls_in(body.bytes()) {
+        None => workload.describe(body),
+        Some(calls) => {
+            let calls: Vec<_> = calls.iter().map(|it| workload.describe(&to_body(it))).collect();
+            format!("transaction: {}", calls.join("; "))
+        }
+    }
+}
+
+/// Describes the reply to an operation, for people.
+pub(super) fn describe_reply<S: StateMachine>(
+    workload: &dyn Workload<S>,
+    body: &Body,
+    reply: &Bytes,
+) -> String {
+    let Some(calls) = calls_in(body.bytes()) else { return workload.describe_reply(body, reply) };
+    let described = |call: usize, reply: &Bytes| match calls.get(call) {
+        Some(call) => workload.describe_reply(&to_body(call), reply),
+        None => "a reply without a call".to_owned(),
+    };
+    match Answer::decode_all(reply.clone()) {
+        Ok(Answer::Accepted { replies }) => {
+            let replies = replies.iter().enumerate().map(|(call, reply)| described(call, reply));
+            replies.collect::<Vec<_>>().join("; ")
+        }
+        Ok(Answer::Refused { call, reply }) => {
+            let reply = described(call as usize, &reply);
+            format!("refused by call {}: {reply}", call + 1)
+        }
+        Ok(Answer::Failed { call, rejection }) => {
+            format!("aborted by call {}: {rejection}", call + 1)
+        }
+        Ok(other) => format!("{other:?}"),
+        Err(error) => format!("an unreadable answer: {error}"),
+    }
+}

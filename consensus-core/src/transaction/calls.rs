@@ -1,0 +1,81 @@
+//! Carries out the calls of a transaction on a state, or on a copy of it.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+
+use super::{
+    answer::Answer,
+    branch::{Position, Site},
+    command::Call,
+};
+use crate::{
+    replica::{REPLY_BYTES_MAX, Rejection, encode_reply},
+    state_machine::{Cx, StateMachine},
+};
+
+/// The replies to the calls of a branch, whose total length is limited.
+#[derive(Default)]
+pub(super) struct Replies {
+    pub(super) list: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl Replies {
+    /// Adds the reply to the next call. Returns the vote if there is no reply.
+    pub(super) fn push(&mut self, reply: Result<Bytes, Rejection>) -> Result<(), Answer> {
+        let call = self.list.len() as u32;
+        let reply = reply.map_err(|rejection| Answer::Failed { call, rejection })?;
+        self.bytes += reply.len();
+        if self.bytes > REPLY_BYTES_MAX {
+            return Err(Answer::Failed { call, rejection: Rejection::ReplyTooLarge });
+        }
+        self.list.push(reply);
+        Ok(())
+    }
+}
+
+/// Carries out calls on `state`, one after the other. Returns the vote if one of them refuses or
+/// fails; then `state` must be dropped.
+pub(crate) fn carry_out<S: StateMachine>(
+    state: &mut S,
+    Site { position, kept_fields }: Site<'_>,
+    calls: &[Call],
+) -> Result<Vec<Bytes>, Answer> {
+    let Position { group, index, now, version } = position;
+    let mut cx = Cx::new(group, index, now).with_version(version);
+    let mut replies = Replies::default();
+    for call in calls {
+        let command = match call {
+            Call::Command(command) => command,
+            Call::Query(query) => {
+                replies.push(answer_query(state, query))?;
+                continue;
+            }
+        };
+        let applied = catch_unwind(AssertUnwindSafe(|| {
+            let command = rmp_serde::from_slice(command).map_err(|_| Rejection::Malformed)?;
+            let reply = state.apply(&mut cx, command);
+            if let Some(kept) = kept_fields {
+                state.withhold(kept);
+            }
+            Ok((S::refuses(&reply), encode_reply(&mut Vec::new(), &reply, true)?))
+        }));
+        replies.push(match applied.unwrap_or(Err(Rejection::Panicked)) {
+            Ok((true, reply)) => {
+                return Err(Answer::Refused { call: replies.list.len() as u32, reply });
+            }
+            Ok((false, reply)) => Ok(reply),
+            Err(rejection) => Err(rejection),
+        })?;
+    }
+    Ok(replies.list)
+}
+
+pub(super) fn answer_query<S: StateMachine>(state: &S, query: &[u8]) -> Result<Bytes, Rejection> {
+    let answer = catch_unwind(AssertUnwindSafe(|| {
+        let query = rmp_serde::from_slice(query).map_err(|_| Rejection::Malformed)?;
+        encode_reply(&mut Vec::new(), &state.answer(query), true)
+    }));
+    answer.unwrap_or(Err(Rejection::Panicked))
+}

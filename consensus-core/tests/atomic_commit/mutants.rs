@@ -1,0 +1,85 @@
+//! Known bugs, put back one at a time. Each is found by the test of the rule that it breaks, and
+//! most also by random runs.
+//!
+//! `cargo test -p consensus-core --features mutants --test atomic_commit mutants`
+
+use consensus_core::{
+    atomic_commit::{paxos_commit, three_phase},
+    mutants::Bug,
+};
+
+use crate::{bug, random};
+
+/// The maximum number of seeds until random runs find a bug.
+const SEEDS_MAX: u64 = 10_000;
+
+/// Returns all bugs of atomic commit, each with the random runs of its protocol.
+fn bugs() -> impl Iterator<Item = (Bug, fn(u64))> {
+    let paxos_commit = paxos_commit::Mutant::ALL
+        .iter()
+        .map(|mutant| (Bug::PaxosCommit(*mutant), random::run::<paxos_commit::Role> as fn(u64)));
+    let three_phase = three_phase::Mutant::ALL.iter().map(|mutant| {
+        (Bug::ThreePhaseCommit(*mutant), random::run::<three_phase::Role> as fn(u64))
+    });
+    paxos_commit.chain(three_phase)
+}
+
+// Goal: each rule is tested by the test that its bug names, which fails if the rule is broken.
+#[test]
+fn tests_find_bugs() {
+    for (bug, _) in bugs() {
+        let (name, test) = (bug.pinned_by(), test(bug));
+        assert!(bug::with(None, test).is_ok(), "{name} passes");
+        assert!(bug::with(Some(bug), test).is_err(), "{name} does not find {bug}");
+    }
+}
+
+// Goal: random runs are strong enough to find most bugs.
+#[test]
+fn random_runs_find_bugs() {
+    for (bug, run) in bugs().filter(|(bug, _)| !bug.is_seldom()) {
+        let seed = (0..SEEDS_MAX).find(|seed| bug::with(Some(bug), || run(*seed)).is_err());
+        eprintln!("{bug}: {seed:?}");
+        assert!(seed.is_some(), "random runs do not find {bug}");
+    }
+}
+
+/// Returns the test of the rule that a bug breaks.
+fn test(bug: Bug) -> fn() {
+    macro_rules! named {
+        ($part:ident { $($test:ident),+ $(,)? }) => {
+            match bug.pinned_by() {
+                $(stringify!($test) => crate::$part::$test,)+
+                other => panic!("{other} is no test of {}", stringify!($part)),
+            }
+        };
+    }
+    if matches!(bug, Bug::PaxosCommit(_)) {
+        return named!(paxos_commit {
+            vote_survives_a_crash,
+            restarted_participant_votes_the_same,
+            acknowledged_decision_survives_a_crash,
+            reported_votes_survive_a_crash,
+            late_vote_does_not_count,
+            restarted_leader_uses_a_new_ballot,
+            minority_of_acceptors_decides_nothing,
+            repeated_report_counts_once,
+            leader_asks_a_majority,
+            next_leader_finds_the_votes,
+            vote_of_the_highest_ballot_counts,
+            missing_vote_aborts,
+            votes_are_kept_until_all_know_the_decision,
+        });
+    }
+    named!(three_phase {
+        answered_state_survives_a_crash,
+        resumed_coordinator_is_ignored,
+        missing_vote_aborts,
+        restarted_coordinator_uses_a_new_epoch,
+        coordinator_is_elected_by_a_majority,
+        next_coordinator_finds_the_attempt,
+        latest_attempt_counts,
+        minority_of_participants_decides_nothing,
+        repeated_ack_counts_once,
+    })
+}

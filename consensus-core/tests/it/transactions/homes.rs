@@ -1,0 +1,107 @@
+//! What the home of a transaction does: it decides, remembers the decision, and answers questions.
+
+use bytes::Bytes;
+use consensus_core::{
+    GroupId,
+    transaction::{
+        Answer, Decision, Participant, TransactionCommand, TransactionId, TransactionKey,
+    },
+};
+
+use super::harness::{EXPIRES, Group, ID, LATER, balances, commit, deposit, withdraw};
+
+fn others() -> Vec<Participant> {
+    vec![Participant::Group(GroupId(1)), Participant::Service("bank".to_owned())]
+}
+
+// Goal: once participants may have been told to abort, a transaction is never committed, although
+// its coordinator asks for it.
+#[test]
+pub(crate) fn expired_transaction_never_commits() {
+    let mut home = Group::new(9);
+    home.now = LATER;
+    assert_eq!(home.resolve(ID), Some(Decision::Abort));
+    home.now = EXPIRES;
+    assert_eq!(home.transact(commit(ID, vec![deposit("a", 1)], others())), Answer::Expired);
+    assert_eq!((home.resolve(ID), home.balances()), (Some(Decision::Abort), vec![100, 0]));
+}
+
+// Goal: a transaction that its home does not know counts as aborted only after it has expired
+// (TPC-P06).
+// Method: a participant asks while the coordinator is about to commit (scenario 47).
+#[test]
+pub(crate) fn abort_is_presumed_after_expiry_only() {
+    let mut home = Group::new(9);
+    home.now = EXPIRES;
+    assert_eq!(home.resolve(ID), None);
+    let committed = home.transact(commit(ID, vec![deposit("a", 1)], others()));
+    assert_eq!(committed, Answer::Accepted { replies: balances([101]) });
+    home.now = LATER;
+    assert_eq!(home.resolve(ID), Some(Decision::Commit));
+}
+
+// Goal: a snapshot contains the decisions that participants have not carried out (TPC-P01).
+#[test]
+pub(crate) fn snapshot_contains_decisions() {
+    let mut home = Group::new(9);
+    home.transact(commit(ID, vec![deposit("a", 1)], others()));
+    home.now = LATER;
+    home.restore();
+    assert_eq!(home.resolve(ID), Some(Decision::Commit));
+    home.transact(TransactionCommand::Forget { ids: vec![ID] });
+    assert!(home.replica.has_finished_all());
+}
+
+/// Commits an attempt with an idempotency key.
+fn commit_with_key(home: &mut Group, id: TransactionId, key: &TransactionKey) -> Answer {
+    let TransactionCommand::Commit { expires, waits, calls, participants, replies, .. } =
+        commit(id, vec![withdraw("a", 60)], vec![])
+    else {
+        unreachable!("it is a commit");
+    };
+    let key = Some(key.clone());
+    home.transact(TransactionCommand::Commit {
+        id,
+        expires,
+        waits,
+        key,
+        calls,
+        participants,
+        replies,
+    })
+}
+
+fn key(key: &'static str, digest: u128) -> TransactionKey {
+    TransactionKey { key: Bytes::from_static(key.as_bytes()), digest }
+}
+
+// Goal: of all attempts with an idempotency key only the latest can commit. So after it has failed,
+// no earlier one takes effect. A committed attempt is never repeated, and its replies are returned.
+// Method: an attempt on one group only. Its request to commit arrives late.
+#[test]
+pub(crate) fn later_attempt_supersedes_earlier_ones() {
+    let mut home = Group::new(9);
+    let (first, second, third) = (TransactionId(1), TransactionId(2), TransactionId(3));
+    let begin = |home: &mut Group, id, key: &TransactionKey| {
+        home.transact(TransactionCommand::Begin { id, key: key.clone() })
+    };
+    let order = key("order", 5);
+    assert_eq!(begin(&mut home, first, &order), Answer::Done);
+    assert_eq!(begin(&mut home, second, &order), Answer::Done);
+    home.transact(commit(TransactionId(4), vec![withdraw("a", 50)], vec![]));
+    assert!(matches!(commit_with_key(&mut home, second, &order), Answer::Refused { .. }));
+    home.transact(commit(TransactionId(5), vec![deposit("a", 50)], vec![]));
+    assert_eq!(commit_with_key(&mut home, first, &order), Answer::Superseded);
+
+    assert_eq!(begin(&mut home, third, &order), Answer::Done);
+    let replies = balances([40]);
+    let committed = Answer::Accepted { replies: replies.clone() };
+    assert_eq!(commit_with_key(&mut home, third, &order), committed);
+    home.restore();
+    let repeated = Answer::Repeated { replies, others: Bytes::new() };
+    assert_eq!(begin(&mut home, first, &order), repeated);
+    assert_eq!(commit_with_key(&mut home, second, &order), repeated);
+    assert_eq!(begin(&mut home, first, &key("\"order\"", 5)), repeated, "quotes do not matter");
+    assert_eq!(begin(&mut home, first, &key("order", 6)), Answer::KeyReused);
+    assert_eq!(home.balances(), [40, 0]);
+}

@@ -1,0 +1,104 @@
+//! The requests that wait for locks at a leader.
+
+use std::time::Duration;
+
+use consensus_core::{
+    GroupId, Submission, Ticket, Time,
+    codec::Encode,
+    replica::{Body, GroupCommand},
+    transaction::{
+        Admission, Answer, Call, Decision, LockQueue, TransactionCommand, TransactionId,
+    },
+};
+
+use super::harness::{EXPIRES, Group, ID, NOON, commit, deposit};
+use crate::kv;
+
+const OTHER: TransactionId = TransactionId(8);
+
+/// Encodes a request as it arrives at the leader.
+fn submission(ticket: u64, command: TransactionCommand) -> Submission {
+    let command = GroupCommand::Transaction(command).encoded().into();
+    let key = ticket.to_string().into();
+    let command = kv::envelope(NOON, Body::Keyed { key, digest: 0, command });
+    Submission { ticket: Ticket(ticket), command }
+}
+
+fn prepare(ticket: u64, id: TransactionId, waits: bool) -> Submission {
+    let (home, expires, calls) = (GroupId(9), EXPIRES, vec![deposit("a", 1)]);
+    submission(ticket, TransactionCommand::Prepare { id, home, expires, waits, calls })
+}
+
+fn admit(queue: &mut LockQueue, group: &Group, submission: &Submission) -> Admission {
+    queue.admit(&group.replica, None, submission.clone(), Time::ZERO)
+}
+
+// Goal: a leader holds back what needs a locked account, from the moment when it proposes the entry
+// that locks it. What waits continues in order when the account is free.
+#[test]
+fn requests_wait_in_order() {
+    let (mut queue, mut group) = (LockQueue::default(), Group::new(1));
+    let first = prepare(1, ID, true);
+    assert_eq!(admit(&mut queue, &group, &first), Admission::Propose(first));
+    let waiting = [prepare(2, OTHER, true), submission(3, commit_that_waits())];
+    waiting.iter().for_each(|it| assert_eq!(admit(&mut queue, &group, it), Admission::Waits));
+    let refused = admit(&mut queue, &group, &prepare(4, OTHER, false));
+    assert_eq!(refused, Admission::Answered(Ticket(4), Answer::Locked { by: ID }));
+
+    group.prepare(ID, vec![deposit("a", 1)]);
+    queue.on_finished(Ticket(1));
+    assert_eq!((queue.take_ready(&group.replica), queue.len()), (vec![], 2));
+    group.finish(ID, Decision::Commit);
+    assert_eq!(queue.take_ready(&group.replica), waiting[..1], "the first one locks the account");
+    let limit = Duration::from_secs(1);
+    assert_eq!(queue.take_expired(Time::ZERO, limit), []);
+    assert_eq!(queue.take_expired(Time::ZERO + limit, limit), [Ticket(3)]);
+    queue.clear();
+    assert!(queue.is_empty());
+}
+
+fn commit_that_waits() -> TransactionCommand {
+    match commit(ID, vec![deposit("a", 1)], vec![]) {
+        TransactionCommand::Commit { id, expires, key, calls, participants, replies, .. } => {
+            let waits = true;
+            TransactionCommand::Commit { id, expires, waits, key, calls, participants, replies }
+        }
+        other => other,
+    }
+}
+
+// Goal: a repeated request is not refused because of the lock of its own transaction. The log has
+// the first vote.
+#[test]
+fn transaction_does_not_wait_for_itself() {
+    let (mut queue, mut group) = (LockQueue::default(), Group::new(1));
+    for waits in [false, true] {
+        let again = prepare(2, ID, waits);
+        assert_eq!(admit(&mut queue, &group, &again), Admission::Propose(again.clone()));
+        assert_eq!(admit(&mut queue, &group, &again), Admission::Propose(again.clone()));
+        group.prepare(ID, vec![deposit("a", 1)]);
+        assert_eq!(admit(&mut queue, &group, &again), Admission::Propose(again));
+    }
+}
+
+// Goal: only the log refuses a request to commit. An earlier copy of the request may be in the log,
+// and commit later.
+#[test]
+fn commit_is_refused_by_the_log_only() {
+    let (mut queue, mut group) = (LockQueue::default(), Group::new(1));
+    group.prepare(OTHER, vec![deposit("a", 1)]);
+    let impatient = submission(1, commit(ID, vec![deposit("a", 1)], vec![]));
+    assert_eq!(admit(&mut queue, &group, &impatient), Admission::Propose(impatient));
+}
+
+// Goal: a call that nobody can read locks everything, and does no harm.
+#[test]
+fn unreadable_call_uses_the_whole_state() {
+    let (mut queue, group) = (LockQueue::default(), Group::new(1));
+    let (home, expires, waits) = (GroupId(9), EXPIRES, true);
+    let calls = vec![Call::Command(kv::encode(&"?"))];
+    let unreadable =
+        submission(1, TransactionCommand::Prepare { id: ID, home, expires, waits, calls });
+    assert_eq!(admit(&mut queue, &group, &unreadable), Admission::Propose(unreadable));
+    assert_eq!(admit(&mut queue, &group, &prepare(2, OTHER, true)), Admission::Waits);
+}

@@ -1,0 +1,34 @@
+//! Tests of transactions across groups: numbered scenarios, the parts that take part in them, and
+//! random runs.
+
+mod checks;
+mod coordinators;
+mod encodings;
+mod groups;
+mod harness;
+mod homes;
+mod lock_queue;
+mod random;
+mod scenarios;
+
+#[cfg(feature = "mutants")]
+pub(crate) use self::{
+    coordinators::{
+        decision_is_forgotten_after_all_answers, each_participant_votes_once,
+        home_is_locked_before_reads_are_checked, late_vote_changes_nothing,
+        locks_are_taken_in_order_after_a_conflict,
+        participants_commit_after_the_decision_is_stored, reads_are_checked_before_the_decision,
+        transaction_without_a_record_may_be_committed,
+    },
+    groups::{
+        command_waits_for_the_decision, locked_part_is_refused_or_waited_for,
+        locked_read_counts_as_changed, prepared_branch_has_no_effect,
+        prepared_branch_never_decides_alone, query_waits_for_the_decision,
+        read_before_a_restore_counts_as_changed, refused_call_changes_nothing,
+        s46_operators_decision_is_kept_until_it_is_forgotten, snapshot_contains_prepared_branches,
+    },
+    homes::{
+        abort_is_presumed_after_expiry_only, expired_transaction_never_commits,
+        later_attempt_supersedes_earlier_ones, snapshot_contains_decisions,
+    },
+};

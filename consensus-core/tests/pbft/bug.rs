@@ -1,0 +1,29 @@
+//! The known bug that a thread's tests run with.
+
+use std::{
+    cell::Cell,
+    panic::{AssertUnwindSafe, catch_unwind},
+    thread,
+};
+
+use consensus_core::pbft::{Builder, Mutant};
+
+thread_local! {
+    static BUG: Cell<Option<Mutant>> = const { Cell::new(None) };
+}
+
+/// Runs a test with a bug put back. Returns an error if the test panics.
+pub(crate) fn with<T>(bug: Option<Mutant>, test: impl FnOnce() -> T) -> thread::Result<T> {
+    let before = BUG.replace(bug);
+    let result = catch_unwind(AssertUnwindSafe(test));
+    BUG.set(before);
+    result
+}
+
+/// Puts the bug into a configuration.
+pub(crate) fn configure(builder: Builder) -> Builder {
+    match BUG.get() {
+        Some(mutant) => builder.mutant(mutant),
+        None => builder,
+    }
+}

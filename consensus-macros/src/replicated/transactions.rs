@@ -1,0 +1,68 @@
+//! The generated code for `#[command(tx)]`: which commands can be part of a transaction, and which
+//! replies refuse it.
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{quote, quote_spanned};
+use syn::{ReturnType, Type, spanned::Spanned};
+
+use super::{
+    ast::{self, Kind, Operation},
+    context::{Context, located},
+};
+
+/// Returns the methods of `StateMachine` about transactions, if there is a `#[command(tx)]`.
+pub(crate) fn methods(context: &Context<'_>) -> Option<TokenStream> {
+    let private = &context.private;
+    let commands = context.block.of(Kind::Command).filter(|operation| operation.transactional);
+    let arms = commands.map(|operation| {
+        let (cfgs, name) = (operation.cfgs(), &operation.name);
+        (quote!(#(#cfgs)* #name => true,), refusal(operation, context))
+    });
+    let (names, refusals): (Vec<TokenStream>, Vec<TokenStream>) = arms.unzip();
+    (!names.is_empty()).then(|| {
+        quote! {
+            fn is_transactional(command: &str) -> bool {
+                match command {
+                    #(#names)*
+                    _ => false,
+                }
+            }
+
+            fn refuses(reply: &Self::Reply) -> bool {
+                use #private::RefusesIfError as _;
+                match reply {
+                    #(#refusals)*
+                    _ => false,
+                }
+            }
+        }
+    })
+}
+
+/// Returns the match arm that decides whether a reply of a command refuses the transaction.
+fn refusal(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
+    let (private, replies) = (&context.private, context.enumeration("Reply"));
+    let (cfgs, message) = (operation.cfgs(), &operation.message);
+    // The compiler reports a wrong type at the type of the reply.
+    let span = located(operation.reply.span());
+    let refuses = match returns_result(operation) {
+        true => quote_spanned!(span=> ::core::result::Result::is_err(reply)),
+        false => quote_spanned!(span=> #private::ReplyOfOtherType(reply).refuses()),
+    };
+    quote!(#(#cfgs)* #replies::#message(reply) => #refuses,)
+}
+
+/// Returns the marker of the call of a `#[command(tx)]`.
+pub(crate) fn marker(operation: &Operation<'_>) -> Ident {
+    let marker = if returns_result(operation) { "MayRefuse" } else { "Transacts" };
+    Ident::new(marker, Span::call_site())
+}
+
+/// Returns whether the type of the reply is written as `Result`.
+fn returns_result(operation: &Operation<'_>) -> bool {
+    let ReturnType::Type(_, ty) = &operation.function.sig.output else { return false };
+    match ast::peel(ty) {
+        Type::Path(path) => path.path.segments.last().is_some_and(|last| last.ident == "Result"),
+        _ => false,
+    }
+}

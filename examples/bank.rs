@@ -1,0 +1,129 @@
+//! A bank: each account is a replicated actor, and money is moved by transactions.
+//!
+//! ```console
+//! $ cargo run --release --example bank -- dev          # three nodes on this machine
+//! $ cargo run --release --example bank -- call bank balance --key alice
+//! 1000
+//! $ cargo run --release --example bank -- tx run bank/alice withdraw cents=30 + bank/bob deposit cents=30
+//! {"Ok":970}
+//! 1030
+//! ```
+//!
+//! Each node also moves money between random accounts, and prints the total. Kill any node with
+//! `kill -9`, even in the middle of a transfer: the total stays the same. With `TRANSFERS=0` in the
+//! environment, nodes move no money by themselves.
+
+use std::{io::Write, time::Duration};
+
+use consensus_actors::{Family, prelude::*};
+use twox_hash::XxHash3_64;
+
+/// The accounts, and the cents that each has at the beginning.
+const ACCOUNTS: [&str; 8] = ["alice", "bob", "carol", "dave", "erin", "frank", "grace", "heidi"];
+const FIRST_CENTS: u64 = 1_000;
+
+#[consensus_actors::main]
+async fn main(node: Node) -> consensus_actors::Result {
+    let bank = node.family::<Account>("bank").await?;
+    if std::env::var("TRANSFERS").as_deref() != Ok("0") {
+        node.arbiter().spawn(move_money(bank, node.id()));
+    }
+    node.run().await
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(protocol = raft, keyed = String)]
+struct Account {
+    is_open: bool,
+    cents: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+enum BankError {
+    Short { have: u64 },
+}
+
+#[replicated]
+impl Account {
+    /// Opens the account with this balance, unless it is open.
+    #[command]
+    fn open(&mut self, cents: u64) -> bool {
+        let opens = !self.is_open;
+        if opens {
+            (self.is_open, self.cents) = (true, cents);
+        }
+        opens
+    }
+
+    /// Takes `cents` out of the account, and returns the balance.
+    #[command(tx)]
+    fn withdraw(&mut self, cents: u64) -> Result<u64, BankError> {
+        let short = BankError::Short { have: self.cents };
+        self.cents = self.cents.checked_sub(cents).ok_or(short)?;
+        Ok(self.cents)
+    }
+
+    /// Puts `cents` into the account, and returns the balance.
+    #[command(tx)]
+    fn deposit(&mut self, cents: u64) -> u64 {
+        self.cents += cents;
+        self.cents
+    }
+
+    /// Returns the balance.
+    #[query]
+    fn balance(&self) -> u64 {
+        self.cents
+    }
+}
+
+/// Moves `cents` from one account to another: on both sides, or on neither.
+async fn transfer(
+    bank: &Family<Account>,
+    (from, to): (&str, &str),
+    cents: u64,
+) -> consensus_actors::Result<(u64, u64)> {
+    let withdraw = bank.at(from).withdraw(cents);
+    let deposit = bank.at(to).deposit(cents);
+    bank.transaction().call(withdraw).call(deposit).timeout("2s").commit().await
+}
+
+/// Returns the sum of all accounts, as it was at one moment.
+async fn total(bank: &Family<Account>) -> consensus_actors::Result<u64> {
+    let balances = ACCOUNTS.map(|name| bank.at(name).balance());
+    let (balances,) = bank.transaction().calls(balances).commit().await?;
+    Ok(balances.iter().sum())
+}
+
+/// Moves money as long as the node runs, and prints the total now and then.
+async fn move_money(bank: Family<Account>, node: u64) {
+    for name in ACCOUNTS {
+        while bank.at(name).open(FIRST_CENTS).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+    let (mut moved, mut refused, mut failed) = (0, 0, 0);
+    for number in 0_u64.. {
+        let random = XxHash3_64::oneshot(format!("{node} {number}").as_bytes());
+        let account = |random: u64| ACCOUNTS[random as usize % ACCOUNTS.len()];
+        let (from, to) = (account(random), account(random >> 16));
+        match transfer(&bank, (from, to), random >> 32 & 0xff).await {
+            Ok(_) => moved += 1,
+            Err(error) if error.refusal::<BankError>().is_some() => refused += 1,
+            Err(_) => failed += 1,
+        }
+        if number % 1_000 == 0 {
+            let total = match total(&bank).await {
+                Ok(cents) => format!("{cents} cents"),
+                Err(error) => error.to_string(),
+            };
+            let told =
+                format!("{moved} transfers, {refused} refused, {failed} failed; total: {total}");
+            writeln!(std::io::stdout(), "node {node}: {told}").ok();
+        }
+    }
+}
+
+// One account is linearizable, also where its commands are part of transactions.
+#[simulate]
+fn account_is_linearizable(sim: Sim<Account>) {}

@@ -1,0 +1,78 @@
+//! Transfers between accounts while nodes are killed. No money is lost or made.
+
+use std::{
+    env, thread,
+    time::{Duration, Instant},
+};
+
+use serde_json::{Value, json};
+
+use crate::{
+    cluster::{Cluster, PATIENCE},
+    http::{self, Http},
+    process::eventually,
+};
+
+const NAMES: [&str; 8] = ["alice", "bob", "carol", "dave", "erin", "frank", "grace", "heidi"];
+
+/// The cents of all accounts together.
+const TOTAL: u64 = 8_000;
+
+/// Returns the sum of all accounts, read by one transaction.
+fn total(cluster: &Cluster, id: u64) -> Option<u64> {
+    let balance = |name: &&str| json!({ "group": "bank", "key": name, "call": "balance" });
+    let calls: Vec<Value> = NAMES.iter().map(balance).collect();
+    let body = json!({ "calls": calls, "timeout": "5s" }).to_string();
+    let answer = http::post(cluster.http(id), "/v1/transactions", &body);
+    let answer = Some(answer).filter(|answer| answer.status == 200)?;
+    answer.json()["replies"].as_array()?.iter().map(Value::as_u64).sum()
+}
+
+fn unfinished(cluster: &Cluster, id: u64) -> Option<usize> {
+    let answer = Http::new().get(cluster.http(id), "/v1/transactions?all=true", &[]).ok()?;
+    answer.json()["transactions"].as_array().map(Vec::len)
+}
+
+/// Returns how long the test kills nodes. `BANK_SECONDS` can set it.
+fn duration() -> Duration {
+    let seconds = env::var("BANK_SECONDS").ok();
+    let seconds = seconds.map(|text| text.parse().expect("BANK_SECONDS is a number"));
+    Duration::from_secs(seconds.unwrap_or(15))
+}
+
+// Goal: while each node moves money between accounts, and nodes are killed in turn, the total that a
+// transaction reads is always the same. At the end no transaction is in doubt.
+#[test]
+fn money_survives_the_death_of_nodes() {
+    let mut cluster = Cluster::start_bank(3);
+    let (begun, mut reads) = (Instant::now(), 0);
+    for victim in cluster.ids().cycle() {
+        let killed = Instant::now();
+        cluster.kill(victim);
+        while killed.elapsed() < Duration::from_secs(2) {
+            for id in cluster.ids().filter(|id| *id != victim) {
+                if let Some(cents) = total(&cluster, id) {
+                    assert_eq!(cents, TOTAL);
+                    reads += 1;
+                }
+            }
+        }
+        cluster.start_node(victim);
+        if begun.elapsed() > duration() {
+            break;
+        }
+        thread::sleep(Duration::from_millis(500));
+    }
+    assert!(reads > 0);
+    cluster.await_ready();
+
+    // The nodes stop moving money.
+    cluster.kill_all();
+    cluster.start_idle_bank();
+    for id in cluster.ids() {
+        eventually("nothing is in doubt", PATIENCE, || {
+            unfinished(&cluster, id).filter(|count| *count == 0)
+        });
+        assert_eq!(total(&cluster, id), Some(TOTAL), "node {id}");
+    }
+}
