@@ -45,6 +45,8 @@ fn duration() -> Duration {
 #[test]
 fn money_survives_the_death_of_nodes() {
     let mut cluster = Cluster::start_bank(3);
+    // The nodes open the accounts one by one, and move no money before all are open.
+    eventually("all accounts are open", PATIENCE, || total(&cluster, 1).filter(|it| *it == TOTAL));
     let (begun, mut reads) = (Instant::now(), 0);
     for victim in cluster.ids().cycle() {
         let killed = Instant::now();
