@@ -4,7 +4,8 @@
 //! $ cargo run --release --example bank -- dev          # three nodes on this machine
 //! $ cargo run --release --example bank -- call bank balance --key alice
 //! 1000
-//! $ cargo run --release --example bank -- tx run bank/alice withdraw cents=30 + bank/bob deposit cents=30
+//! $ cargo run --release --example bank -- tx run bank/alice withdraw cents=30 \
+//!     + bank/bob deposit cents=30
 //! {"Ok":970}
 //! 1030
 //! ```

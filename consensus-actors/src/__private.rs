@@ -141,7 +141,7 @@ pub fn command<C: Command>(
     command: C,
     ctx: &mut actix::Context<Replica<C::State>>,
 ) -> actix::ResponseFuture<Result<C::Reply, Error>> {
-    client::respond(replica, client::command_request(&command.into()), ctx)
+    client::respond(replica, client::encoding::command_request(&command.into()), ctx)
 }
 
 /// Serves a query that was sent to a replica's address.
@@ -150,7 +150,7 @@ pub fn query<Q: Query>(
     query: Q,
     ctx: &mut actix::Context<Replica<Q::State>>,
 ) -> actix::ResponseFuture<Result<Q::Reply, Error>> {
-    client::respond(replica, client::query_request::<Q::State>(&query.into()), ctx)
+    client::respond(replica, client::encoding::query_request::<Q::State>(&query.into()), ctx)
 }
 
 /// A serializer that accepts the `Err` of a `Result`, and refuses all other values.

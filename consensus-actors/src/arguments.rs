@@ -14,7 +14,7 @@ use serde::{
 use serde_json::Value;
 
 use crate::{
-    client::IntoDuration,
+    duration::IntoDuration,
     error::{Code, Error, Result},
     json::Json,
 };

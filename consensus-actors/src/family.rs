@@ -2,18 +2,15 @@
 
 use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc};
 
-use bytes::Bytes;
-use consensus_core::{Keyed, StateMachine, client::Ask};
+use consensus_core::{Keyed, StateMachine};
 
 use crate::{
-    client::{
-        Client,
-        pending_call::{CallSink, PendingCall},
-    },
+    client::Client,
     error::Result,
+    group::sharding::{group_name, group_of},
     node::{Hosting, Node},
     replicated::{KeyedState, Replicated},
-    transaction::{Home, HostedGroupInfo, Transaction},
+    transaction::{Home, Transaction},
 };
 
 /// A replicated state for each key: `bank.at("alice").deposit(30)`.
@@ -58,66 +55,6 @@ impl<S: KeyedState> Family<S> {
     }
 }
 
-/// Returns the number of the group that has a key. It must never change.
-pub(crate) fn group_of(key: &str, groups: usize) -> usize {
-    let hash = twox_hash::XxHash3_64::oneshot(key.as_bytes());
-    (hash % groups.max(1) as u64) as usize
-}
-
-/// Returns the name of a group of a family. Nodes with different numbers of groups never share one,
-/// since they would look for the same key in different groups.
-pub(crate) fn group_name(family: &str, number: usize, groups: usize) -> String {
-    format!("{family}.{}-of-{groups}", number + 1)
-}
-
-/// Returns the family to which a group belongs, by its name.
-pub(crate) fn family_of(group: &str) -> Option<&str> {
-    let (family, place) = group.rsplit_once('.')?;
-    let (number, groups) = place.split_once("-of-")?;
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-    (is_number(number) && is_number(groups)).then_some(family)
-}
-
-/// Adds a key to the calls for one state.
-pub(crate) struct KeySink {
-    group: Arc<dyn CallSink>,
-    /// The encoding that precedes each command and query.
-    prefix: Vec<u8>,
-}
-
-impl KeySink {
-    pub(crate) fn new(group: Arc<dyn CallSink>, key: &str) -> Self {
-        // A list of two items: the key, and the operation.
-        let mut prefix = vec![0x92];
-        rmp_serde::encode::write(&mut prefix, key).expect("a text can be encoded");
-        Self { group, prefix }
-    }
-
-    fn with_key(&self, operation: &[u8]) -> Bytes {
-        [&self.prefix, operation].concat().into()
-    }
-}
-
-impl CallSink for KeySink {
-    fn accept(self: Arc<Self>, call: PendingCall) {
-        let ask = self.address(call.ask);
-        Arc::clone(&self.group).accept(PendingCall { ask, ..call });
-    }
-
-    fn group(&self) -> Option<&HostedGroupInfo> {
-        self.group.group()
-    }
-
-    fn address(&self, ask: Ask) -> Ask {
-        match ask {
-            Ask::Command(command) => Ask::Command(self.with_key(&command)),
-            Ask::Keyed { key, command } => Ask::Keyed { key, command: self.with_key(&command) },
-            Ask::Query { query, level } => Ask::Query { query: self.with_key(&query), level },
-            Ask::Admin(admin) => Ask::Admin(admin),
-        }
-    }
-}
-
 /// Changes how a group of a family is hosted.
 type Configure<S> = Box<dyn Fn(Hosting<Keyed<S>>) -> Hosting<Keyed<S>> + Send>;
 
@@ -141,7 +78,8 @@ impl Node {
     /// # struct Account { cents: u64 }
     /// # #[replicated]
     /// # impl Account {
-    /// #     #[command(tx)] fn deposit(&mut self, cents: u64) -> u64 { self.cents += cents; self.cents }
+    /// #     #[command(tx)]
+    /// #     fn deposit(&mut self, cents: u64) -> u64 { self.cents += cents; self.cents }
     /// # }
     /// # fn main() {}
     /// # async fn example(node: Node) -> consensus_actors::Result {
@@ -151,8 +89,9 @@ impl Node {
     /// # }
     /// ```
     ///
-    /// The setting `groups` has the number of groups. It cannot be changed later, because keys would
-    /// be looked for in other groups. A node without the setting uses the number of the other nodes.
+    /// The setting `groups` has the number of groups. It cannot be changed later, because keys
+    /// would be looked for in other groups. A node without the setting uses the number of the other
+    /// nodes.
     ///
     /// # Errors
     /// [`Code::Config`](crate::Code::Config) if the family was founded with another number of
@@ -230,27 +169,4 @@ where
     const NAME: &'static str = S::NAME;
     const PROTOCOL: crate::Protocol = S::PROTOCOL;
     const SETTINGS: &'static [(&'static str, &'static str)] = S::SETTINGS;
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    // Goal: each key has one group, and it never changes, so that no state is lost.
-    #[test]
-    fn keys_keep_their_groups() {
-        let groups = ["alice", "bob", "carol", ""].map(|key| group_of(key, 16));
-        assert_eq!(groups, [0, 5, 4, 2]);
-    }
-
-    // Goal: the name of a group tells its family, also if the family's name has dots.
-    #[test]
-    fn groups_are_named_after_their_family() {
-        for family in ["bank", "eu.bank", "a-of-b"] {
-            assert_eq!(family_of(&group_name(family, 2, 16)), Some(family));
-        }
-        for other in ["bank", "bank.3", "bank.x-of-3", "bank.-of-", "3-of-4"] {
-            assert_eq!(family_of(other), None, "{other}");
-        }
-    }
 }

@@ -51,6 +51,7 @@ mod config;
 mod decisions;
 mod descriptors;
 mod deterministic;
+mod duration;
 mod error;
 mod family;
 mod group;
@@ -82,7 +83,7 @@ pub use client::call::{
     Call, Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes,
 };
 pub use client::remote::Connecting;
-pub use client::{COMMAND_BYTES_MAX, Client, IntoDuration};
+pub use client::{Client, encoding::COMMAND_BYTES_MAX};
 pub use consensus_core::{
     Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
     Outcome, ReadLevel, StateError, StateMachine, WallTime, is_default, read_state,
@@ -92,6 +93,7 @@ pub use consensus_macros::{
 };
 pub use decisions::DecisionProtocol;
 pub use deterministic::Deterministic;
+pub use duration::IntoDuration;
 pub use error::{Code, Error, Result};
 pub use family::{Family, HostingFamily};
 pub use group::placement::Placement;

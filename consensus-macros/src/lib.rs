@@ -142,9 +142,9 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 ///   until the group uses that version.
 /// * `trust = "why"`, of a command: switches off the search for code that behaves differently on
 ///   different replicas.
-/// * `tx`, of a command: it can be part of a transaction. If it returns a `Result`, an error refuses
-///   the transaction, which then changes nothing. Write the type as `Result<..>`, not as an alias.
-///   Queries can be part of a transaction without this option.
+/// * `tx`, of a command: it can be part of a transaction. If it returns a `Result`, an error
+///   refuses the transaction, which then changes nothing. Write the type as `Result<..>`, not as an
+///   alias. Queries can be part of a transaction without this option.
 /// * `read = linearizable`, `lease` or `stale(max_lag = "250ms")`, of a query: how fresh the answer
 ///   is; linearizable by default.
 ///

@@ -11,7 +11,7 @@ use clap::{
 use consensus_core::sim::Profile;
 
 use super::{flags, protocol::Simulated};
-use crate::client::IntoDuration;
+use crate::duration::IntoDuration;
 use crate::group::protocols::Protocol;
 pub(super) use membership::{Add, Changing, Demote, Promote, Remove, Replace};
 

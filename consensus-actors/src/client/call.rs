@@ -21,9 +21,10 @@ use tokio::sync::oneshot;
 
 use crate::{
     client::{
-        IntoDuration, decode, idempotency_key,
+        encoding::{decode, idempotency_key},
         pending_call::{CallSink, PendingCall},
     },
+    duration::IntoDuration,
     error::{Code, Error, Result},
 };
 

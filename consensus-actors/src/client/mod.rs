@@ -60,11 +60,11 @@
 //!   have been told to campaign.
 
 pub(crate) mod call;
+pub(crate) mod encoding;
 pub(crate) mod pending_call;
 pub(crate) mod remote;
 
-mod duration;
-mod encoding;
+mod key_sink;
 
 use std::sync::Arc;
 
@@ -76,20 +76,15 @@ use consensus_core::{
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-pub(crate) use self::encoding::{
-    command_request, decode, encode, encode_outcome, idempotency_key, keyed_command_request,
-    query_request,
-};
-pub use self::{duration::IntoDuration, encoding::COMMAND_BYTES_MAX};
-
 use crate::{
     client::{
         call::{Call, Reads, await_answer},
+        encoding::{command_request, decode, keyed_command_request, query_request},
+        key_sink::KeySink,
         pending_call::{CallSender, CallSink},
         remote::Connecting,
     },
     error::{Code, Error, Result},
-    family::KeySink,
     group::replica::{Inbox, Replica},
     replicated::{Command, Query, Replicated},
     transaction::{Home, HostedGroupInfo, Transaction},

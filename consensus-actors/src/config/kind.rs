@@ -3,7 +3,7 @@
 use std::{fmt, path::PathBuf, time::Duration};
 
 use crate::{
-    DecisionProtocol, Placement, Protocol, client::IntoDuration, transaction::HeuristicDecision,
+    DecisionProtocol, Placement, Protocol, duration::IntoDuration, transaction::HeuristicDecision,
 };
 
 /// The kind of a setting's value.

@@ -6,7 +6,7 @@ use super::{
     kind::Kind,
     table::{ID, PEERS, TABLE},
 };
-use crate::{family::family_of, suggest};
+use crate::{group::sharding::family_of, suggest};
 
 /// A setting, and what its value applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     DecisionProtocol, Placement, Protocol,
-    client::COMMAND_BYTES_MAX,
+    client::encoding::COMMAND_BYTES_MAX,
     suggest::{did_you_mean, listed},
     transaction::HeuristicDecision,
     transport::FRAME_BYTES_MAX,
@@ -80,9 +80,9 @@ settings! {
     /// All nodes must use the same number. It cannot be changed after the family was founded.
     GROUPS: u64 = Key::group("groups").default("4").check(above_zero);
 
-    /// What the group does if a transaction stays in doubt because its home group cannot be reached:
-    /// wait, commit or abort. If the home has decided otherwise, the transaction takes effect only
-    /// in part. `tx list` shows these decisions until `tx forget`.
+    /// What the group does if a transaction stays in doubt because its home group cannot be
+    /// reached: wait, commit or abort. If the home has decided otherwise, the transaction takes
+    /// effect only in part. `tx list` shows these decisions until `tx forget`.
     HEURISTIC_DECISION: HeuristicDecision =
         Key::group("heuristic_decision").default("wait").check(choice::<HeuristicDecision>);
 

@@ -6,6 +6,7 @@
 //! * `replica.rs`: the actor that applies commands and answers calls
 //! * `wiring.rs`: the connections between the roles and the peers, the clock, the disk and the
 //!   replica
+//! * `sharding.rs`: which group of a family has a key
 //! * `status.rs`: the state of the group, for operators and clients
 
 pub(crate) mod backlog;
@@ -16,6 +17,7 @@ pub(crate) mod raft;
 pub(crate) mod replica;
 pub(crate) mod role;
 pub(crate) mod role_slot;
+pub(crate) mod sharding;
 pub(crate) mod split_roles;
 pub(crate) mod status;
 pub(crate) mod wiring;

@@ -14,6 +14,7 @@ mod inbox;
 mod locks;
 mod reads;
 mod releases;
+mod requester;
 mod shutdown;
 mod snapshots;
 mod stamping;
@@ -29,9 +30,7 @@ use actix::{Actor, AsyncContext, Context, Handler};
 use bytes::Bytes;
 use consensus_core::{
     Index, NodeId, Outcome, Read, StateMachine, Submission, SubmitError, Ticket, Time, WallTime,
-    client::{
-        Admin, Answered, Ask, Attempt, Attempted, Client, ClientEffect, Failure, Request, Response,
-    },
+    client::{Admin, Answered, Ask, Attempted, Client, ClientEffect, Failure, Request, Response},
     codec::Encode,
     releases::{Release, Releases},
     replica::{self, Rejection, Versions},
@@ -42,6 +41,8 @@ use tokio::sync::oneshot;
 use caught_up::CaughtUp;
 use decoded_commands::DecodedCommands;
 use locks::Transactions;
+pub(crate) use requester::Origin;
+use requester::{FIRST_OTHER_TICKET, Requester, own_attempt};
 use snapshots::SnapshotWaiter;
 pub(crate) use snapshots::{SnapshotServices, TakeSnapshot};
 use stamping::Stamps;
@@ -49,13 +50,13 @@ use stamping::Stamps;
 use crate::{
     abort::AbortOnPanic,
     client::{
-        COMMAND_BYTES_MAX,
         call::{Answer, check_token, lacks_leader},
+        encoding::COMMAND_BYTES_MAX,
         pending_call::PendingCall,
     },
     error::Error,
     group::{backlog::Backlog, role::Decision},
-    transport::{Item, Kind, external_client::ExternalClient},
+    transport::{Item, Kind},
 };
 
 mod messages;
@@ -118,24 +119,6 @@ pub struct Replica<S: StateMachine> {
 /// The channel for the answer to a call.
 type Caller = oneshot::Sender<Result<Answer, Error>>;
 
-/// The source of a request that does not come from this node's callers.
-enum Requester {
-    Remote(Origin, Attempt),
-    /// The node, which is shutting down.
-    Node(oneshot::Sender<bool>),
-    /// This replica, to check whether it has caught up.
-    CatchUp,
-}
-
-/// The source of requests from outside this node.
-#[derive(Clone)]
-pub(crate) enum Origin {
-    /// A peer, for its own callers.
-    Peer(NodeId),
-    /// A client that is not a member.
-    ExternalClient(ExternalClient),
-}
-
 /// The output that a handler collects. It is sent once, at the end of the handler.
 #[derive(Default)]
 struct Outbox {
@@ -145,10 +128,6 @@ struct Outbox {
     items: BTreeMap<NodeId, Vec<Item>>,
     effects: Vec<ClientEffect<Caller>>,
 }
-
-/// The first ticket of requests from other sources than this node's callers. For these callers,
-/// tickets are the numbers of their attempts.
-const FIRST_OTHER_TICKET: u64 = 1 << 63;
 
 // No field is pinned, so the user's state need not implement `Unpin`.
 impl<S: StateMachine> Unpin for Replica<S> {}
@@ -345,11 +324,6 @@ impl<S: StateMachine> Replica<S> {
             self.notify_idle();
         }
     }
-}
-
-/// Returns the attempt for a ticket, if the ticket belongs to this node's callers.
-fn own_attempt(Ticket(number): Ticket) -> Option<Attempt> {
-    (number < FIRST_OTHER_TICKET).then_some(Attempt(number))
 }
 
 impl<S: StateMachine> Actor for Replica<S> {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::deadline;
 use crate::{
     arguments::to_json,
-    client::encode,
+    client::encoding::encode,
     error::{Code, Error, Result},
     node::{Shared, check_decision_name},
 };

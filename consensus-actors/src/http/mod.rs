@@ -70,7 +70,7 @@ use actix_web::{
 use serde_json::{Value, json};
 
 use crate::{
-    client::IntoDuration,
+    duration::IntoDuration,
     error::{Code, Error, Result},
     node::{Arguments, MembershipRequest, NamedCall, Replied, Shared},
 };

@@ -9,7 +9,8 @@ use consensus_core::{CommitToken, Operation, ReadLevel};
 
 use super::header;
 use crate::{
-    client::{IntoDuration, call::ReadConsistency},
+    client::call::ReadConsistency,
+    duration::IntoDuration,
     error::{Code, Error, Result},
 };
 

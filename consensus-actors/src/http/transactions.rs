@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use super::{Body, Parameters, deadline, header, read_body, read_parameters};
 use crate::{
     arguments,
-    client::{IntoDuration, idempotency_key},
+    client::encoding::idempotency_key,
+    duration::IntoDuration,
     error::{Code, Error, Result},
     node::{Arguments, Group, NamedCall, Shared},
     transaction,

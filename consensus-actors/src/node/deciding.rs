@@ -12,13 +12,14 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{Node, Shared, host::NodeActor};
 use crate::{
-    client::{IntoDuration, decode, encode},
+    client::encoding::{decode, encode},
     clock,
     config::table::{DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT},
     decisions::{
         Chosen, DecisionEffectSink, DecisionInput, DecisionProtocol, DecisionRole, DecisionWaiters,
         OtherProtocolInput,
     },
+    duration::IntoDuration,
     error::{Code, Error, Result},
     group::{
         role::{Labels, RoleContext},

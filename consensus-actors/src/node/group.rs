@@ -194,8 +194,8 @@ impl<S: Replicated> Group for HostedGroup<S> {
         let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
         let command: S::Command = parse(operation, call)?;
         let ask = match key {
-            Some(key) => client::keyed_command_request(key, &command)?,
-            None => client::command_request(&command)?,
+            Some(key) => client::encoding::keyed_command_request(key, &command)?,
+            None => client::encoding::command_request(&command)?,
         };
         Ok(self.answer(ask, None, deadline))
     }
@@ -209,7 +209,7 @@ impl<S: Replicated> Group for HostedGroup<S> {
         let Interface { commands, queries } = S::INTERFACE;
         let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
         let query: S::Query = parse(operation, call)?;
-        let answer = self.answer(client::query_request::<S>(&query)?, reading, deadline);
+        let answer = self.answer(client::encoding::query_request::<S>(&query)?, reading, deadline);
         // Queries change nothing, so a failed one has certainly not been applied.
         Ok(Box::pin(async { answer.await.map_err(|e| e.with_outcome(Outcome::NotApplied)) }))
     }
@@ -220,7 +220,10 @@ impl<S: Replicated> Group for HostedGroup<S> {
         if queries.iter().any(|query| query.name == call.name) {
             let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
             let query: S::Query = parse(operation, call)?;
-            return Ok(PlannedCall::Group { sink, ask: client::query_request::<S>(&query)? });
+            return Ok(PlannedCall::Group {
+                sink,
+                ask: client::encoding::query_request::<S>(&query)?,
+            });
         }
         let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
         if !S::is_transactional(operation.name) {
@@ -235,7 +238,7 @@ impl<S: Replicated> Group for HostedGroup<S> {
             return Err(Error::new(Code::InvalidArgument, message));
         }
         let command: S::Command = parse(operation, call)?;
-        Ok(PlannedCall::Group { sink, ask: client::command_request(&command)? })
+        Ok(PlannedCall::Group { sink, ask: client::encoding::command_request(&command)? })
     }
 
     fn transactions(&self) -> oneshot::Receiver<TransactionReport> {

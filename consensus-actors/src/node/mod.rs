@@ -53,8 +53,10 @@ use crate::{
     },
     decisions::DecisionWaiters,
     error::{Code, Error, Result},
-    family::{group_name, group_of},
-    group::protocols::Protocol,
+    group::{
+        protocols::Protocol,
+        sharding::{group_name, group_of},
+    },
     journal::Records,
     replicated::Replicated,
     saga::Sagas,

@@ -35,7 +35,7 @@ use super::{
 use crate::{
     Client, Code, Result,
     archive::{Archive, SnapshotDisk, SnapshotDisks, Workers},
-    client::COMMAND_BYTES_MAX,
+    client::encoding::COMMAND_BYTES_MAX,
     clock::{MachineTimeSource, NodeClock, TimeSource},
     group::{
         replica::{

@@ -11,7 +11,7 @@ use consensus_core::saga::{EffectKey, Epoch, Op, Request, StepId};
 use serde::de::DeserializeOwned;
 
 use super::handle::Sagas;
-use crate::{client::decode, error::Result};
+use crate::{client::encoding::decode, error::Result};
 
 /// The part of the context that is the same for all steps of a coordinator.
 #[derive(Clone, Default)]

@@ -20,7 +20,7 @@ use super::{
     unknown,
 };
 use crate::{
-    client::decode,
+    client::encoding::decode,
     error::{Code, Error, Result},
 };
 

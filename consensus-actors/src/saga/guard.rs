@@ -100,7 +100,7 @@ impl Guard {
         }
         self.carry_out(of, |output| {
             let output = output.unwrap_or_default();
-            let output = client::decode(&output).map_err(|error| error.to_string())?;
+            let output = client::encoding::decode(&output).map_err(|error| error.to_string())?;
             undo(output).map_err(|error| error.to_string())
         })
     }
@@ -133,7 +133,7 @@ impl Guard {
         };
         let (answer, reply) = match effect(output) {
             Ok(value) => {
-                let bytes = client::encode_outcome(&value).unwrap_or_default();
+                let bytes = client::encoding::encode_outcome(&value).unwrap_or_default();
                 (Answer::Done(bytes), Guarded::Done(value))
             }
             Err(cause) => {
@@ -152,9 +152,11 @@ pub(super) fn replayed<T: DeserializeOwned>(op: Op, answer: Answer) -> Guarded<T
         // If there was nothing to undo, the barrier's own answer is empty. It stands for the unit
         // value.
         Answer::Done(output) if output.is_empty() && op == Op::Undo => {
-            client::decode(&[NIL]).map_or(Guarded::Refused, Guarded::Done)
+            client::encoding::decode(&[NIL]).map_or(Guarded::Refused, Guarded::Done)
         }
-        Answer::Done(output) => client::decode(&output).map_or(Guarded::Refused, Guarded::Done),
+        Answer::Done(output) => {
+            client::encoding::decode(&output).map_or(Guarded::Refused, Guarded::Done)
+        }
         Answer::Rejected(cause) => Guarded::Rejected(String::from_utf8_lossy(&cause).into_owned()),
     }
 }

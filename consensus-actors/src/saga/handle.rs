@@ -24,7 +24,11 @@ use super::{
     waiters::unknown_saga,
 };
 use crate::{
-    client::{Client, call::Call, decode, encode},
+    client::{
+        Client,
+        call::Call,
+        encoding::{decode, encode},
+    },
     error::{Code, Error, Result},
 };
 

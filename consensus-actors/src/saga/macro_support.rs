@@ -10,7 +10,7 @@ use super::{
     cx::SagaCx,
     outcome::{Outcome, Undo},
 };
-use crate::client::decode;
+use crate::client::encoding::decode;
 
 pub use super::lock::check_lock;
 

@@ -17,7 +17,7 @@
 //!     saga::{Outcome, Saga, SagaCx},
 //! };
 //!
-//! /// Somebody else's service.
+//! /// An external service.
 //! struct Hotels;
 //!
 //! impl Hotels {

@@ -166,7 +166,7 @@ impl Setup {
 
     fn begin_with<S: SagaDefinition>(&mut self, saga: SagaId, input: &S) -> Reply {
         let (definition, digest) = (S::graph().to_string(), S::graph().digest());
-        let input = crate::client::encode(input).unwrap();
+        let input = crate::client::encoding::encode(input).unwrap();
         self.apply(Command::Begin(
             saga,
             Begin { definition, digest, input, holds: LockKeys::nothing(), parent: None },
@@ -267,7 +267,7 @@ impl Setup {
 }
 
 fn completed() -> Ending {
-    Ending::Completed(crate::client::encode(&2_u16).unwrap())
+    Ending::Completed(crate::client::encoding::encode(&2_u16).unwrap())
 }
 
 // Goal: wherever an executor is suspended, the next one brings its saga to an end, with each effect

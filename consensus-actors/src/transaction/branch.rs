@@ -83,7 +83,8 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Sorts the calls by participant. `default_home` stores the decision if there is no other group.
+    /// Sorts the calls by participant. `default_home` stores the decision if there is no other
+    /// group.
     ///
     /// # Errors
     /// [`Code::InvalidArgument`] if a call cannot be part of a transaction.

@@ -16,11 +16,11 @@ use super::{
 };
 use crate::{
     client::{
-        IntoDuration,
         call::{Call, InTransaction, Reads},
-        decode, idempotency_key,
+        encoding::{decode, idempotency_key},
         pending_call::CallSink,
     },
+    duration::IntoDuration,
     error::{Code, Error, Result},
 };
 
@@ -39,7 +39,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// #     #[command(tx)] fn withdraw(&mut self, cents: u64) -> Result<u64, String> {
 /// #         self.cents = self.cents.checked_sub(cents).ok_or("too little")?; Ok(self.cents)
 /// #     }
-/// #     #[command(tx)] fn deposit(&mut self, cents: u64) -> u64 { self.cents += cents; self.cents }
+/// #     #[command(tx)]
+/// #     fn deposit(&mut self, cents: u64) -> u64 { self.cents += cents; self.cents }
 /// # }
 /// # fn main() {}
 /// # async fn example(bank: Family<Account>) -> consensus_actors::Result {

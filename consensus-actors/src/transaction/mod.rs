@@ -15,6 +15,7 @@ mod branch;
 mod builder;
 mod coordinator;
 mod heuristic;
+mod hosting;
 mod panic_guard;
 mod participant;
 mod peer_requests;

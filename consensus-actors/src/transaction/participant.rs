@@ -7,7 +7,7 @@ use consensus_core::{GroupId, WallTime, transaction::TransactionId};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
-    client::encode_outcome,
+    client::encoding::encode_outcome,
     error::{Code, Error, Result},
 };
 

@@ -8,16 +8,15 @@ use consensus_core::{Outcome, transaction::TransactionId};
 use super::{
     participant::{BranchInfo, Participant, ParticipantFuture, Vote},
     peer_requests::{Answer, Request, unexpected_answer},
-    service::Service,
     services::TransactionServices,
 };
 use crate::{
-    client::COMMAND_BYTES_MAX,
+    client::encoding::COMMAND_BYTES_MAX,
     error::{Code, Error, Result},
-    node::Node,
 };
 
-/// A service that another node has added. [`Node::remote_participant`] returns it.
+/// A service that another node has added.
+/// [`Node::remote_participant`](crate::Node::remote_participant) returns it.
 pub struct RemoteParticipant {
     name: String,
     services: Weak<TransactionServices>,
@@ -26,17 +25,6 @@ pub struct RemoteParticipant {
 impl std::fmt::Debug for RemoteParticipant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RemoteParticipant").field("name", &self.name).finish_non_exhaustive()
-    }
-}
-
-impl Node {
-    /// Returns a service that another node adds under this name with [`Node::participant`], so that
-    /// transactions of this node can include it. It is reached over the connection between the
-    /// nodes. If this node has added the service itself, it is called directly.
-    pub fn remote_participant(&self, name: impl Into<String>) -> Service<RemoteParticipant> {
-        let name = name.into();
-        let services = Arc::downgrade(&self.shared.transactions);
-        Service::new(&name, Arc::new(RemoteParticipant { name: name.clone(), services }))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Transactions whose coordinator fails. The tests send the entries of a coordinator themselves, and
-//! stop at some point.
+//! Transactions whose coordinator fails. The tests send the entries of a coordinator themselves,
+//! and stop at some point.
 
 use std::{sync::Arc, time::Duration};
 
@@ -95,8 +95,8 @@ impl Scene {
     }
 }
 
-// Goal: if the coordinator fails before the decision, the participant asks the home, and aborts when
-// the transaction has expired. Until then its state is locked (scenario 38).
+// Goal: if the coordinator fails before the decision, the participant asks the home, and aborts
+// when the transaction has expired. Until then its state is locked (scenario 38).
 #[tokio::test]
 async fn undecided_transaction_is_aborted() {
     let scene = Scene::new().await;
@@ -107,8 +107,8 @@ async fn undecided_transaction_is_aborted() {
     assert_eq!(scene.bob.get().await.unwrap(), 1);
 }
 
-// Goal: if the coordinator fails after the decision, the leader of the home tells the participant to
-// commit (scenarios 39 and 51).
+// Goal: if the coordinator fails after the decision, the leader of the home tells the participant
+// to commit (scenarios 39 and 51).
 #[tokio::test]
 async fn decided_transaction_is_committed() {
     let scene = Scene::new().await;
@@ -118,8 +118,8 @@ async fn decided_transaction_is_committed() {
     assert_eq!(scene.alice.get().deadline("30s").await.unwrap(), 2);
 }
 
-// Goal: an operator can decide for a participant in doubt. The real decision is found later, and both
-// are shown until the operator forgets them (scenario 46).
+// Goal: an operator can decide for a participant in doubt. The real decision is found later, and
+// both are shown until the operator forgets them (scenario 46).
 #[tokio::test]
 async fn override_is_kept_until_it_is_forgotten() {
     let scene = Scene::new().await;

@@ -45,8 +45,8 @@ async fn number_of_groups_is_kept() {
     node.stop();
 }
 
-// Goal: all nodes use the same number of groups. A node that is configured with another one does not
-// host the family, and a node without a number gets that of the others.
+// Goal: all nodes use the same number of groups. A node that is configured with another one does
+// not host the family, and a node without a number gets that of the others.
 #[tokio::test]
 async fn nodes_agree_on_the_number_of_groups() {
     let cluster = MemoryCluster::start(3).unwrap();

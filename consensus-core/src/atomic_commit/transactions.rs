@@ -3,9 +3,9 @@
 //! Each transaction has its own roles on each node that takes part. They are created by the first
 //! request or message about the transaction, which names its nodes.
 //!
-//! A transaction is deleted when it has ended on all of its nodes. A node on which it has ended asks
-//! the others from time to time. Each node decides for itself, and old messages do no harm after
-//! that: the host votes to abort if it does not know the work.
+//! A transaction is deleted when it has ended on all of its nodes. A node on which it has ended
+//! asks the others from time to time. Each node decides for itself, and old messages do no harm
+//! after that: the host votes to abort if it does not know the work.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -104,8 +104,8 @@ pub(crate) fn acknowledged_decision_survives_a_crash() {
     assert_eq!((early, late), (vec![], vec![Message::Ack]));
 }
 
-// Goal: a participant that has not voted does not commit. It acknowledges the decision, since it has
-// forgotten a transaction that has ended.
+// Goal: a participant that has not voted does not commit. It acknowledges the decision, since it
+// has forgotten a transaction that has ended.
 #[test]
 pub(crate) fn participant_commits_only_what_it_has_prepared() {
     let mut participant = participant();

@@ -394,8 +394,8 @@ fn saved(sequence: u64) -> Saved {
     Saved { id, cut, parts: 1, length: 0 }
 }
 
-// Goal: a replica that lacks the state at a stable checkpoint takes it from another one, but only if
-// it has the digest that a quorum has signed.
+// Goal: a replica that lacks the state at a stable checkpoint takes it from another one, but only
+// if it has the digest that a quorum has signed.
 #[test]
 pub(crate) fn wrong_state_is_not_restored() {
     let mut replica = Replica::new(2);

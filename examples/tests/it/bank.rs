@@ -40,8 +40,8 @@ fn duration() -> Duration {
     Duration::from_secs(seconds.unwrap_or(15))
 }
 
-// Goal: while each node moves money between accounts, and nodes are killed in turn, the total that a
-// transaction reads is always the same. At the end no transaction is in doubt.
+// Goal: while each node moves money between accounts, and nodes are killed in turn, the total that
+// a transaction reads is always the same. At the end no transaction is in doubt.
 #[test]
 fn money_survives_the_death_of_nodes() {
     let mut cluster = Cluster::start_bank(3);

@@ -41,8 +41,9 @@ use tokio::{runtime::Handle, sync::oneshot};
 
 pub(crate) use self::connection_task::{ClientConfig, ConnectionTask};
 use crate::{
-    client::{Client, IntoDuration, pending_call::CallSender},
+    client::{Client, pending_call::CallSender},
     clock::{MachineTimeSource, NodeClock},
+    duration::IntoDuration,
     error::{Code, Error, Result},
     replicated::Replicated,
     transport::{Tcp, client_handshake::Greeting},

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use consensus_core::Ticket;
 
-use super::own_attempt;
+use super::requester::own_attempt;
 
 /// The maximum length and number of decoded commands that are kept. A decoded command can take
 /// twenty times as much memory as its encoding.

@@ -7,7 +7,7 @@ use consensus_core::{
 };
 use tokio::sync::oneshot;
 
-use super::Origin;
+use super::requester::Origin;
 use crate::group::role::Decision;
 
 /// Requests how far the log of each follower is known to match.

@@ -24,7 +24,7 @@ use super::{
     requests::{Reply, Runner},
 };
 use crate::{
-    client::{decode, encode},
+    client::encoding::{decode, encode},
     error::Error,
 };
 

@@ -48,13 +48,13 @@ const WATCHED_MAX: usize = 4_096;
 /// };
 ///
 /// async fn book(FromSaga(of): FromSaga, nights: web::Json<u32>) -> impl Responder {
-///     // .. asks somebody else, with `of.key` as idempotency key
+///     // .. calls another service, with `of.key` as idempotency key
 ///     # let _ = (of, nights);
 ///     HttpResponse::Ok().json("room 17")
 /// }
 ///
 /// async fn cancel(Brought(room): Brought<String>, FromSaga(of): FromSaga) -> impl Responder {
-///     // .. frees the room, or whatever was booked under the key if nobody knows which
+///     // .. frees the room, or the booking under the key if the room is unknown
 ///     # let _ = (room, of);
 ///     HttpResponse::Ok().json(())
 /// }

@@ -74,7 +74,7 @@ use super::{
     outcome::{PAYLOAD_BYTES_MAX, truncate_cause},
 };
 use crate::{
-    client::{decode, encode},
+    client::encoding::{decode, encode},
     postgres::Limits,
 };
 

@@ -8,7 +8,7 @@ use consensus_core::saga::{Graph, Retry, Step};
 
 use super::{fixtures::Fixtures, panics::panic_message, report::Broken};
 use crate::{
-    client::encode,
+    client::encoding::encode,
     saga::{PAYLOAD_BYTES_MAX, SagaDefinition, cx::Common, definition::Registered},
 };
 

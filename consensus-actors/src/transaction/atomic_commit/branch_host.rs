@@ -45,8 +45,8 @@ pub(crate) struct Prepared {
 /// The transaction will not begin.
 pub(crate) struct Forget(pub(crate) TransactionId);
 
-/// Starts the protocol for a transaction whose branches are prepared. Answered with the decision, or
-/// with `None` if the node has too many transactions.
+/// Starts the protocol for a transaction whose branches are prepared. Answered with the decision,
+/// or with `None` if the node has too many transactions.
 pub(crate) struct Begin {
     pub(crate) id: TransactionId,
     pub(crate) transaction: Transaction,
@@ -160,8 +160,8 @@ impl Handler<Reported> for BranchHost {
     }
 }
 
-/// Commits or aborts a branch, until that succeeds. After a restart, the program may add the service
-/// later.
+/// Commits or aborts a branch, until that succeeds. After a restart, the program may add the
+/// service later.
 async fn end(
     services: &Weak<TransactionServices>,
     name: &str,

@@ -33,8 +33,8 @@ pub(crate) trait CommitRoles:
 {
     const PROTOCOL: CommitProtocol;
 
-    /// Returns the configuration of the roles of node `id`. Unanswered messages are sent again after
-    /// `retry`. After `timeout`, another node takes over.
+    /// Returns the configuration of the roles of node `id`. Unanswered messages are sent again
+    /// after `retry`. After `timeout`, another node takes over.
     fn configure(
         id: NodeId,
         founders: &Members,

@@ -9,7 +9,7 @@ use tokio_postgres::{Client, Transaction};
 
 use super::{Abort, Error, Participant, list};
 use crate::{
-    client::encode_outcome,
+    client::encoding::encode_outcome,
     error::Result as NodeResult,
     sync::lock,
     transaction::{

@@ -78,7 +78,7 @@ use tokio_postgres::{Client, IsolationLevel, error::SqlState, types::Type};
 use self::{branch::into_vote, names::Names, outcomes::Outcomes, pool::Pool};
 use super::participant::{self, BranchInfo, ParticipantFuture, Vote};
 use crate::{
-    client::decode,
+    client::encoding::decode,
     error::{Code, Error as NodeError, Result as NodeResult},
     postgres::Limits,
     sync::lock,

@@ -9,8 +9,8 @@
 //! half a minute. Each repetition that needs the row renews it. So a row that was not renewed for a
 //! week is not needed, unless the home had no leader all that time. That is why a node deletes
 //! nothing in its first hour: homes that come back with it can first repeat their commits. If a row
-//! is missing nevertheless, nothing is lost: the commit is then reported as rolled back by hand, and
-//! never as done.
+//! is missing nevertheless, nothing is lost: the commit is then reported as rolled back by hand,
+//! and never as done.
 
 use std::{sync::Mutex, time::Duration};
 

@@ -64,7 +64,7 @@ where
 pub(super) struct Pool {
     connector: Connector,
     arbiter: ArbiterHandle,
-    /// The connections that nobody uses, and since when.
+    /// The idle connections, each with the time of its last use.
     unused: Mutex<Vec<(Client, Instant)>>,
     permits: Semaphore,
 }

@@ -1,0 +1,44 @@
+//! Which group of a family has a key, and the names of these groups.
+
+/// Returns the number of the group that has a key. It must never change.
+pub(crate) fn group_of(key: &str, groups: usize) -> usize {
+    let hash = twox_hash::XxHash3_64::oneshot(key.as_bytes());
+    (hash % groups.max(1) as u64) as usize
+}
+
+/// Returns the name of a group of a family. Nodes with different numbers of groups never share one,
+/// since they would look for the same key in different groups.
+pub(crate) fn group_name(family: &str, number: usize, groups: usize) -> String {
+    format!("{family}.{}-of-{groups}", number + 1)
+}
+
+/// Returns the family to which a group belongs, by its name.
+pub(crate) fn family_of(group: &str) -> Option<&str> {
+    let (family, place) = group.rsplit_once('.')?;
+    let (number, groups) = place.split_once("-of-")?;
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+    (is_number(number) && is_number(groups)).then_some(family)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: each key has one group, and it never changes, so that no state is lost.
+    #[test]
+    fn keys_keep_their_groups() {
+        let groups = ["alice", "bob", "carol", ""].map(|key| group_of(key, 16));
+        assert_eq!(groups, [0, 5, 4, 2]);
+    }
+
+    // Goal: the name of a group tells its family, also if the family's name has dots.
+    #[test]
+    fn groups_are_named_after_their_family() {
+        for family in ["bank", "eu.bank", "a-of-b"] {
+            assert_eq!(family_of(&group_name(family, 2, 16)), Some(family));
+        }
+        for other in ["bank", "bank.3", "bank.x-of-3", "bank.-of-", "3-of-4"] {
+            assert_eq!(family_of(other), None, "{other}");
+        }
+    }
+}
