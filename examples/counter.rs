@@ -45,3 +45,8 @@ impl Counter {
 fn counter_is_linearizable(sim: Sim<Counter>) {
     sim.command(|g| counter::Add { by: g.in_range(-9..=9) }).query(|_| counter::Get {});
 }
+
+#[simulate(protocols(pbft), profile(byzantine), seeds = 20)]
+fn counter_survives_a_lying_node(sim: Sim<Counter>) {
+    sim.command(|g| counter::Add { by: g.in_range(-9..=9) }).query(|_| counter::Get {});
+}

@@ -38,6 +38,8 @@ pub trait Declared: Sized {
     const FIELDS: &'static [&'static str];
     /// Whether the type is [`KeyedState`].
     const IS_KEYED: bool;
+    /// The first field that is marked `trust`.
+    const TRUSTED_FIELD: Option<&'static str> = None;
 
     /// Reads a state in an older format. Returns `None` if `form` is the current format.
     fn former(form: u32, state: &mut impl Read) -> Option<Result<Self, StateError>> {

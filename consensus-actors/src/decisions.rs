@@ -364,6 +364,7 @@ impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
                 | Decision::Done { .. }
                 | Decision::TakeSnapshot(_)
                 | Decision::DeclineSnapshot
+                | Decision::Notice(_)
                 | Decision::RestoreSnapshot(_)
                 | Decision::Route { .. } => {}
             }

@@ -364,6 +364,9 @@ impl Error {
                 );
                 (Code::Busy, message)
             }
+            CallError::Refused(error @ SubmitError::Unsupported) => {
+                (Code::OrderRefused, format!("{group:?}: {error}"))
+            }
             CallError::Refused(SubmitError::NoLeases) => {
                 let message = format!(
                     "the members of {group:?} use no leases; set `lease` to true on all nodes, or \

@@ -169,4 +169,5 @@ where
     const NAME: &'static str = S::NAME;
     const PROTOCOL: crate::Protocol = S::PROTOCOL;
     const SETTINGS: &'static [(&'static str, &'static str)] = S::SETTINGS;
+    const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
 }

@@ -35,6 +35,10 @@ pub trait Replicated: StateMachine {
     #[doc(hidden)]
     const IS_KEYED: bool = false;
 
+    /// The first field that is marked `trust`.
+    #[doc(hidden)]
+    const TRUSTED_FIELD: Option<&'static str> = None;
+
     /// Creates a simulation of the state machine: `Counter::simulate().check()`.
     fn simulate() -> Sim<Self> {
         Sim::new()

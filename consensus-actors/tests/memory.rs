@@ -25,7 +25,7 @@ impl Counter {
 // entries are deleted after a snapshot from which a node can be restored.
 #[tokio::test]
 async fn every_node_serves() {
-    serves(MemoryCluster::start(3).unwrap()).await;
+    serves(MemoryCluster::start(3).unwrap(), true).await;
 }
 
 // Goal: the same holds for every placement of Multi-Paxos's roles.
@@ -33,11 +33,41 @@ async fn every_node_serves() {
 async fn every_node_serves_wherever_roles_are() {
     for placement in Placement::ALL {
         let placed = |node: NodeBuilder| node.protocol(Protocol::MultiPaxos).placement(placement);
-        serves(MemoryCluster::configured(3, placed).unwrap()).await;
+        serves(MemoryCluster::configured(3, placed).unwrap(), true).await;
     }
 }
 
-async fn serves(cluster: MemoryCluster) {
+// Goal: the same holds under PBFT, which refuses to choose its primary.
+#[tokio::test]
+async fn every_node_serves_under_pbft() {
+    serves(MemoryCluster::configured(4, |node| node.protocol(Protocol::Pbft)).unwrap(), false)
+        .await;
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+struct Unordered {
+    #[replica(trust = "it is never iterated")]
+    names: std::collections::HashSet<String>,
+}
+
+#[replicated]
+impl Unordered {
+    #[command]
+    fn insert(&mut self, name: String) -> bool {
+        self.names.insert(name)
+    }
+}
+
+// Goal: PBFT refuses a state whose encoding may differ between nodes, and names the field.
+#[tokio::test]
+async fn pbft_refuses_trusted_fields() {
+    let cluster = MemoryCluster::start(4).unwrap();
+    let hosting = cluster.nodes()[0].host::<Unordered>("names").protocol(Protocol::Pbft);
+    let error = hosting.await.map(drop).unwrap_err();
+    assert!(error.message().contains("`names`") && error.message().contains("trust"), "{error}");
+}
+
+async fn serves(cluster: MemoryCluster, can_transfer: bool) {
     let counters =
         cluster.nodes().iter().map(|node| node.host::<Counter>("hits").snapshot_every(50));
     let mut clients = Vec::new();
@@ -50,7 +80,8 @@ async fn serves(cluster: MemoryCluster) {
     for client in &clients {
         assert_eq!(client.get().await.unwrap(), 200);
     }
-    clients[0].client().transfer(Some(3)).await.unwrap();
+    let refusal = clients[0].client().transfer(Some(3)).await.err();
+    assert_eq!(refusal.is_none(), can_transfer, "{refusal:?}");
     assert_eq!(clients[1].add(1).await.unwrap(), 201);
 }
 

@@ -130,10 +130,13 @@ fn bad_input_is_refused() {
         (&["--seed", "18446744073709551615", "--seeds", "2"], "choose others"),
         (
             &["--protocol", "viewstamps"],
-            "[possible values: raft, multi_paxos, paxos, fast_paxos, saga, transaction]",
+            "[possible values: raft, multi_paxos, pbft, paxos, fast_paxos, saga, transaction]",
         ),
         (&["--protocol", "paxos", "--history", "x"], "--history is for `check`"),
-        (&["--profile", "storm"], "[possible values: calm, network, crash, disk, clock, all]"),
+        (
+            &["--profile", "storm"],
+            "[possible values: calm, network, crash, disk, clock, all, byzantine]",
+        ),
         (&["--seeds", "0"], "--seeds"),
         (&["--threads", "0"], "--threads"),
         (&["--mutants", "raft", "--seed", "1"], "cannot be used with"),

@@ -77,6 +77,12 @@ pub enum SubmitError {
     /// The replica lost leadership while the command was in flight: it may still be committed.
     #[error("leadership ended while the command was in flight")]
     LeadershipLost,
+    /// No single node of a group under PBFT may request this; nothing was appended.
+    #[error(
+        "under pbft, no node may change the members, choose the primary or skip an entry; see \
+         docs/protocols/pbft.md"
+    )]
+    Unsupported,
 }
 
 impl SubmitError {
@@ -91,6 +97,7 @@ impl SubmitError {
             | Self::Transferring { .. }
             | Self::TooStale { .. }
             | Self::NoLeases
+            | Self::Unsupported
             | Self::Transfer(_)
             | Self::Change(_) => Outcome::NotApplied,
             Self::LeadershipLost => Outcome::Unknown,
@@ -138,4 +145,7 @@ pub enum RecoverError {
         /// A description of the contradiction.
         reason: &'static str,
     },
+    /// The records were signed under another epoch, or under other keys of replicas.
+    #[error("the records were signed under another epoch or other keys")]
+    OtherKeys,
 }

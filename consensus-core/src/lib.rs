@@ -22,7 +22,6 @@ pub mod journal;
 pub mod multi_paxos;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-#[doc(hidden)]
 pub mod pbft;
 pub mod quorum;
 pub mod raft;

@@ -9,11 +9,12 @@ use crate::{
     leadership::PRIORITY_DEFAULT,
     members::NodeId,
     membership::Membership,
+    pbft::ByzantineConfig,
     process::{GroupId, Input, Process, Status, Ticket},
     read::Read,
-    sim::{Faults, Judge, Profile, Setup},
+    sim::{Faults, FaultyReplica, Judge, Profile, Setup},
     snapshot::Cut,
-    time::Time,
+    time::{Time, WallTime},
 };
 
 /// A protocol that replicates a log: one process on each node, which serves a replica.
@@ -27,6 +28,9 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
     /// Whether the two phases can have quorums that are not majorities.
     const FLEXIBLE_QUORUMS: bool = false;
 
+    /// Whether the protocol tolerates replicas that lie. It then needs [`LogConfig::byzantine`].
+    const BYZANTINE: bool = false;
+
     /// Returns the faults that simulations of this protocol can have. Some faults need a feature
     /// that not every protocol has.
     fn faults() -> Faults {
@@ -37,6 +41,17 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
     #[cfg(feature = "mutants")]
     fn bugs() -> Vec<crate::mutants::Bug> {
         Vec::new()
+    }
+
+    /// Returns what makes a replica tell these `lies`, together with the other `faulty` ones.
+    /// `None` if the protocol tolerates no lies.
+    fn faulty_replica(
+        config: &Self::Config,
+        faulty: &[NodeId],
+        lies: Faults,
+    ) -> Option<Box<dyn FaultyReplica<Self::Message>>> {
+        let _ = (config, faulty, lies);
+        None
     }
 
     /// Creates the configuration of a node's process.
@@ -53,6 +68,12 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
     /// Panics if the values break a rule.
     fn config(setup: &Setup) -> Self::Config {
         Self::configure(&LogConfig::from(setup)).expect("the values keep the protocol's rules")
+    }
+
+    /// Creates the input for a tick. A protocol that checks timestamps reads the wall clock.
+    fn tick(wall_clock: impl FnOnce() -> WallTime) -> Input<Self> {
+        let _ = wall_clock;
+        Input::Tick
     }
 
     /// Creates the input for read requests.
@@ -183,6 +204,8 @@ pub struct LogConfig {
     /// How many bytes of commands stay in memory for a follower that is receiving an older
     /// snapshot.
     pub fed_bytes: usize,
+    /// The keys and checks, for a protocol whose replicas may lie.
+    pub byzantine: Option<ByzantineConfig>,
     /// The known bug that is put back.
     #[cfg(feature = "mutants")]
     pub bug: Option<crate::mutants::Bug>,
@@ -234,6 +257,7 @@ impl LogConfig {
             tail_bytes: 16 << 20,
             // Covers the commands that are written during the transfer of a snapshot.
             fed_bytes: 128 << 20,
+            byzantine: None,
             #[cfg(feature = "mutants")]
             bug: None,
         }

@@ -52,6 +52,9 @@ use crate::{
 /// The maximum number of commands, of arguments of a command, and of fields in a release.
 const NAMES_MAX: usize = 1 << 16;
 
+/// The version of the framework that every node with PBFT knows, whatever it reports.
+const BYZANTINE_FROM: u32 = 2;
+
 /// The versions, commands and fields that a node's program knows for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
@@ -128,6 +131,8 @@ pub struct Releases {
     limit: u32,
     /// The commands of this node that some other node does not know, or knows with fewer arguments.
     disputed: BTreeSet<String>,
+    /// How many members may lie about their releases.
+    faulty_max: usize,
 }
 
 /// A command is refused because a member does not know it.
@@ -147,7 +152,14 @@ impl Releases {
     /// Starts with the release of this node's own program. The group is raised to program version
     /// `limit` at most.
     pub fn new(own: Release, limit: u32) -> Self {
-        Self { own, others: BTreeMap::new(), limit, disputed: BTreeSet::new() }
+        Self { own, others: BTreeMap::new(), limit, disputed: BTreeSet::new(), faulty_max: 0 }
+    }
+
+    /// Tolerates members that lie. So many of them can delay a later version of the program, but
+    /// cannot make this node refuse a command or reset a field.
+    #[must_use]
+    pub fn tolerating(self, faulty_max: usize) -> Self {
+        Self { faulty_max, ..self }
     }
 
     /// Returns the release that this node reports to the others.
@@ -175,10 +187,11 @@ impl Releases {
     fn is_disputed(&self, command: &str) -> bool {
         let own = self.own.commands.get(command);
         // A stopped replica applies the command only after a restart with a program that knows it.
-        self.others.values().filter(|other| !other.is_stopped).any(|other| {
+        let lacking = self.others.values().filter(|other| !other.is_stopped).filter(|other| {
             let theirs = other.commands.get(command);
             !own.zip(theirs).is_some_and(|(own, theirs)| own.is_subset(theirs))
-        })
+        });
+        lacking.count() > self.faulty_max
     }
 
     /// Returns whether some other node lacks a command or an argument that this node knows.
@@ -205,16 +218,15 @@ impl Releases {
         };
         let given = arguments(command);
         let others = members.filter_map(|member| Some((member, self.others.get(&member)?)));
-        for (node, release) in others.filter(|(_, release)| !release.is_stopped) {
+        let running = others.filter(|(_, release)| !release.is_stopped);
+        let mut lacking = running.filter_map(|(node, release)| {
             let Some(known) = release.commands.get(name) else {
-                return Err(UnknownToMember { node, what: format!("the command {name:?}") });
+                return Some(UnknownToMember { node, what: format!("the command {name:?}") });
             };
-            if let Some(unknown) = given.iter().find(|argument| !known.contains(*argument)) {
-                let what = format!("the argument {unknown:?} of {name:?}");
-                return Err(UnknownToMember { node, what });
-            }
-        }
-        Ok(())
+            let unknown = given.iter().find(|argument| !known.contains(*argument))?;
+            Some(UnknownToMember { node, what: format!("the argument {unknown:?} of {name:?}") })
+        });
+        lacking.nth(self.faulty_max).map_or(Ok(()), Err)
     }
 
     /// Returns the command that raises the group from the versions `present` to those that all
@@ -227,8 +239,7 @@ impl Releases {
         mut members: impl Iterator<Item = NodeId>,
     ) -> Option<GroupCommand> {
         let all = members.try_fold(self.own.versions, |known, member| {
-            let release = if member == here { &self.own } else { self.others.get(&member)? };
-            Some(known.and(release.versions))
+            Some(if member == here { known } else { known.and(self.versions_of(member)?) })
         })?;
         // Some member runs a release that cannot read the entry.
         if all.framework == 0 {
@@ -239,9 +250,20 @@ impl Releases {
         if to == present {
             return None;
         }
-        let releases = std::iter::once(&self.own).chain(self.others.values());
+        let trusted = self.others.values().filter(|_| self.faulty_max == 0);
+        let releases = std::iter::once(&self.own).chain(trusted);
         let fields = releases.filter(|it| it.versions.program == program).map(|it| &it.fields);
         Some(GroupCommand::Raise { to, fields: fields.max().cloned().unwrap_or_default() })
+    }
+
+    /// Returns the versions that another member knows; `None` if they are unknown.
+    fn versions_of(&self, member: NodeId) -> Option<Versions> {
+        let reported = self.others.get(&member).map(Release::versions);
+        if self.faulty_max == 0 {
+            return reported;
+        }
+        let Versions { framework, program } = reported.unwrap_or(Versions::FIRST);
+        Some(Versions { framework: framework.max(BYZANTINE_FROM), program })
     }
 
     /// Returns whether the leader may raise the group from the versions `present` to the versions
@@ -268,7 +290,7 @@ impl Releases {
         mut members: impl Iterator<Item = NodeId>,
     ) -> Option<NodeId> {
         members.find(|member| {
-            self.others.get(member).is_some_and(|release| release.versions.framework < needed)
+            self.versions_of(*member).is_some_and(|versions| versions.framework < needed)
         })
     }
 

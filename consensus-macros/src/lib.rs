@@ -45,7 +45,7 @@ mod tests;
 ///
 /// # Options of the type
 /// In `#[replica(..)]`:
-/// * `protocol = raft` or `multi_paxos`: the protocol, unless the configuration says otherwise.
+/// * `protocol = raft`, `multi_paxos` or `pbft`: the protocol, unless the configuration names one.
 /// * `name = "counter"`: the state's stable name; by default the type's name in snake case.
 /// * `keyed = String`: there is a family of such states, one for each key of this type, such as an
 ///   account for each owner. The type must be `ToString`. `Node::family` hosts the family.
@@ -375,8 +375,8 @@ pub fn main(options: TokenStream, item: TokenStream) -> TokenStream {
 ///   These are the defaults, which take a second or two. Use `--release` for more seeds.
 /// * `faults(crash, drop, ..)`: the faults that may happen; by default all. The documentation of
 ///   `Sim` lists them.
-/// * `profile(network)`: a named set of faults: `calm`, `network`, `crash`, `disk`, `clock`, `all`.
-/// * `protocols(raft, multi_paxos)`: the protocols to simulate; by default that of the state.
+/// * `profile(network)`: a named set of faults. `Sim::profile` lists them.
+/// * `protocols(raft, pbft)`: the protocols to simulate; by default that of the state.
 /// * `crate = "path"`: the path of `consensus_actors`, if it cannot be found through the manifest.
 #[proc_macro_attribute]
 pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {

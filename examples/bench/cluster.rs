@@ -14,7 +14,8 @@ use std::{
 
 use actix_rt::{ArbiterHandle, SystemRunner};
 use clap::Args;
-use consensus_actors::{Node, NodeBuilder, Placement, Protocol, Result};
+use consensus_actors::{Error, Node, NodeBuilder, Placement, Protocol, Result, generate_keys};
+use serde_json::Value;
 
 use crate::{
     hosted_groups::HostedGroups,
@@ -46,6 +47,23 @@ impl Replication {
             Placement::Together => self.protocol.name().to_owned(),
             placement => format!("{}/{}", self.protocol.name(), placement.name()),
         }
+    }
+
+    /// Returns the number of nodes that tolerate the failure of one.
+    pub(crate) fn nodes(self) -> u64 {
+        NODES + u64::from(self.protocol.is_byzantine())
+    }
+
+    /// Makes the first node the leader, and returns its client. Under PBFT, the first node is the
+    /// primary from the start.
+    pub(crate) async fn client_of_leader(self, clients: &[MapClient]) -> Result<MapClient> {
+        let first = &clients[0];
+        if self.protocol.is_byzantine() {
+            first.put(String::new(), String::new()).deadline("20s").await?;
+        } else {
+            first.client().transfer(Some(1)).deadline("20s").await?;
+        }
+        Ok(first.clone())
     }
 
     /// Sets the protocol and the placement of a node.
@@ -101,7 +119,10 @@ impl Member {
 
     fn node(&self, (id, replication): (u64, Replication), data: &Path) -> NodeBuilder {
         let node = Node::builder().id(id).data(data.join(id.to_string())).cluster("bench");
-        let node = replication.configure(node);
+        let node = match replication.protocol.is_byzantine() {
+            true => replication.configure(node).keys(data.join("keys")),
+            false => replication.configure(node),
+        };
         let node = match self.groups.has_http() {
             true => node.http(self.http_address(id)),
             false => node,
@@ -147,6 +168,9 @@ impl Members {
         let port = free_ports(2 * nodes)?;
         let data = setup.data.join(port.to_string());
         fs::create_dir_all(&data)?;
+        if setup.replication.protocol.is_byzantine() {
+            generate_keys(data.join("keys"), 1..=nodes, &["bench"])?;
+        }
         let options = Member { id: None, port, nodes, groups };
         let (children, replication) = (BTreeMap::new(), setup.replication);
         let mut members = Self { children, data, replication, options };
@@ -191,6 +215,11 @@ impl Members {
     /// Returns the data directory of a node.
     pub(crate) fn data(&self, id: u64) -> PathBuf {
         self.data.join(id.to_string())
+    }
+
+    /// Returns the file with the key of a client, if the protocol needs one.
+    pub(crate) fn client_key(&self) -> Option<PathBuf> {
+        self.replication.protocol.is_byzantine().then(|| self.data.join("keys/client-bench.key"))
     }
 
     /// Returns the addresses of all members.
@@ -268,7 +297,7 @@ impl<C> LeaderCluster<C> {
         let (node, hosted) = runtime.block_on(async {
             let node = members.options.node((1, setup.replication), &members.data).start()?;
             let hosted = host(node.clone()).await?;
-            Ok::<_, consensus_actors::Error>((node, hosted))
+            Ok::<_, Error>((node, hosted))
         })?;
         Ok(Self { own: RunningNode(node), hosted, runtime, members })
     }
@@ -287,9 +316,9 @@ impl<C> LeaderCluster<C> {
 impl LeaderCluster<Vec<MapClient>> {
     /// Starts the cluster that most modes use.
     pub(crate) fn maps(setup: &Setup<'_>) -> Result<Self> {
-        Self::start(setup, (NODES, HostedGroups::Maps), async |node| {
+        Self::start(setup, (setup.replication.nodes(), HostedGroups::Maps), async |node| {
             let clients = host_maps(&node).await?;
-            client_of_leader(&clients).await?;
+            setup.replication.client_of_leader(&clients).await?;
             Ok(clients)
         })
     }
@@ -306,11 +335,13 @@ pub(crate) fn free_ports(count: u64) -> Result<u16> {
     }
 }
 
-/// Makes the first node the leader, and returns its client.
-pub(crate) async fn client_of_leader(clients: &[MapClient]) -> Result<MapClient> {
-    let first = &clients[0];
-    first.client().transfer(Some(1)).deadline("20s").await?;
-    Ok(first.clone())
+/// Returns the status of a group on the node with this HTTP address.
+pub(crate) fn group_status(address: &str, name: &str) -> Result<Value> {
+    let response = ureq::get(format!("http://{address}/v1/status")).call();
+    let mut response = response.map_err(Error::application)?;
+    let status: Value = response.body_mut().read_json().map_err(Error::application)?;
+    let group = status["groups"].as_array().into_iter().flatten().find(|it| it["name"] == name);
+    group.cloned().ok_or_else(|| Error::application(format!("{address} does not host {name}")))
 }
 
 /// The maximum time to wait for the next client to end.

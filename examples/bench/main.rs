@@ -17,6 +17,7 @@ mod load;
 mod map;
 mod memory;
 mod mode;
+mod pbft;
 mod remote;
 mod replica;
 mod report;
@@ -34,7 +35,7 @@ use crate::{
     report::{Report, Span},
 };
 
-/// Measures clusters of three nodes on this machine.
+/// Measures clusters on this machine: three nodes, or four under pbft.
 #[derive(Parser)]
 struct Options {
     /// What to measure; by default everything
@@ -76,7 +77,7 @@ struct Options {
 }
 
 fn protocol(name: &str) -> Result<Protocol, String> {
-    let known = || Protocol::ALL.map(Protocol::name).join(", ");
+    let known = || Protocol::SUPPORTED.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ");
     name.parse().map_err(|()| format!("unknown protocol; the protocols are {}", known()))
 }
 
@@ -90,7 +91,7 @@ impl Options {
     fn replications(&self) -> Vec<Replication> {
         let mut replications = Vec::new();
         for protocol in self.protocol.iter().copied() {
-            let has_one_placement = protocol == Protocol::Raft;
+            let has_one_placement = protocol != Protocol::MultiPaxos;
             let placements = match has_one_placement {
                 true => &[Placement::Together],
                 false => &self.placement[..],
@@ -130,6 +131,10 @@ fn main() -> consensus_actors::Result {
         };
         for clients in counts.iter().copied() {
             for replication in options.replications().into_iter().take(mode.protocols()) {
+                if replication.protocol.is_byzantine() && !mode.supports_pbft() {
+                    eprintln!("{mode:?} is skipped: it cannot measure pbft");
+                    continue;
+                }
                 let setup = Setup { data: &options.data, clients, span, replication };
                 mode.measure(&setup, &mut report)?;
             }

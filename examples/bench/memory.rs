@@ -5,7 +5,7 @@ use std::sync::Arc;
 use consensus_actors::{MemoryCluster, Result};
 
 use crate::{
-    cluster::{Setup, client_of_leader, run_clients},
+    cluster::{Setup, run_clients},
     load::{self, Load},
     map::{self, Map, MapClient},
     report::Row,
@@ -15,7 +15,9 @@ use crate::{
 /// run on a second thread. With one client they do not, because each put would have to wake that
 /// thread.
 pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
-    let cluster = MemoryCluster::configured(3, |node| setup.replication.configure(node))?;
+    let cluster = MemoryCluster::configured(setup.replication.nodes(), |node| {
+        setup.replication.configure(node)
+    })?;
     let (runtime, second) = (actix_rt::System::new(), actix_rt::Arbiter::new());
     let clients: Vec<MapClient> = runtime.block_on(async {
         let mut clients = Vec::new();
@@ -28,7 +30,7 @@ pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
         }
         Ok::<_, consensus_actors::Error>(clients)
     })?;
-    let first = runtime.block_on(client_of_leader(&clients))?;
+    let first = runtime.block_on(setup.replication.client_of_leader(&clients))?;
     let load = Load::begin(setup.span.warm_up, setup.span.measured);
     let value = "v".repeat(load::VALUE_BYTES);
     let arbiter = cluster.nodes()[0].arbiter();

@@ -8,7 +8,7 @@ use crate::{
     decide, durable, floor, growth,
     load::VALUE_BYTES,
     map::Level,
-    memory, remote, replica,
+    memory, pbft, remote, replica,
     report::Report,
     sagas,
     transfers::{self, Accounts},
@@ -23,6 +23,8 @@ pub(crate) enum Mode {
     Durable,
     /// Three processes with their disks; clients in a fourth process
     DurableRemote,
+    /// PBFT on four and seven processes, Raft on three, and the cost of signatures
+    Pbft,
     /// Linearizable queries in the leader's process
     ReadLinearizable,
     /// Queries from a lease in the leader's process
@@ -73,7 +75,7 @@ impl Mode {
         match self {
             Self::Mem => &[1, 64, 256, 1024, 4096],
             Self::Durable | Self::DurableRemote => &[1, 64, 256, 1024],
-            Self::ReadLinearizable | Self::ReadLease => &[1, 256],
+            Self::Pbft | Self::ReadLinearizable | Self::ReadLease => &[1, 256],
             Self::Payload1K | Self::Payload64K => &[64],
             Self::Groups100 => &[10],
             Self::Replica => &[1, 64],
@@ -93,11 +95,28 @@ impl Mode {
     /// the protocol option.
     pub(crate) fn protocols(self) -> usize {
         match self {
-            Self::Decide | Self::FloorDurable | Self::FloorMpsc | Self::FloorActix => 1,
+            Self::Pbft | Self::Decide | Self::FloorDurable | Self::FloorMpsc | Self::FloorActix => {
+                1
+            }
             #[cfg(feature = "postgres")]
             Self::TransfersPostgres => 1,
             _ => usize::MAX,
         }
+    }
+
+    /// Returns whether the mode can measure PBFT. The others need fewer than four nodes, or a
+    /// learner.
+    pub(crate) fn supports_pbft(self) -> bool {
+        !matches!(
+            self,
+            Self::Replica
+                | Self::SagasAlone
+                | Self::Decide
+                | Self::GrowthLog
+                | Self::IdleGroups
+                | Self::Recovery
+                | Self::SnapshotGb
+        )
     }
 
     /// Runs the measurement.
@@ -105,6 +124,7 @@ impl Mode {
         match self {
             Self::Mem => report.add(memory::puts(setup)?),
             Self::Durable => report.add(durable::puts(setup, "durable", VALUE_BYTES)?),
+            Self::Pbft => pbft::measure(setup, report)?,
             Self::DurableRemote => report.add(remote::puts(setup)?),
             Self::ReadLinearizable => {
                 report.add(durable::reads(setup, "read-linearizable", Level::Linearizable)?)
@@ -114,7 +134,7 @@ impl Mode {
             Self::Payload64K => report.add(durable::puts(setup, "payload-64k", 64 << 10)?),
             Self::Groups100 => report.add(durable::groups(setup, 100)?),
             Self::Replica => replica::measure(setup, report)?,
-            Self::Sagas => sagas::trips(setup, ("sagas", 3), report)?,
+            Self::Sagas => sagas::trips(setup, ("sagas", setup.replication.nodes()), report)?,
             Self::SagasAlone => sagas::trips(setup, ("sagas-alone", 1), report)?,
             Self::Transfers => {
                 report.add(transfers::measure(setup, "transfers", Accounts::Uniform)?)

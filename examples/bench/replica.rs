@@ -19,12 +19,11 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
     let members = Members::start(setup, (NODES, HostedGroups::Map), 1..=NODES)?;
     let puts = |client: &MapClient| map::puts(client, &"v".repeat(load::VALUE_BYTES));
     let at_leader = |client: &MapClient| map::reads(client, Level::Lease);
-    let addresses = || members.addresses();
-    report.add(remote::calls(setup, "replica-none-puts", addresses(), puts)?);
-    report.add(remote::calls(setup, "replica-none-reads", addresses(), at_leader)?);
+    report.add(remote::calls(setup, "replica-none-puts", (&members, 1), puts)?);
+    report.add(remote::calls(setup, "replica-none-reads", (&members, 1), at_leader)?);
 
     let replica = Replica::follow(setup, &members)?;
-    report.add(remote::calls(setup, "replica-puts", addresses(), puts)?);
+    report.add(remote::calls(setup, "replica-puts", (&members, 1), puts)?);
     for (mode, level) in
         [("replica-reads-linearizable", Level::Linearizable), ("replica-reads-stale", Level::Stale)]
     {

@@ -17,10 +17,10 @@ use consensus_actors::{
         StepId, Undo,
     },
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
-    cluster::{LeaderCluster, Setup, run_clients},
+    cluster::{LeaderCluster, Setup, group_status, run_clients},
     hosted_groups::HostedGroups,
     load::Load,
     report::{Report, rounded},
@@ -70,13 +70,7 @@ pub(crate) async fn host(node: &Node) -> Result<Sagas> {
 
 /// Returns the number of commands in the log of the sagas' group, from the node's status.
 fn committed(address: &str) -> Result<u64> {
-    let response = ureq::get(format!("http://{address}/v1/status")).call();
-    let mut response = response.map_err(Error::application)?;
-    let status: Value = response.body_mut().read_json().map_err(Error::application)?;
-    let group = status["groups"].as_array().and_then(|groups| {
-        groups.iter().find(|group| group["name"] == NAME).and_then(|it| it["committed"].as_u64())
-    });
-    Ok(group.expect("the node hosts them"))
+    Ok(group_status(address, NAME)?["committed"].as_u64().expect("a status has this number"))
 }
 
 /// Measures sagas on a cluster of `nodes` nodes. The clients run in the process that runs the
@@ -85,7 +79,9 @@ fn committed(address: &str) -> Result<u64> {
 pub(crate) fn trips(setup: &Setup<'_>, (mode, nodes): (&str, u64), report: &mut Report) -> Result {
     let cluster = LeaderCluster::start(setup, (nodes, HostedGroups::Sagas), async |node| {
         let sagas = host(&node).await?;
-        sagas.transfer(Some(1)).deadline("20s").await?;
+        if !setup.replication.protocol.is_byzantine() {
+            sagas.transfer(Some(1)).deadline("20s").await?;
+        }
         Ok(sagas)
     })?;
     let address = cluster.members.options.http_address(1);

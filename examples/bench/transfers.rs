@@ -8,7 +8,7 @@ use std::sync::Arc;
 use consensus_actors::{Family, Node, Result, prelude::*};
 
 use crate::{
-    cluster::{LeaderCluster, NODES, Setup, run_clients},
+    cluster::{LeaderCluster, Setup, run_clients},
     hosted_groups::HostedGroups,
     load::{Load, key},
     report::Row,
@@ -59,10 +59,13 @@ pub(crate) async fn host(node: &Node) -> Result<Family<Account>> {
 /// Measures transfers on three processes with their disks. The clients run in the first process,
 /// which leads all groups.
 pub(crate) fn measure(setup: &Setup<'_>, mode: &str, accounts: Accounts) -> Result<Row> {
-    let cluster = LeaderCluster::start(setup, (NODES, HostedGroups::Bank), async |node| {
+    let nodes = setup.replication.nodes();
+    let cluster = LeaderCluster::start(setup, (nodes, HostedGroups::Bank), async |node| {
         let bank = host(&node).await?;
-        for group in bank.groups() {
-            group.transfer(Some(1)).deadline("20s").await?;
+        if !setup.replication.protocol.is_byzantine() {
+            for group in bank.groups() {
+                group.transfer(Some(1)).deadline("20s").await?;
+            }
         }
         Ok(bank)
     })?;

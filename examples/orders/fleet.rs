@@ -10,10 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use consensus_actors::generate_keys;
+
 use crate::{
     ShopSettings,
     client::{agent, get},
-    layout::{Layout, Member, Service},
+    layout::{Layout, Member, Service, uses_pbft},
     shipping::Database,
 };
 
@@ -80,6 +82,9 @@ impl Fleet {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log);
+        if uses_pbft() {
+            command.env("CONSENSUS_KEYS", self.keys(member.service)?);
+        }
         command.env_remove("POSTGRES_URL");
         if let (Service::Shipping, Some(database)) = (member.service, &self.database) {
             // Other users can see the arguments of a process, but not its environment.
@@ -87,6 +92,16 @@ impl Fleet {
         }
         self.children.insert(member, command.spawn()?);
         Ok(())
+    }
+
+    /// Returns the directory with the keys of a service. The first call generates them.
+    fn keys(&self, service: Service) -> Result<PathBuf> {
+        let directory = self.data.join(format!("{}-keys", service.name()));
+        if !directory.exists() {
+            let nodes = service.members().map(|member| member.node.into());
+            generate_keys(&directory, nodes, &[]).map_err(Error::other)?;
+        }
+        Ok(directory)
     }
 
     pub(crate) fn layout(&self) -> Layout {

@@ -1,11 +1,12 @@
 //! The processes of the shop, and their addresses.
 
 use std::{
-    fmt,
+    env, fmt,
     net::{Ipv4Addr, SocketAddr, TcpListener},
 };
 
 use clap::ValueEnum;
+use consensus_actors::Protocol;
 
 /// A service. It has one process, or several that replicate its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -35,22 +36,26 @@ impl Service {
 
     /// Returns the service's processes.
     pub(crate) fn members(self) -> impl Iterator<Item = Member> {
-        let count = match self {
+        (1..=self.nodes()).map(move |node| Member { service: self, node })
+    }
+
+    fn nodes(self) -> u16 {
+        match self {
+            _ if uses_pbft() => 4,
             Self::Orders | Self::Payment | Self::Stock => 3,
             Self::Shipping => 1,
-        };
-        (1..=count).map(move |node| Member { service: self, node })
+        }
     }
 
     /// Returns the number of processes of all services before this one.
     fn before(self) -> u16 {
-        match self {
-            Self::Orders => 0,
-            Self::Payment => 3,
-            Self::Stock => 6,
-            Self::Shipping => 9,
-        }
+        Self::ALL.into_iter().filter(|other| *other < self).map(Self::nodes).sum()
     }
+}
+
+/// Returns whether the environment chooses PBFT. Each service then needs four nodes, and keys.
+pub(crate) fn uses_pbft() -> bool {
+    env::var("CONSENSUS_PROTOCOL").is_ok_and(|name| name.parse() == Ok(Protocol::Pbft))
 }
 
 /// A process: a node of a service. The nodes are numbered from 1.

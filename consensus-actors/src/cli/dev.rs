@@ -11,6 +11,7 @@ use super::{Application, USAGE, options::Dev, report_error, say};
 use crate::{
     config::{self, Flag, Sources, table::PROTOCOL},
     error::{Code, Error, Result},
+    keys::{CLIENT_KEY, NODES_MIN, files::generate_keys},
 };
 
 /// The pause before a crashed child is restarted.
@@ -27,6 +28,9 @@ struct Cluster {
     application: Application,
     options: Dev,
     data: PathBuf,
+    count: u16,
+    /// The directory with the keys, if the protocol needs them.
+    keys: Option<PathBuf>,
     nodes: Vec<Node>,
 }
 
@@ -49,13 +53,25 @@ pub(super) fn dev(application: Application, options: Dev) -> Result<ExitCode> {
     // The configuration is checked here. Otherwise each node would refuse it separately.
     let protocol = options.protocol.iter().map(|name| Flag::ForKey(&PROTOCOL.key, name.clone()));
     let sources = Sources { file: options.configured.config.clone(), flags: protocol.collect() };
-    sources.read().map_err(config::first_error)?;
+    let protocol = sources
+        .read()
+        .map_err(config::first_error)?
+        .protocols()
+        .into_iter()
+        .find(|it| it.is_byzantine());
+    let count = options.nodes.unwrap_or_else(|| protocol.map_or(3, |_| NODES_MIN as u16));
+    if let Some(protocol) = protocol {
+        protocol
+            .check_group(count.into(), None)
+            .map_err(|reason| Error::new(Code::Config, reason))?;
+    }
     let temporary = options.data.is_none();
     let data = match &options.data {
         Some(data) => data.clone(),
         None => create_temporary_directory(application.name)?,
     };
-    let mut cluster = Cluster { application, options, data, nodes: Vec::new() };
+    let keys = protocol.map(|_| data.join("keys"));
+    let mut cluster = Cluster { application, options, data, count, keys, nodes: Vec::new() };
     let ran = actix_rt::System::new().block_on(cluster.run());
     cluster.end();
     if temporary {
@@ -81,7 +97,10 @@ impl Cluster {
             signal(SignalKind::hangup())?,
         );
         fs::create_dir_all(&self.data)?;
-        for id in 1..=self.options.nodes {
+        if let Some(keys) = self.keys.as_ref().filter(|keys| !keys.exists()) {
+            generate_keys(keys, 1..=self.count.into(), &["dev"])?;
+        }
+        for id in 1..=self.count {
             self.check_ports(id)?;
             let child = State::Running(self.start(id)?);
             self.nodes.push(Node { id, child });
@@ -122,7 +141,7 @@ impl Cluster {
 
     fn start(&self, id: u16) -> Result<Child> {
         let peers: Vec<String> =
-            (1..=self.options.nodes).map(|peer| format!("{peer}={}", self.peer(peer))).collect();
+            (1..=self.count).map(|peer| format!("{peer}={}", self.peer(peer))).collect();
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["serve", "--end-with-stdin", "--dev-defaults"]);
         if let Some(config) = &self.options.configured.config {
@@ -130,6 +149,9 @@ impl Cluster {
         }
         if let Some(protocol) = &self.options.protocol {
             command.args(["--protocol", protocol]);
+        }
+        if let Some(keys) = &self.keys {
+            command.arg("--keys").arg(keys);
         }
         let child = command
             .args(["--id", &id.to_string(), "--peers", &peers.join(",")])
@@ -159,14 +181,18 @@ impl Cluster {
              nodes.",
             self.data.display(),
             if self.options.no_restart { "stays down" } else { "restarts in two seconds" },
-            self.commands_to_add_a_node(&addr),
+            match &self.keys {
+                Some(keys) =>
+                    format!("for `connect`: export {CLIENT_KEY}={}/client-dev.key", keys.display()),
+                None => self.commands_to_add_a_node(&addr),
+            },
         ));
     }
 
     /// Returns the commands that add one more node. The user starts that node, and it does not end
     /// with this process.
     fn commands_to_add_a_node(&self, addr: &str) -> String {
-        let (name, next) = (self.application.name, self.options.nodes + 1);
+        let (name, next) = (self.application.name, self.count + 1);
         let (join, listen, http) = (self.peer(1), self.peer(next), self.http(next));
         let data = self.data.join(format!("node-{next}"));
         let given = |flag: &str, value: String| format!(" --{flag} {value}");

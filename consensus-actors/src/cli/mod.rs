@@ -11,6 +11,7 @@ mod flags;
 mod history;
 mod http;
 mod json;
+mod keys;
 mod members;
 #[cfg_attr(not(feature = "mutants"), path = "no_mutants.rs")]
 mod mutants;
@@ -85,6 +86,8 @@ where
         Some(Verb::TransferLeader(transfer)) => admin::transfer_leader(&transfer),
         Some(Verb::PassOver(options)) => admin::pass_over(&options),
         Some(Verb::Snapshot(options)) => snapshot::snapshot(&options),
+        Some(Verb::Keys(verb)) => keys::keys(verb),
+        Some(Verb::Evidence(verb)) => keys::evidence(verb),
         Some(Verb::Config(config)) => config::config(&config),
     };
     finish(done)
@@ -109,6 +112,8 @@ pub fn tools() -> ExitCode {
         Tool::TransferLeader(transfer) => admin::transfer_leader(&transfer),
         Tool::PassOver(options) => admin::pass_over(&options),
         Tool::Snapshot(options) => snapshot::snapshot(&options),
+        Tool::Keys(verb) => keys::keys(verb),
+        Tool::Evidence(verb) => keys::evidence(verb),
         Tool::Config(config) => config::config(&config),
     };
     finish(done)

@@ -4,15 +4,12 @@ mod membership;
 
 use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
 
-use clap::{
-    Args, Parser, Subcommand, ValueEnum,
-    builder::{PossibleValuesParser, TypedValueParser},
-};
-use consensus_core::sim::Profile;
+use clap::{Args, Parser, Subcommand, ValueEnum, builder::PossibleValuesParser};
 
 use super::{flags, protocol::Simulated};
-use crate::duration::IntoDuration;
-use crate::group::protocols::Protocol;
+use crate::{
+    duration::IntoDuration, group::protocols::Protocol, simulation::faults::profile_names,
+};
 pub(super) use membership::{Add, Changing, Demote, Promote, Remove, Replace};
 
 /// A replicated application. Without a command, it runs a single node that needs no configuration.
@@ -62,6 +59,12 @@ pub(super) enum Verb {
     PassOver(PassOver),
     /// Takes a snapshot of a group on a node, or lists the node's snapshots.
     Snapshot(Snapshot),
+    /// Generates the keys that pbft needs.
+    #[command(subcommand)]
+    Keys(super::keys::KeysVerb),
+    /// Checks the evidence against a faulty replica under pbft.
+    #[command(subcommand)]
+    Evidence(super::keys::EvidenceVerb),
     /// Shows or checks the configuration.
     Config(Config),
 }
@@ -111,6 +114,12 @@ pub(super) enum Tool {
     PassOver(PassOver),
     /// Takes a snapshot of a group on a node, or lists the node's snapshots.
     Snapshot(Snapshot),
+    /// Generates the keys that pbft needs.
+    #[command(subcommand)]
+    Keys(super::keys::KeysVerb),
+    /// Checks the evidence against a faulty replica under pbft.
+    #[command(subcommand)]
+    Evidence(super::keys::EvidenceVerb),
     /// Shows or checks the configuration.
     Config(Config),
 }
@@ -155,6 +164,7 @@ pub(super) struct Sim {
     #[arg(long, value_enum, default_value_t = Simulated::Log(Protocol::Raft))]
     pub(super) protocol: Simulated,
     /// The number of nodes, 1 to 9. Default: 5, or alternately 3 and 5 with --mutants or --mutant.
+    /// With pbft: 4.
     #[arg(long, value_name = "COUNT")]
     pub(super) nodes: Option<u64>,
     /// The number of seeds to run. Default: 1,000, or 1 with --seed. With --mutants, or --mutant
@@ -165,8 +175,11 @@ pub(super) struct Sim {
     #[arg(long, value_name = "SEED")]
     pub(super) seed: Option<u64>,
     /// The faults that occur.
-    #[arg(long, default_value = "all", value_parser = profiles())]
-    pub(super) profile: Profile,
+    #[arg(long, default_value = "all", value_parser = PossibleValuesParser::new(profile_names()))]
+    pub(super) profile: String,
+    /// The number of replicas that lie, with pbft. Default: up to as many as it tolerates.
+    #[arg(long, value_name = "COUNT")]
+    pub(super) faulty: Option<u64>,
     /// The number of operations in each run. Default: 2,000, or 400 with --mutants or --mutant.
     #[arg(long, value_name = "COUNT")]
     pub(super) ops: Option<usize>,
@@ -216,21 +229,15 @@ fn part(text: &str) -> Result<(usize, usize), String> {
     part.ok_or_else(|| "write a part as 2/3, which is the second of three".to_owned())
 }
 
-fn profiles() -> impl TypedValueParser<Value = Profile> {
-    let names = PossibleValuesParser::new(Profile::ALL.map(Profile::name));
-    names.map(|name| name.parse().expect("only names of profiles pass"))
-}
-
 #[derive(Debug, Args)]
 pub(super) struct Dev {
-    /// The number of nodes.
+    /// The number of nodes. Default: 3, or 4 with pbft.
     #[arg(
         long,
         value_name = "COUNT",
-        default_value_t = 3,
         value_parser = clap::value_parser!(u16).range(1..=9)
     )]
-    pub(super) nodes: u16,
+    pub(super) nodes: Option<u16>,
     /// The base for port numbers. Node i serves HTTP at this port plus i, and peers at this port
     /// plus 100 plus i.
     #[arg(
@@ -244,7 +251,7 @@ pub(super) struct Dev {
     /// end.
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<PathBuf>,
-    /// The protocol of all groups: raft or multi_paxos.
+    /// The protocol of all groups: raft, multi_paxos or pbft.
     ///
     /// Default: the protocol in the configuration, then the one that the application sets.
     #[arg(long, value_name = "NAME")]

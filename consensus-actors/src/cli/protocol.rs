@@ -7,7 +7,7 @@ use clap::{ValueEnum, builder::PossibleValue};
 use consensus_core::{
     LogProtocol, fast_paxos, paxos,
     sim::{
-        DECISION_FAULTS, Faults, Plan, Profile, Report, SAGA_FAULTS, Shrunk, Store, StoreWorkload,
+        DECISION_FAULTS, Faults, Plan, Report, SAGA_FAULTS, Shrunk, Store, StoreWorkload,
         TRANSACTION_FAULTS,
     },
 };
@@ -34,7 +34,7 @@ pub(super) enum Simulated {
 
 static ALL: LazyLock<Vec<Simulated>> = LazyLock::new(|| {
     let others = [Simulated::Paxos, Simulated::FastPaxos, Simulated::Saga, Simulated::Transaction];
-    Protocol::ALL.map(Simulated::Log).into_iter().chain(others).collect()
+    Protocol::SUPPORTED.iter().copied().map(Simulated::Log).chain(others).collect()
 });
 
 impl ValueEnum for Simulated {
@@ -78,9 +78,14 @@ impl Simulated {
         matches!(self, Self::Log(_))
     }
 
+    /// Returns whether the protocol tolerates replicas that lie.
+    pub(super) fn is_byzantine(self) -> bool {
+        matches!(self, Self::Log(protocol) if protocol.is_byzantine())
+    }
+
     /// Returns the faults of a profile that can occur with this protocol.
-    pub(super) fn faults(self, profile: Profile) -> Faults {
-        let all = profile.faults();
+    pub(super) fn faults(self, profile: &str) -> Faults {
+        let all = simulation::faults::profile(profile).expect("the command line has checked it");
         match self {
             Self::Log(protocol) => with_protocol!(protocol, P => all.within(P::faults())),
             Self::Paxos | Self::FastPaxos => all.within(DECISION_FAULTS.into_iter().collect()),

@@ -30,7 +30,8 @@ use super::{
 };
 use crate::{
     error::{Code, Error, Result},
-    simulation::{self, About},
+    keys::NODES_MIN,
+    simulation::{self, About, faults::BYZANTINE},
 };
 
 /// The default number of seeds.
@@ -43,6 +44,16 @@ const SHRUNK_MAX: u64 = 3;
 /// Runs seeds. Returns exit code 0 only if none fails and the faults of the profile occurred often
 /// enough.
 pub(super) fn sim(options: &Sim) -> Result<ExitCode> {
+    if (options.profile == BYZANTINE || options.faulty.is_some())
+        && !protocol(options).is_byzantine()
+    {
+        let name = protocol(options).name();
+        let message = format!("{name} does not tolerate replicas that lie; add --protocol pbft");
+        return Err(Error::new(Code::Config, message));
+    }
+    if options.faulty >= Some(nodes(options, 0)) {
+        return Err(Error::new(Code::Config, "--faulty must be less than --nodes"));
+    }
     if options.mutants.is_some() || (options.mutant.is_some() && options.seed.is_none()) {
         return mutants::run_mutants(options);
     }
@@ -69,10 +80,13 @@ pub(super) fn sim(options: &Sim) -> Result<ExitCode> {
 /// Creates the builder of the plan from the command line.
 pub(super) fn builder(options: &Sim) -> Builder {
     let (operations, seconds) = size(options);
-    Plan::builder()
+    options
+        .faulty
+        .into_iter()
+        .fold(Plan::builder(), Builder::faulty)
         .operations(operations)
         .duration(Duration::from_secs(seconds))
-        .faults(protocol(options).faults(options.profile))
+        .faults(protocol(options).faults(&options.profile))
 }
 
 /// Returns the protocol to simulate.
@@ -91,7 +105,11 @@ pub(super) fn plan_of_seed(options: &Sim, plan: &Plan, seed: u64) -> Result<Plan
     // Incidents (other releases, old disks and wrong clocks) show some bugs and hide others. So
     // with a bug put back, half of the seeds run without them.
     let is_plain = is_mutated(options) && seed / 2 % 2 == 1;
-    let plain = Incident::ALL.iter().copied().fold(plan.faults(), Faults::without_incident);
+    let plain = Incident::ALL
+        .iter()
+        .copied()
+        .filter(|it| !it.is_lie())
+        .fold(plan.faults(), Faults::without_incident);
     Ok(if is_plain { plan.with_faults(plain) } else { plan })
 }
 
@@ -102,7 +120,9 @@ fn invalid_plan(error: PlanError) -> Error {
 /// Returns the number of nodes for a seed. Some bugs show sooner with few nodes, others with more.
 fn nodes(options: &Sim, seed: u64) -> u64 {
     let usual = if is_mutated(options) { 3 + seed % 2 * 2 } else { 5 };
-    options.nodes.unwrap_or(usual)
+    options
+        .nodes
+        .unwrap_or_else(|| if protocol(options).is_byzantine() { NODES_MIN } else { usual })
 }
 
 fn is_mutated(options: &Sim) -> bool {
@@ -318,7 +338,8 @@ impl Campaign<'_> {
 fn command(options: &Sim, seed: u64) -> String {
     let Sim { protocol, profile, .. } = options;
     let nodes = nodes(options, seed);
-    let (protocol, profile) = (protocol.name(), profile.name());
+    let protocol = protocol.name();
+    let faulty = options.faulty.map(|count| format!(" --faulty {count}")).unwrap_or_default();
     let (ops, seconds) = size(options);
     let (features, mutant) = match &options.mutant {
         Some(name) => (" --features mutants", format!(" --mutant {name}")),
@@ -327,7 +348,7 @@ fn command(options: &Sim, seed: u64) -> String {
     format!(
         "cargo run --release -p consensus-actors{features} --bin consensus -- sim --protocol \
          {protocol} --nodes {nodes} --seed {seed} --profile {profile} --ops {ops} --seconds \
-         {seconds}{mutant}"
+         {seconds}{faulty}{mutant}"
     )
 }
 

@@ -74,6 +74,16 @@ fn print_table(body: &Value, groups: &[Value]) {
     }
     say(table);
     for group in groups {
+        for evidence in group["pbft"]["evidence"].as_array().into_iter().flatten() {
+            say(format_args!(
+                "\nfaulty replica in {}: {}",
+                text(group, "name"),
+                text(evidence, "summary")
+            ));
+            let messages = evidence["messages"].as_array().into_iter().flatten();
+            messages.filter_map(Value::as_str).for_each(|message| say(format_args!("  {message}")));
+            say(format_args!("  evidence: {}", text(evidence, "file")));
+        }
         if let Some(reason) = group.get("stopped").and_then(Value::as_str) {
             let name = text(group, "name");
             say(format_args!("\nthis node has stopped applying commands to {name}: {reason}"));

@@ -14,8 +14,9 @@ pub(crate) const PREFIX: &str = "CONSENSUS_";
 /// The variable with the path of the configuration file.
 pub(super) const CONFIG: &str = "CONSENSUS_CONFIG";
 
-/// Variables that are not settings: the path of the file, and the seed for tests of `#[simulate]`.
-pub(crate) const ADDITIONAL: [&str; 2] = [CONFIG, "CONSENSUS_SEED"];
+/// Variables that are not settings: the path of the file, the seed for tests of `#[simulate]`, and
+/// the key of remote clients.
+pub(crate) const ADDITIONAL: [&str; 3] = [CONFIG, "CONSENSUS_SEED", crate::keys::CLIENT_KEY];
 
 /// Returns a name as it is written in a variable.
 pub(super) fn to_variable_case(name: &str) -> String {

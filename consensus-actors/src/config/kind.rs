@@ -237,7 +237,7 @@ impl<T: Choice> Typed for T {
 
 impl Choice for Protocol {
     const NOUN: &'static str = "protocol";
-    const ALL: &'static [Self] = &Self::ALL;
+    const ALL: &'static [Self] = Self::SUPPORTED;
 
     fn name(self) -> &'static str {
         self.name()

@@ -14,7 +14,7 @@ use super::{
     kind::{Address, Addresses, Typed},
     layers::{Layers, Origin, Selector, Sourced},
     rules,
-    table::{ADVERTISE, CLUSTER, DATA, HTTP, ID, JOIN, LISTEN, PEERS},
+    table::{ADVERTISE, CLUSTER, DATA, HTTP, ID, JOIN, LISTEN, PEERS, PROTOCOL},
 };
 use crate::error::{Code, Error, Result};
 
@@ -157,6 +157,17 @@ impl Settings {
 
     fn selector<'a>(&self, group: Option<&'a str>) -> Selector<'a> {
         Selector { node: Some(self.id.number()), group }
+    }
+}
+
+impl Layers {
+    /// Returns the default protocol, and those that are set for single groups.
+    pub(crate) fn protocols(&self) -> Vec<crate::Protocol> {
+        let groups = self.groups();
+        let groups = groups.iter().map(|group| Some(group.as_str())).chain([None]);
+        groups
+            .filter_map(|group| Some(find(self, &PROTOCOL, Selector { node: None, group })?.value))
+            .collect()
     }
 }
 

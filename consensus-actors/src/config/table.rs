@@ -63,17 +63,23 @@ settings! {
     /// process.
     DATA: PathBuf = Key::node("data").required().check(not_empty);
 
+    /// The directory with `public.json` and this node's secret key, from `keys generate`. pbft
+    /// needs it. A node with keys accepts only the listed nodes as peers, so all nodes of a cluster
+    /// have keys or none has, and the members cannot change.
+    KEYS: PathBuf = Key::node("keys").check(not_empty);
+
     /// The shortest time without a message from a leader after which a replica campaigns. Each
     /// timeout is drawn at random between this value and twice this value. A client also waits this
-    /// long before it sends a request again.
+    /// long before it sends a request again. With pbft, it is how long a request may wait before
+    /// the primary is suspected.
     ELECTION_TIMEOUT: Duration = Key::node("election_timeout").default("1s").dev("300ms");
 
     /// The interval between a leader's heartbeats. It must be at most a third of
     /// `election_timeout`.
     HEARTBEAT: Duration = Key::node("heartbeat").default("100ms").dev("60ms");
 
-    /// The protocol that replicates the group: raft or multi_paxos. All members must use the same
-    /// one. It cannot be changed while the group has data.
+    /// The protocol that replicates the group: raft, multi_paxos or pbft. All members must use the
+    /// same one. It cannot be changed while the group has data.
     PROTOCOL: Protocol = Key::group("protocol").default("raft").check(choice::<Protocol>);
 
     /// The number of groups of a family, up to 1024. The keys of the family are spread over them.
@@ -135,6 +141,11 @@ settings! {
     /// Leases are shorter by this share. On Linux and macOS, a machine may be suspended. A virtual
     /// machine whose clocks stop while its host pauses it exceeds any limit.
     CLOCK_DRIFT: u64 = Key::group("clock_drift").default("10").check(clock_drift);
+
+    /// How far the time of a proposal may be from a backup's clock, with pbft. A faulty primary can
+    /// move the time that commands see by this much. A node whose clock is further off counts as
+    /// faulty.
+    CLOCK_ERROR_MAX: Duration = Key::group("clock_error_max").default("10s").check(above_zero);
 
     /// The node's priority as a leader, from 0 to 255. Without a leader, a replica of priority 100
     /// campaigns after one to two election timeouts. A higher priority narrows this range, which

@@ -1,6 +1,7 @@
 //! A group on a node: the roles of its protocol, its replica, and the connections between them.
 //!
-//! * `protocols.rs`: the list of protocols; `raft.rs`, `multi_paxos.rs`: their roles as actors
+//! * `protocols.rs`: the list of protocols; `raft.rs`, `multi_paxos.rs`, `pbft.rs`: their roles as
+//!   actors
 //! * `role.rs`, `role_slot.rs`: the actor of a role, and the delivery of inputs while roles change
 //! * `split_roles.rs`, `placement.rs`: roles that run in several actors
 //! * `replica.rs`: the actor that applies commands and answers calls
@@ -10,7 +11,10 @@
 //! * `status.rs`: the state of the group, for operators and clients
 
 pub(crate) mod backlog;
+#[cfg(feature = "mutants")]
+pub(crate) mod faulty;
 pub(crate) mod multi_paxos;
+pub(crate) mod pbft;
 pub(crate) mod placement;
 pub(crate) mod protocols;
 pub(crate) mod raft;

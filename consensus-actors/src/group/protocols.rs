@@ -3,6 +3,8 @@
 
 use std::str::FromStr;
 
+use crate::keys::NODES_MIN;
+
 /// Generates [`Protocol`] and `with_protocol!` from a list of protocols. The first argument is a
 /// dollar sign, which the generated macro needs.
 macro_rules! protocols {
@@ -16,7 +18,15 @@ macro_rules! protocols {
 
         impl Protocol {
             /// All protocols.
-            pub const ALL: [Self; [$($name),+].len()] = [$(Self::$variant),+];
+            pub const SUPPORTED: &'static [Self] = &[$(Self::$variant),+];
+
+            /// Returns whether the protocol tolerates nodes that lie. It then needs keys, and four
+            /// nodes or more.
+            pub fn is_byzantine(self) -> bool {
+                match self {
+                    $(Self::$variant => <$process as consensus_core::LogProtocol>::BYZANTINE,)+
+                }
+            }
 
             /// Returns the protocol's name as it is written in attributes and configuration.
             pub fn name(self) -> &'static str {
@@ -52,12 +62,36 @@ protocols! { $
     Raft = "raft", consensus_core::raft::Raft, "Raft: a leader, majorities, crash faults.";
     MultiPaxos = "multi_paxos", consensus_core::multi_paxos::MultiPaxos,
         "Multi-Paxos: a leader, quorums of two sizes, crash faults.";
+    Pbft = "pbft", consensus_core::pbft::Pbft, "PBFT: a primary, signatures, nodes that may lie.";
+}
+
+impl Protocol {
+    /// The protocols that run on any cluster, without keys. [`Self::SUPPORTED`] also has the
+    /// others.
+    pub const ALL: [Self; 2] = [Self::Raft, Self::MultiPaxos];
+
+    /// Checks that the protocol can replicate a state on so many nodes. `trusted` is a field of the
+    /// state that is marked `trust`.
+    pub(crate) fn check_group(self, nodes: u64, trusted: Option<&str>) -> Result<(), String> {
+        let name = self.name();
+        match trusted {
+            _ if !self.is_byzantine() => Ok(()),
+            Some(field) => Err(format!(
+                "{name} compares the states of all nodes, but the field `{field}` is marked \
+                 `trust` and may differ; use a deterministic type such as `BTreeMap`, or another protocol"
+            )),
+            None if nodes < NODES_MIN => Err(format!(
+                "{name} needs at least {NODES_MIN} nodes to tolerate a faulty one, not {nodes}"
+            )),
+            None => Ok(()),
+        }
+    }
 }
 
 impl FromStr for Protocol {
     type Err = ();
 
     fn from_str(name: &str) -> Result<Self, ()> {
-        Self::ALL.into_iter().find(|protocol| protocol.name() == name).ok_or(())
+        Self::SUPPORTED.iter().copied().find(|protocol| protocol.name() == name).ok_or(())
     }
 }

@@ -7,6 +7,7 @@
 //! tickets and the channels to callers.
 
 mod apply;
+mod byzantine;
 mod caught_up;
 mod context;
 mod decoded_commands;
@@ -16,6 +17,7 @@ mod reads;
 mod releases;
 mod requester;
 mod shutdown;
+mod signed_replies;
 mod snapshots;
 mod stamping;
 
@@ -32,6 +34,7 @@ use consensus_core::{
     Index, NodeId, Outcome, Read, StateMachine, Submission, SubmitError, Ticket, Time, WallTime,
     client::{Admin, Answered, Ask, Attempted, Client, ClientEffect, Failure, Request, Response},
     codec::Encode,
+    pbft::Replies,
     releases::{Release, Releases},
     replica::{self, Rejection, Versions},
     table::Table,
@@ -43,6 +46,7 @@ use decoded_commands::DecodedCommands;
 use locks::Transactions;
 pub(crate) use requester::Origin;
 use requester::{FIRST_OTHER_TICKET, Requester, own_attempt};
+use signed_replies::SignedReplies;
 use snapshots::SnapshotWaiter;
 pub(crate) use snapshots::{SnapshotServices, TakeSnapshot};
 use stamping::Stamps;
@@ -61,7 +65,7 @@ use crate::{
 
 mod messages;
 
-pub(crate) use context::{ProtocolHandle, ReplicaContext};
+pub(crate) use context::{ByzantineContext, ProtocolHandle, ReplicaContext};
 use messages::Flush;
 pub(crate) use messages::{Decisions, FollowerProgress, Requests, Responses, Tick};
 
@@ -110,6 +114,7 @@ pub struct Replica<S: StateMachine> {
     has_warned: bool,
     caught_up: CaughtUp,
     stamps: Stamps,
+    signed_replies: SignedReplies,
     outbox: Outbox,
     is_flush_scheduled: bool,
     /// Channels to notify when no caller on this node waits for an answer.
@@ -136,7 +141,9 @@ impl<S: StateMachine> Replica<S> {
     /// Creates the replica before its first command, or one whose state is being restored.
     pub(crate) fn new(context: ReplicaContext, is_restoring: bool) -> Self {
         let own = Release::of::<S>(replica::Program::of::<S>());
-        let releases = Releases::new(own, context.version_max);
+        let faulty_max =
+            context.byzantine.as_ref().map_or(0, |it| it.signer.verifier().keyring().faulty_max());
+        let releases = Releases::new(own, context.version_max).tolerating(faulty_max);
         let node = context.node;
         Self {
             replica: replica::Replica::new(context.group),
@@ -161,6 +168,7 @@ impl<S: StateMachine> Replica<S> {
             has_warned: false,
             caught_up: CaughtUp::default(),
             stamps: Stamps::new(node),
+            signed_replies: SignedReplies::default(),
             outbox: Outbox::default(),
             is_flush_scheduled: false,
             idle: Vec::new(),
@@ -230,6 +238,7 @@ impl<S: StateMachine> Replica<S> {
     fn query(&self, ticket: Ticket) -> Option<&Bytes> {
         match own_attempt(ticket) {
             Some(attempt) => self.client.query(attempt),
+            None if Replies::is_remote(ticket) => self.signed_replies.replies.query(ticket),
             None => self.requests.get(ticket).and_then(|(_, query)| query.as_ref()),
         }
     }
@@ -239,6 +248,9 @@ impl<S: StateMachine> Replica<S> {
         self.transactions.queue.on_finished(ticket);
         if let Some(attempt) = own_attempt(ticket) {
             return self.client.answered(now, attempt, result, &mut self.outbox.effects);
+        }
+        if Replies::is_remote(ticket) {
+            return self.signed_replies.on_answer(&self.context, ticket, result);
         }
         match self.requests.remove(ticket) {
             Some((Requester::Remote(origin, attempt), _)) => {
@@ -386,6 +398,11 @@ impl<S: StateMachine> Handler<Requests> for Replica<S> {
     fn handle(&mut self, Requests(from, requests): Requests, _: &mut Self::Context) {
         let _guard = AbortOnPanic("replica");
         self.read_clocks();
+        if let (Origin::ExternalClient(client), Some(_)) = (&from, &self.context.byzantine) {
+            return requests
+                .into_iter()
+                .for_each(|request| self.on_signed_request(client, request));
+        }
         for Attempted { attempt, request } in requests {
             if request.size() > REQUEST_BYTES_MAX {
                 let result = Err(Failure::Rejected(Rejection::Malformed));

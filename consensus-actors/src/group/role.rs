@@ -17,6 +17,7 @@ use actix::{Actor, AsyncContext, Context, Handler, Recipient};
 use consensus_core::{
     Address, Effect, Effects, Input, LogProtocol, Status, Ticket, Token,
     codec::{Decode, Encode},
+    pbft::{Notice, Request, Signer},
     role::{Role, Seated, advance},
     snapshot::{Cut, Order, SnapshotId},
 };
@@ -36,10 +37,25 @@ pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decod
         context: Box<RoleContext<Self>>,
         first: bool,
     ) -> Recipient<Delivery<Self>>;
+
+    /// Removes the outputs for the replica that only this protocol has.
+    fn take_notices(_: &mut Self::State) -> Vec<Decision> {
+        Vec::new()
+    }
 }
 
 /// A protocol that replicates groups, with roles that run as actors.
-pub(crate) trait HostedLog: LogProtocol + Hosted {}
+pub(crate) trait HostedLog: LogProtocol + Hosted {
+    /// Returns the replica's key, if replicas do not trust each other.
+    fn signer(_: &Self::Config) -> Option<Signer> {
+        None
+    }
+
+    /// Creates the input for the signed request of a remote client.
+    fn signed_request(_: Request) -> Input<Self> {
+        Input::Tick
+    }
+}
 
 /// Carries out the effects of a role.
 pub(crate) trait EffectSink<P: Seated>: 'static {
@@ -75,6 +91,8 @@ pub(crate) enum Decision {
     DeclineSnapshot,
     /// Replace the state with this snapshot.
     RestoreSnapshot(SnapshotId),
+    /// A remote client needs a signed reply, or a replica is proven to be faulty.
+    Notice(Box<Notice>),
     /// Send calls to this leader from now on.
     Route { leader: Option<consensus_core::NodeId> },
 }
@@ -137,8 +155,8 @@ impl<P: Hosted> RoleContext<P> {
     /// Carries out the effects of a batch, with one message to the journal, one to each peer and
     /// one to the replica. Returns the last token if all records are already durable.
     fn release(&mut self) -> Option<Token> {
-        let (mut records, mut messages, mut decisions) = (Vec::new(), Vec::new(), Vec::new());
-        let mut orders = Vec::new();
+        let (mut records, mut messages, mut orders) = (Vec::new(), Vec::new(), Vec::new());
+        let mut decisions = P::take_notices(&mut self.state);
         let mut compact = None;
         while let Some((token, ..)) = self.deferred.front()
             && *token <= self.durable

@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     sync::{
         Mutex,
         atomic::{AtomicBool, Ordering},
@@ -10,11 +11,14 @@ use std::{
 };
 
 use consensus_core::{
-    Index, Membership, NodeId, Status, Time, WallTime, replica::Versions, snapshot::Manifest,
+    Index, Membership, NodeId, Status, Time, WallTime, pbft::Verifier, replica::Versions,
+    snapshot::Manifest,
 };
 use tokio::sync::broadcast;
 
-use crate::{archive::SnapshotListener, clock::NodeClock, sync::lock};
+use crate::{
+    archive::SnapshotListener, clock::NodeClock, keys::evidence::EvidenceFile, sync::lock,
+};
 
 /// The state of a group, for operators and clients.
 #[derive(Debug)]
@@ -36,6 +40,15 @@ pub(crate) struct GroupStatus {
     /// The time by the voters' clocks, and when it was read.
     voter_time: Mutex<(Time, WallTime)>,
     transactions: Mutex<TransactionStatus>,
+    byzantine: Mutex<Option<ByzantineStatus>>,
+}
+
+/// The state of a group whose replicas do not trust each other.
+#[derive(Clone, Debug)]
+pub(crate) struct ByzantineStatus {
+    pub(crate) verifier: Verifier,
+    /// The evidence against each faulty replica, with its file.
+    pub(crate) evidence: Vec<(EvidenceFile, Option<PathBuf>)>,
 }
 
 /// What the transactions of a group do, as far as this node knows.
@@ -89,7 +102,22 @@ impl GroupStatus {
             applies,
             voter_time,
             transactions,
+            byzantine: Mutex::default(),
         }
+    }
+
+    pub(crate) fn set_verifier(&self, verifier: Verifier) {
+        *lock(&self.byzantine) = Some(ByzantineStatus { verifier, evidence: Vec::new() });
+    }
+
+    pub(crate) fn add_evidence(&self, evidence: EvidenceFile, path: Option<PathBuf>) {
+        if let Some(status) = lock(&self.byzantine).as_mut() {
+            status.evidence.push((evidence, path));
+        }
+    }
+
+    pub(crate) fn byzantine(&self) -> Option<ByzantineStatus> {
+        lock(&self.byzantine).clone()
     }
 
     pub(crate) fn set_status(&self, status: Status) {

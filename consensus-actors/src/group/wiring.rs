@@ -8,6 +8,7 @@ use consensus_core::{
     GroupId, Index, Input, LogProtocol, NodeId, Process, Read, Status, Submission, Ticket, Token,
     client::{Admin, Attempted, Response},
     codec::{Decode, DecodeError},
+    pbft,
     releases::Release,
     snapshot::{Order, Report},
 };
@@ -15,7 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     archive::{Archive, Reports, SnapshotJob},
-    clock::TickReceiver,
+    clock::{NodeClock, TickReceiver},
     group::{
         replica::{
             Decisions, Origin, PeerReachable, PeerRelease, ProtocolHandle, Replica, Requests,
@@ -33,6 +34,10 @@ use crate::{
 impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
     fn submit(&self, submissions: Vec<Submission>) {
         self.send(vec![Input::Submit(submissions)]);
+    }
+
+    fn submit_signed(&self, request: pbft::Request) {
+        self.send(vec![C::Process::signed_request(request)]);
     }
 
     fn admin(&self, requests: Vec<(Ticket, Admin)>) {
@@ -159,6 +164,7 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
 /// Delivers messages from peers and ticks to a group.
 pub(crate) struct GroupInput<C, S: Replicated> {
     pub(crate) slot: Arc<C>,
+    pub(crate) clock: NodeClock,
     pub(crate) replica: Addr<Replica<S>>,
     pub(crate) group_status: Arc<GroupStatus>,
 }
@@ -172,6 +178,8 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
                     let message = <C::Process as Process>::Message::decode_all(item.bytes)?;
                     inputs.push(Input::Receive { from, message });
                 }
+                // This node would sign the request as its own, or believe the response.
+                Kind::Request | Kind::Response if C::Process::BYZANTINE => {}
                 Kind::Request => requests.push(Attempted::decode_all(item.bytes)?),
                 Kind::Response => responses.push(Response::decode_all(item.bytes)?),
                 Kind::Release => {
@@ -203,10 +211,10 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
     }
 }
 
-impl<C: InputSink, S: Replicated> TickReceiver for GroupInput<C, S> {
+impl<C: InputSink<Process: HostedLog>, S: Replicated> TickReceiver for GroupInput<C, S> {
     fn tick(&self) {
         if !self.slot.is_at_rest() {
-            self.slot.send(vec![Input::Tick]);
+            self.slot.send(vec![C::Process::tick(|| self.clock.wall())]);
         }
         if self.group_status.has_calls() {
             self.replica.do_send(Tick);

@@ -150,6 +150,11 @@ async fn carry_out(
     request: &HttpRequest,
 ) -> Result<HttpResponse> {
     node.check_membership()?;
+    if node.identity.auth.is_some() {
+        let message = "the members of a cluster with keys are those in its public.json, and cannot \
+                       change; see docs/protocols/pbft.md";
+        return Err(Error::new(Code::BadChange, message));
+    }
     let affected = check_change(node, &change_request, arguments.group.as_deref()).await?;
     let effect = describe(&change_request, &affected);
     if arguments.preview == Some(true) {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::changes;
 use crate::{
     error::Result,
+    group::status::ByzantineStatus,
     node::{Group, Shared},
     transport::{REMOVED, Standing, external_client::CLIENTS_MAX},
 };
@@ -96,7 +97,7 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
     };
     let versions: BTreeMap<String, Option<u32>> = release.members.iter().map(known).collect();
     let (transactions, oldest) = group.transaction_status();
-    json!({
+    let mut described = json!({
         "name": name,
         "protocol": protocol,
         "role": status.role,
@@ -123,6 +124,27 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
         "program_version": release.program,
         "versions": versions,
         "members": status.membership.members().map(NodeId::number).collect::<Vec<_>>(),
+    });
+    if let Some(status) = group.byzantine() {
+        described["pbft"] = describe_byzantine(&status);
+    }
+    described
+}
+
+fn describe_byzantine(ByzantineStatus { verifier, evidence }: &ByzantineStatus) -> Value {
+    let evidence = evidence.iter().map(|(evidence, path)| {
+        let mut described = json!(evidence);
+        described["file"] = path.as_ref().map(|path| path.display().to_string()).into();
+        described
+    });
+    let (keyring, counters) = (verifier.keyring(), verifier.counters());
+    json!({
+        "epoch": keyring.epoch(),
+        "faulty_max": keyring.faulty_max(),
+        "signed": counters.signed,
+        "verified": counters.verified,
+        "messages": counters.messages,
+        "evidence": evidence.collect::<Vec<_>>(),
     })
 }
 

@@ -25,6 +25,7 @@ use crate::{
     clock::{NodeClock, NodeTimeSource},
     error::{Code, Error, Result},
     journal::Records,
+    keys::Keys,
     node::{
         Node, NodeBuilder, Shared,
         launch::{NodeDeps, assemble, run_on_new_thread, tick_period},
@@ -32,8 +33,8 @@ use crate::{
     replicated::Replicated,
     sync::lock,
     transport::{
-        Clearance, Disks, FailureDetector, Features, Identity, Links, NoNetwork, Peer, PeerTable,
-        Reports, Store,
+        Clearance, Disks, FailureDetector, Features, Identity, Links, NoNetwork, Peer, PeerAuth,
+        PeerTable, Reports, Store,
     },
 };
 
@@ -161,6 +162,7 @@ fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
                 features: Features::of_this_build(ids.iter().copied()),
                 reports: Reports::new(time.clone(), Arc::default(), disks),
                 clearance: Clearance::new(Duration::ZERO),
+                auth: Some(PeerAuth::new(Keys::in_process(node, &ids), &settings.cluster, node)),
             };
             assemble(
                 node_deps(settings, (identity, time), links, &ids),

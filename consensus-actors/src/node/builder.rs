@@ -12,7 +12,7 @@ use crate::{
         Address, Addresses, Layers, Origin, Setting, Settings, Sources, Typed,
         table::{
             ADVERTISE, CLUSTER, DATA, DEADLINE, DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT,
-            HTTP, ID, JOIN, LEASE, LISTEN, PLACEMENT, PRIORITY, PROTOCOL, SHUTDOWN_GRACE,
+            HTTP, ID, JOIN, KEYS, LEASE, LISTEN, PLACEMENT, PRIORITY, PROTOCOL, SHUTDOWN_GRACE,
         },
     },
     decisions::DecisionProtocol,
@@ -97,6 +97,12 @@ impl NodeBuilder {
     pub fn join(self, addresses: impl IntoIterator<Item = impl Into<String>>) -> Self {
         let addresses = addresses.into_iter().map(Into::into).collect();
         self.set(&JOIN, Addresses(addresses))
+    }
+
+    /// Sets the directory with the keys for PBFT: see [`generate_keys`](crate::generate_keys).
+    #[must_use]
+    pub fn keys(self, directory: impl Into<PathBuf>) -> Self {
+        self.set(&KEYS, directory.into())
     }
 
     /// Listens to peers on this address. Default: the address that [`NodeBuilder::peer`] gives for

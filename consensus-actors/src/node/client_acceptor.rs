@@ -3,7 +3,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use consensus_core::{Interface, Operation};
+use consensus_core::{
+    Interface, Operation,
+    pbft::{Keyring, PublicKey},
+};
 
 use super::Shared;
 use crate::{
@@ -32,10 +35,35 @@ impl ClientAcceptor for Shared {
             };
             Refusal { ground, reason: error.message().to_owned() }
         })?;
+        if let Some(reason) =
+            find_key_mismatch(greeting, group.byzantine().as_ref().map(|it| it.verifier.keyring()))
+        {
+            return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
+        }
         let accepted = group.interface().accepted(|operation| group.optional_arguments(operation));
         match find_mismatch(greeting, group.machine(), group.interface(), &accepted) {
             Some(reason) => Err(Refusal { ground: Ground::OtherType, reason }),
             None => Ok(group),
+        }
+    }
+}
+
+/// Returns why the client's keys do not fit the group, if they do not.
+fn find_key_mismatch(greeting: &Greeting, keyring: Option<&Keyring>) -> Option<&'static str> {
+    match (&greeting.keys, keyring) {
+        (None, None) => None,
+        (Some(_), None) => Some("the group does not use pbft; connect without a key"),
+        (None, Some(_)) => Some(
+            "the group uses pbft, so the client needs a key; run `keys generate DIR --client \
+             NAME`, and name the file in CONSENSUS_CLIENT_KEY or with `.key_file(..)`",
+        ),
+        (Some(named), Some(keyring)) => {
+            let client =
+                PublicKey::from_bytes(&named.client).and_then(|it| keyring.client(it.id()));
+            (client.is_none() || named.keyring != *keyring.digest().as_bytes()).then_some(
+                "the node has another public.json than the client; give all the same one, and \
+                 restart the nodes",
+            )
         }
     }
 }

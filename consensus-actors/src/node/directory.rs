@@ -8,14 +8,13 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File, TryLockError},
-    io::{self, Write},
+    fs::{File, TryLockError},
+    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
 
 use consensus_core::NodeId;
-use serde::Serialize;
 
 use super::{
     identity_file::{IdentityFile, JournalState},
@@ -23,9 +22,8 @@ use super::{
 };
 use crate::{
     config::Settings,
-    descriptors,
+    durable_file::{create_durably, replace_file},
     error::{Code, Error, Result},
-    journal::sync_directory,
     sync::lock,
     transport::{Peer, Store},
 };
@@ -246,22 +244,6 @@ fn check_settings(path: &Path, identity_file: &IdentityFile, settings: &Settings
     Err(Error::new(Code::Config, message))
 }
 
-/// Makes a directory and those above it that are missing, each durable in the one above.
-pub(super) fn create_durably(path: &Path) -> io::Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    let parent = match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        Some(_) | None => Path::new("."),
-    };
-    create_durably(parent)?;
-    match fs::create_dir(path) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        Ok(()) | Err(_) => sync_directory(parent),
-    }
-}
-
 /// A journal without `identity.json` must not get a new identity: it holds the votes of another
 /// node.
 fn refuse_orphaned_journal(path: &Path) -> Result {
@@ -274,20 +256,6 @@ fn refuse_orphaned_journal(path: &Path) -> Result {
         return Err(Error::new(Code::Disk, message));
     }
     Ok(())
-}
-
-/// Replaces a JSON file atomically: a crash leaves the old one or the new one.
-pub(super) fn replace_file(
-    directory: &Path,
-    name: &str,
-    content: &impl Serialize,
-) -> io::Result<()> {
-    let draft = directory.join(format!("{name}.new"));
-    let mut written = descriptors::open(|| File::create(&draft))?;
-    written.write_all(&serde_json::to_vec_pretty(content)?)?;
-    written.sync_all()?;
-    fs::rename(&draft, directory.join(name))?;
-    sync_directory(directory)
 }
 
 fn draw_incarnation() -> io::Result<u128> {

@@ -6,9 +6,10 @@ use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 use consensus_core::{NodeId, Outcome};
 use tokio::sync::oneshot;
 
-use super::{Shared, directory::replace_file};
+use super::Shared;
 use crate::{
     config::{Layers, table::GROUPS},
+    durable_file::replace_file,
     error::{Code, Error, Result},
     journal::Records,
     sync::lock,

@@ -26,7 +26,7 @@ use crate::{
             FollowerProgress, NotifyWhenIdle, Origin, ReportTransactions, Requests, Resign,
             TakeSnapshot, TransactionReport,
         },
-        status::{GroupStatus, ReleaseStatus, TransactionStatus},
+        status::{ByzantineStatus, GroupStatus, ReleaseStatus, TransactionStatus},
     },
     replicated::Replicated,
     suggest::{did_you_mean, listed},
@@ -131,6 +131,9 @@ pub(crate) trait Group: ClientEndpoint {
 
     /// Returns the versions of the group and of its members' programs.
     fn release(&self) -> ReleaseStatus;
+
+    /// Returns the keys and the evidence, if the group's replicas do not trust each other.
+    fn byzantine(&self) -> Option<ByzantineStatus>;
 
     /// Returns what the group's transactions do, and for how long the oldest is in doubt.
     fn transaction_status(&self) -> (TransactionStatus, Option<Duration>);
@@ -323,6 +326,10 @@ impl<S: Replicated> Group for HostedGroup<S> {
     fn transaction_status(&self) -> (TransactionStatus, Option<Duration>) {
         let (status, now) = (self.group_status.transactions(), self.group_status.voter_time());
         (status, status.oldest.map(|oldest| now.since(oldest)))
+    }
+
+    fn byzantine(&self) -> Option<ByzantineStatus> {
+        self.group_status.byzantine()
     }
 
     fn has_caught_up(&self) -> bool {

@@ -8,6 +8,7 @@ use std::{
 use actix::{Actor, Addr, ArbiterHandle, Context, Handler, Message};
 use consensus_core::{
     GroupId, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
+    pbft::ByzantineConfig,
 };
 
 use super::{
@@ -24,15 +25,16 @@ use crate::{
         Layers, Setting, Settings, Typed,
         table::{
             APPEND_BYTES_MAX, APPEND_WINDOW, APPEND_WINDOW_BYTES, CATCH_UP_SLACK, CHECK_QUORUM,
-            CLOCK_DRIFT, DEADLINE, ELECTION_TIMEOUT, HEARTBEAT, LEASE, OWN_THREAD, PHASE1, PHASE2,
-            PLACEMENT, PRE_VOTE, PRIORITY, PROPOSALS_BYTES_MAX, PROPOSALS_MAX, PROTOCOL, REST,
-            SNAPSHOT_BYTES, SNAPSHOT_EVERY,
+            CLOCK_DRIFT, CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, HEARTBEAT, LEASE, OWN_THREAD,
+            PHASE1, PHASE2, PLACEMENT, PRE_VOTE, PRIORITY, PROPOSALS_BYTES_MAX, PROPOSALS_MAX,
+            PROTOCOL, REST, SNAPSHOT_BYTES, SNAPSHOT_EVERY,
         },
     },
     decisions::DecisionWaiters,
     error::{Code, Error, Result},
     group::protocols::with_protocol,
     journal::Records,
+    keys::Keys,
     replicated::Replicated,
     transaction::{TransactionServices, atomic_commit::RoleRequests},
     transport::{Dispatch, FailureDetector, Features, Links, Network, PeerTable, Reports},
@@ -156,6 +158,7 @@ pub(crate) type Draw = Box<dyn FnMut() -> io::Result<u64> + Send>;
 pub(crate) struct NodeActor {
     pub(super) settings: Settings,
     pub(super) founders: BTreeMap<NodeId, String>,
+    pub(super) keys: Option<Keys>,
     pub(super) peer_table: PeerTable,
     pub(super) recovered: Recovered,
     pub(super) records: Records,
@@ -222,12 +225,14 @@ impl<S: Replicated> Handler<Host<S>> for NodeActor {
             return Err(Error::new(Code::GroupExists, message));
         }
         self.settings.add(&name, host.layers)?;
-        let config = self.log_config(&name, group)?;
+        let mut config = self.log_config(&name, group)?;
+        let invalid =
+            |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
+        config.byzantine = self.byzantine_config::<S>(&name, group).map_err(invalid)?;
         let settings = self.settings.group(&name);
         let placement = settings.get(&PLACEMENT);
         with_protocol!(settings.get(&PROTOCOL), P => {
-            let config = P::configure(&config)
-                .map_err(|error| Error::new(Code::Config, format!("group {name:?}: {error}")))?;
+            let config = P::configure(&config).map_err(|error| invalid(error.to_string()))?;
             P::start_group::<S>(self, config, placement, (name, group), host.arbiter)
         })
     }
@@ -269,6 +274,27 @@ impl NodeActor {
         config.snapshot_entries = settings.get(&SNAPSHOT_EVERY);
         config.snapshot_bytes = to_usize(settings.get(&SNAPSHOT_BYTES).0);
         Ok(config)
+    }
+
+    /// Returns the keys and checks of a group, if its protocol needs them.
+    fn byzantine_config<S: Replicated>(
+        &self,
+        name: &str,
+        group: GroupId,
+    ) -> Result<Option<ByzantineConfig>, String> {
+        let settings = self.settings.group(name);
+        let protocol = settings.get(&PROTOCOL);
+        if !protocol.is_byzantine() {
+            return Ok(None);
+        }
+        let keys = self.keys.as_ref().ok_or(
+            "pbft needs keys; run `keys generate DIR` and start four nodes or more with `--keys \
+             DIR`, or try it with `dev --protocol pbft`",
+        )?;
+        protocol.check_group(self.founders.len() as u64, S::TRUSTED_FIELD)?;
+        let mut config = ByzantineConfig::new::<S>(keys.signer(&self.settings.cluster, group));
+        config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
+        Ok(Some(config))
     }
 
     pub(super) fn draw(&mut self) -> Result<u64> {

@@ -64,7 +64,7 @@ use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::{
     Node, Shared,
-    directory::{Directory, create_durably},
+    directory::Directory,
     host::{Draw, NodeActor},
     identity_file::{IdentityFile, JournalState},
     missing_journal,
@@ -77,17 +77,19 @@ use crate::{
     clock::{self, Clock, NodeClock, NodeTimeSource, TimeSource},
     config::{
         Settings,
-        table::{ELECTION_TIMEOUT, HEARTBEAT, JOURNAL_SEGMENT},
+        table::{ELECTION_TIMEOUT, HEARTBEAT, JOURNAL_SEGMENT, KEYS},
     },
     descriptors,
+    durable_file::create_durably,
     error::{Code, Error, Result},
     http,
     journal::{FileDisk, JournalActor, NodeDisk, Records, end_process},
+    keys::Keys,
     sync::lock,
     transaction::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
     transport::{
         self, Clearance, Disks, FailureDetector, Features, Identity, Incoming, Links, Network,
-        PeerTable, Reports, Tcp, check_previous_address, discover_peers,
+        PeerAuth, PeerTable, Reports, Tcp, check_previous_address, discover_peers,
         external_client::{ClientAcceptor, ConnectionLimit},
     },
 };
@@ -112,6 +114,7 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
     let http_port = settings.http.map(|address| bind(address, "HTTP")).transpose()?;
     let http_address = http_port.as_ref().and_then(|port| port.local_addr().ok());
 
+    let keys = settings.find(&KEYS).map(|keys| Keys::of_node(&keys, settings.id)).transpose()?;
     let directory = Directory::open(&settings)?;
     let identity_file = directory.identity_file();
     let (journal, recovered) = open_journal(&directory, &settings)?;
@@ -129,7 +132,7 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
     let peer_disk_file = PeerDiskFile::open(&directory.peer_disk_file())?;
     let disks = disks(&journal.durable(), &peer_disk_file)?;
     let reports = Reports::new(time.clone(), journal.durable(), disks);
-    let identity = build_identity(directory, &settings, reports);
+    let identity = build_identity(directory, &settings, reports, keys);
 
     let (started, start) = std::sync::mpsc::channel();
     let (stop, stopped) = oneshot::channel();
@@ -195,7 +198,12 @@ fn disks(journal: &AtomicU64, peer_disk_file: &PeerDiskFile) -> Result<Disks> {
 }
 
 /// Returns the identity of this node, as its data directory has it.
-fn build_identity(directory: Directory, settings: &Settings, reports: Reports) -> Identity {
+fn build_identity(
+    directory: Directory,
+    settings: &Settings,
+    reports: Reports,
+    keys: Option<Keys>,
+) -> Identity {
     let (identity_file, patience) = (directory.identity_file(), settings.get(&ELECTION_TIMEOUT));
     let peer_table = PeerTable::new(
         identity_file.node,
@@ -218,6 +226,7 @@ fn build_identity(directory: Directory, settings: &Settings, reports: Reports) -
         features: Features::default(),
         reports,
         clearance,
+        auth: keys.map(|keys| PeerAuth::new(keys, &settings.cluster, settings.id)),
     }
 }
 
@@ -298,6 +307,7 @@ pub(crate) fn assemble(
     let mut actor = NodeActor {
         settings: settings.clone(),
         founders,
+        keys: identity.auth.as_ref().map(|auth| auth.keys.clone()),
         peer_table: identity.peer_table.clone(),
         recovered,
         records: records.clone(),

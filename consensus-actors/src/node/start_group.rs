@@ -9,6 +9,7 @@ use consensus_core::{
     client::{Attempt, Patience},
     codec::Decode,
     multi_paxos::{self, MultiPaxos},
+    pbft::Signer,
     snapshot::Cut,
 };
 
@@ -28,11 +29,12 @@ use crate::{
     error::{Code, Error, Result},
     group::{
         placement::{Part, Placement},
-        replica::{ProtocolHandle, Replica, ReplicaContext, SnapshotServices},
+        replica::{ByzantineContext, ProtocolHandle, Replica, ReplicaContext, SnapshotServices},
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         status::GroupStatus,
     },
+    journal::Records,
     replicated::Replicated,
     transaction::HostedGroupInfo,
     transport::{Arena, GroupReceiver},
@@ -72,6 +74,17 @@ fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
          and replace this node with a new one"
     );
     Error::new(Code::JournalCorrupt, message)
+}
+
+fn recover_error(group: &str, error: &RecoverError) -> Error {
+    if *error != RecoverError::OtherKeys {
+        return damaged_journal_error(group, error);
+    }
+    let message = format!(
+        "group {group:?}: {error}; restore the previous public.json, since a group keeps its nodes \
+         and its epoch (docs/protocols/pbft.md)"
+    );
+    Error::new(Code::Config, message)
 }
 
 impl NodeActor {
@@ -117,7 +130,7 @@ impl NodeActor {
         let records = self.read_records::<P>(name, group)?;
         let durable = records.last().map(|(token, _)| *token).unwrap_or_default();
         let process = P::recover(config, self.time.now(), records);
-        let process = process.map_err(|error: RecoverError| damaged_journal_error(name, error))?;
+        let process = process.map_err(|error| recover_error(name, &error))?;
         self.recovered.records.remove(&group);
         Ok((process, durable))
     }
@@ -130,6 +143,9 @@ impl NodeActor {
         arbiter: Option<ArbiterHandle>,
     ) -> Result<Started<S>> {
         self.check_protocol::<P>(&name, group)?;
+        let signer = P::signer(&config);
+        #[cfg(feature = "mutants")]
+        let make_faulty = crate::group::faulty::sink_wrapper::<P>(self.settings.id, &config);
         let (process, durable) = self.recover::<P>(config, &name, group)?;
         let slot = Arc::new(RoleSlot::<P>::empty());
         let cut = process.snapshot();
@@ -137,11 +153,13 @@ impl NodeActor {
         self.connect(
             Arc::clone(&slot),
             (name, group),
-            (arbiter, cut),
+            (arbiter, cut, signer),
             |channels, publisher, labels| {
                 records.register(group, Arc::clone(&slot) as _);
                 let arena = Arena::default();
                 let sink = Box::new(GroupEffectSink { channels, records, publisher, arena });
+                #[cfg(feature = "mutants")]
+                let sink = make_faulty(sink);
                 RoleContext::start(process, slot, clock, durable, sink, labels);
             },
         )
@@ -165,11 +183,18 @@ impl NodeActor {
         self.connect(
             Arc::clone(&slots),
             (name, group),
-            (arbiter, cut),
+            (arbiter, cut, None),
             |channels, publisher, labels| {
                 slots.start(rebuilt, (channels, records, publisher), &clock, &labels);
             },
         )
+    }
+
+    fn byzantine_context(&self, signer: Signer, status: &GroupStatus) -> ByzantineContext {
+        status.set_verifier(signer.verifier().clone());
+        let is_durable = !matches!(self.records, Records::Volatile);
+        let data = is_durable.then(|| self.settings.data.clone());
+        ByzantineContext { signer, cluster: self.settings.cluster.clone(), data }
     }
 
     /// Starts a group's replica, and then its roles with `start`. Connects them to the links, the
@@ -178,7 +203,7 @@ impl NodeActor {
         &mut self,
         slot: Arc<C>,
         (name, group): GroupName,
-        (arbiter, cut): (Option<ArbiterHandle>, Option<Cut>),
+        (arbiter, cut, signer): (Option<ArbiterHandle>, Option<Cut>, Option<Signer>),
         start: impl FnOnce(Channels, StatusPublisher, Labels),
     ) -> Result<Started<S>> {
         let first_attempt = Attempt(self.draw()? >> 2);
@@ -219,6 +244,7 @@ impl NodeActor {
             transactions: Arc::clone(&self.transactions),
             heuristic: settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER)),
             is_apart: arbiter.is_some(),
+            byzantine: signer.map(|signer| self.byzantine_context(signer, &group_status)),
         };
         let (hosted_name, deadline) = (Arc::clone(&label), settings.get(&DEADLINE));
         let (keep, restoring) = (settings.get(&SNAPSHOT_KEEP), cut.is_some());
@@ -250,6 +276,7 @@ impl NodeActor {
         });
         let receiver = GroupInput {
             slot: Arc::clone(&slot),
+            clock: self.time.clone(),
             replica: replica.clone(),
             group_status: Arc::clone(&group_status),
         };

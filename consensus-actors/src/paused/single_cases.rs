@@ -227,6 +227,8 @@ struct Tickets(Mutex<Vec<Ticket>>, Mutex<Vec<bool>>);
 impl ProtocolHandle for Tickets {
     fn submit(&self, _: Vec<Submission>) {}
 
+    fn submit_signed(&self, _: consensus_core::pbft::Request) {}
+
     fn read(&self, reads: Vec<Read>) {
         lock(&self.0).extend(reads.iter().map(|read| read.ticket));
     }
@@ -278,6 +280,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<Chronicl
         deadline: Duration::from_secs(9),
         snapshot_services: SnapshotServices { archive, workers },
         version_max: u32::MAX,
+        byzantine: None,
         keys_max: usize::MAX,
         heartbeat: Duration::from_secs(9),
         transactions: Arc::default(),
@@ -405,6 +408,7 @@ fn identity(node: u64, peer: u64) -> Identity {
     let reports =
         Reports::new(NodeClock::start(Arc::new(MachineTimeSource)), Arc::default(), disks());
     Identity {
+        auth: None,
         cluster: "paused".into(),
         node,
         incarnation: 1,

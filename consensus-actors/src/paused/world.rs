@@ -395,6 +395,7 @@ impl World {
             slot.disks.insert(Disks::new(own, kept)).clone()
         });
         let identity = Identity {
+            auth: None,
             cluster: "paused".into(),
             node,
             incarnation: incarnation(number),

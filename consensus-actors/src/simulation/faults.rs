@@ -52,7 +52,8 @@ const INCIDENTS: [(&str, Incident); 2] =
 /// A message for the user if the word is unknown.
 pub(super) fn named(word: &str) -> Result<Faults, String> {
     match word {
-        "all" => return Ok(Profile::All.faults()),
+        "all" => return Ok(all()),
+        BYZANTINE => return Ok(Faults::lies()),
         "none" => return Ok(Faults::NONE),
         _ => {}
     }
@@ -60,7 +61,9 @@ pub(super) fn named(word: &str) -> Result<Faults, String> {
         return Ok(Faults::NONE.with_incident(*incident));
     }
     let incidents = || INCIDENTS.iter().map(|(known, _)| *known);
-    let known = || WORDS.iter().map(|(known, _)| *known).chain(incidents()).chain(["all", "none"]);
+    let known = || {
+        WORDS.iter().map(|(known, _)| *known).chain(incidents()).chain([BYZANTINE, "all", "none"])
+    };
     let found = WORDS.iter().find(|(known, _)| *known == word);
     found.map(|(_, kinds)| kinds.iter().copied().collect()).ok_or_else(|| {
         let meant = suggest::did_you_mean(word, known());
@@ -77,12 +80,31 @@ pub(super) fn word(fault: Fault) -> &'static str {
 ///
 /// # Errors
 /// A message for the user if there is no such profile.
-pub(super) fn profile(name: &str) -> Result<Faults, String> {
-    name.parse::<Profile>().map(Profile::faults).map_err(|()| {
-        let known = || Profile::ALL.iter().map(|profile| profile.name());
-        let meant = suggest::did_you_mean(name, known());
-        format!("unknown profile {name:?}{meant} known are {}", suggest::listed(known()))
-    })
+pub(crate) fn profile(name: &str) -> Result<Faults, String> {
+    match name.parse::<Profile>() {
+        Ok(Profile::All) => Ok(all()),
+        Ok(profile) => Ok(profile.faults()),
+        Err(()) if name == BYZANTINE => Ok(Faults::byzantine()),
+        Err(()) => {
+            let meant = suggest::did_you_mean(name, profile_names());
+            Err(format!(
+                "unknown profile {name:?}{meant} known are {}",
+                suggest::listed(profile_names())
+            ))
+        }
+    }
+}
+
+/// The profile in which replicas lie in every run, and the word for lies.
+pub(crate) const BYZANTINE: &str = "byzantine";
+
+pub(crate) fn profile_names() -> impl Iterator<Item = &'static str> {
+    Profile::ALL.into_iter().map(Profile::name).chain([BYZANTINE])
+}
+
+/// Returns all faults. Each protocol gets those that it tolerates.
+pub(super) fn all() -> Faults {
+    Profile::All.faults().union(Faults::lies())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@
 
 mod arbitrary;
 mod describe;
-mod faults;
+pub(crate) mod faults;
 mod fleet;
 mod generator;
 mod history;

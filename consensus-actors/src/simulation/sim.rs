@@ -4,7 +4,7 @@ use std::{env, fmt, io::Write as _, panic::Location, thread, time::Duration};
 
 use consensus_core::{
     LogProtocol,
-    sim::{Counts, Faults, Plan, PlanError, Profile},
+    sim::{Counts, Faults, Plan, PlanError},
 };
 
 use super::{
@@ -101,6 +101,7 @@ const RUNS_FOR_ALL_FAULTS: u64 = 50;
 /// | `snapshot` | replicas take snapshots, truncate their logs, and install snapshots of others |
 /// | `lease` | nodes restart, and late requests to campaign arrive, while a lease may be valid |
 /// | `rest` | a group with nothing to do stops its heartbeats; its leader pauses then; Raft only |
+/// | `byzantine` | under PBFT, up to a third of the nodes lie |
 /// | `all`, `none` | all faults, no faults |
 ///
 /// Each run has some of the faults and lacks others. The check fails if 50 runs or more are made
@@ -170,7 +171,7 @@ impl<S: Replicated> Sim<S> {
             ops: 100,
             clients: 4,
             duration: Duration::from_secs(5),
-            faults: Profile::All.faults(),
+            faults: faults::all(),
             protocols: vec![S::PROTOCOL],
             operations: Operations::default(),
         }
@@ -225,7 +226,7 @@ impl<S: Replicated> Sim<S> {
     }
 
     /// Sets the faults that may happen, by the name of a profile: `calm`, `network`, `crash`,
-    /// `disk`, `clock` or `all`.
+    /// `disk`, `clock`, `all`, or `byzantine`, which adds nodes that lie.
     ///
     /// # Panics
     /// If there is no such profile.
@@ -289,6 +290,8 @@ impl<S: Replicated> Sim<S> {
         }
         let mut totals = Totals::default();
         for protocol in &self.protocols {
+            let checked = protocol.check_group(self.nodes, S::TRUSTED_FIELD);
+            checked.map_err(|reason| format!("{}: {reason}", self.title()))?;
             let runs = Runs { protocol: *protocol, plan: &plan, operations: &self.operations };
             match one {
                 Some(seed) => totals.add(&self.run_one(&runs, seed)?),

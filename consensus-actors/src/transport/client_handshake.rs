@@ -51,6 +51,16 @@ pub(crate) struct Greeting {
     /// would refuse a client for an argument that it leaves out.
     #[serde(default)]
     pub(crate) operations_needed: Vec<u64>,
+    /// The keys of a client that signs its requests. They prove nothing, but show mistakes early.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) keys: Option<NamedKeys>,
+}
+
+/// The public key of a client, and the digest of the nodes' keys that it has.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NamedKeys {
+    pub(crate) client: [u8; 32],
+    pub(crate) keyring: [u8; 32],
 }
 
 impl Greeting {
@@ -81,6 +91,7 @@ impl Greeting {
             operations,
             features: vec![KEY_ANSWERS.to_owned()],
             operations_needed: Vec::new(),
+            keys: None,
         }
     }
 

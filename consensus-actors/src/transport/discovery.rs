@@ -99,6 +99,10 @@ pub(crate) async fn discover_peers(
     identity: Identity,
     addresses: Vec<String>,
 ) {
+    // A node with keys does not believe what one peer says about another.
+    if identity.auth.is_some() {
+        return;
+    }
     let (peer_table, node) = (&identity.peer_table, identity.node);
     let mut logged = BTreeSet::new();
     // Groups are hosted shortly after the start. Their recovered state shows whether this node is a

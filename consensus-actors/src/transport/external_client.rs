@@ -127,6 +127,15 @@ pub(crate) struct ExternalClient {
 }
 
 impl ExternalClient {
+    pub(crate) fn is_connected(&self) -> bool {
+        !self.answer_queue.answers.is_closed()
+    }
+
+    /// Returns whether both use the same connection.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.answer_queue, &other.answer_queue)
+    }
+
     /// Sends an answer, which may be lost.
     pub(crate) fn answer(&self, response: Response) {
         self.answer_queue.send(response);

@@ -52,6 +52,7 @@ use super::{
     features::{Feature, Features},
     frame,
     network::Stream,
+    peer_auth::PeerAuth,
     peer_rejection::{Cause, PeerRejection},
     peer_table::{Claim, PeerInfo, PeerTable, Standing},
     reports::Reports,
@@ -88,6 +89,9 @@ struct Hello {
     wish: Wish,
     /// The caller's features beyond this version.
     features: Vec<String>,
+    /// The proof of the caller's id, if it has keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    proof: Option<Bytes>,
 }
 
 /// The purpose of a call.
@@ -111,6 +115,8 @@ enum Welcome {
         /// The features beyond this version of the node that answers.
         #[serde(default)]
         features: Vec<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        proof: Option<Bytes>,
     },
     Shown(NodeInfo),
     Refused {
@@ -158,6 +164,8 @@ pub(crate) struct Identity {
     pub(crate) features: Features,
     pub(crate) reports: Reports,
     pub(crate) clearance: Clearance,
+    /// `None` if the node has no keys, and trusts its peers.
+    pub(crate) auth: Option<Arc<PeerAuth>>,
 }
 
 impl Identity {
@@ -199,6 +207,7 @@ impl Identity {
             address: self.address.as_deref().map(str::to_owned),
             wish,
             features: self.features(),
+            proof: self.auth.as_ref().zip(to).map(|(auth, to)| auth.proof(to)),
         }
     }
 
@@ -272,7 +281,13 @@ pub(super) fn parse<M: for<'de> Deserialize<'de>>(body: &[u8]) -> io::Result<M> 
 pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId) -> io::Result<()> {
     send(&mut stream.write, &identity.greeting(Some(peer), Wish::Link)).await?;
     match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
-        Welcome::Accepted { incarnation, peers, features } => {
+        Welcome::Accepted { incarnation, mut peers, features, proof } => {
+            if let Some(auth) = &identity.auth {
+                auth.check(peer, proof).map_err(PeerRejection::into_io)?;
+                auth.record_accepted(peer);
+                // The peer may lie about other nodes.
+                peers.clear();
+            }
             let answering = Claim { node: peer, incarnation, address: None };
             identity.peer_table.check_member(&answering).map_err(PeerRejection::into_io)?;
             identity.check_disk(peer, &features).map_err(PeerRejection::into_io)?;
@@ -281,7 +296,11 @@ pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId)
             identity.clearance.record_features(peer, &features);
             Ok(())
         }
-        Welcome::Refused { reason, cause } => Err(PeerRejection::by_peer(cause, reason).into_io()),
+        Welcome::Refused { reason, cause } => {
+            let cause =
+                identity.auth.as_ref().map_or(cause, |auth| auth.record_refusal(peer, cause));
+            Err(PeerRejection::by_peer(cause, reason).into_io())
+        }
         Welcome::Shown(_) => Err(unexpected_answer()),
     }
 }
@@ -341,6 +360,7 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
                 incarnation: identity.incarnation,
                 peers: identity.peer_table.peers_to_report(),
                 features: identity.features(),
+                proof: identity.auth.as_ref().map(|auth| auth.proof(peer)),
             };
             send(&mut stream.write, &accepted).await?;
             Ok(Caller::Peer(peer))
@@ -387,6 +407,9 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
     }
     if hello.from == node && identity.reports.disks().is_this(&hello.features) == Some(false) {
         return Err(PeerRejection::new(Cause::Copy, already_running_message(node)));
+    }
+    if let Some(auth) = &identity.auth {
+        auth.check(hello.from, hello.proof)?;
     }
     let claim = Claim { node: hello.from, incarnation: hello.incarnation, address: hello.address };
     match hello.wish {

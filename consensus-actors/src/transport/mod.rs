@@ -37,6 +37,7 @@ mod links;
 mod listener;
 pub(crate) mod network;
 mod outage;
+mod peer_auth;
 mod peer_rejection;
 mod peer_table;
 mod probe;
@@ -69,6 +70,7 @@ pub(crate) use link::{ItemsWaiting, Link};
 pub(crate) use links::Links;
 pub(crate) use listener::listen;
 pub(crate) use network::{Incoming, Network, NoNetwork, Tcp};
+pub(crate) use peer_auth::PeerAuth;
 pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store};
 pub(crate) use probe::known_commands;
 #[cfg(test)]

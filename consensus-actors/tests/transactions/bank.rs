@@ -68,7 +68,7 @@ impl Stock {
     }
 }
 
-/// A cluster of three nodes, with the clients of each node.
+/// A cluster, with the clients of each node.
 pub(crate) struct Bank {
     pub(crate) cluster: MemoryCluster,
     pub(crate) accounts: Vec<Family<Account>>,
@@ -77,7 +77,12 @@ pub(crate) struct Bank {
 
 impl Bank {
     pub(crate) async fn open(groups: u64) -> Self {
-        let cluster = MemoryCluster::start(3).unwrap();
+        Self::open_under(Protocol::Raft, 3, groups).await
+    }
+
+    /// Opens a bank whose accounts use this protocol.
+    pub(crate) async fn open_under(protocol: Protocol, nodes: u64, groups: u64) -> Self {
+        let cluster = MemoryCluster::configured(nodes, |node| node.protocol(protocol)).unwrap();
         let (mut accounts, mut stock) = (Vec::new(), Vec::new());
         for node in cluster.nodes() {
             accounts.push(node.family::<Account>("bank").groups(groups).await.unwrap());

@@ -1,6 +1,6 @@
 //! What a transaction changes, and what its caller is told.
 
-use consensus_actors::{Code, Outcome};
+use consensus_actors::{Code, Outcome, Protocol};
 
 use crate::bank::{Bank, BankError};
 
@@ -21,6 +21,21 @@ async fn transfer_changes_both_accounts() {
     }
     assert_eq!(bank.balance("alice").await, 60);
     assert_eq!(bank.balance("erin").await, 110);
+}
+
+// Goal: groups under PBFT commit and abort together with a group under another protocol.
+#[tokio::test]
+async fn pbft_groups_take_part() {
+    let bank = Bank::open_under(Protocol::Pbft, 4, 2).await;
+    bank.accounts[0].at("alice").deposit(100).await.unwrap();
+    bank.stock[0].fill(3).await.unwrap();
+    for (node, (accounts, stock)) in bank.accounts.iter().zip(&bank.stock).enumerate() {
+        let sale = accounts.transaction().call(accounts.at("alice").withdraw(10));
+        let sale = sale.call(accounts.at("bob").deposit(10)).call(stock.take(1));
+        let refused = sale.timeout("20s").commit().await.err().map(|error| error.code());
+        assert_eq!(refused, (node == 3).then_some(Code::Refused));
+    }
+    assert_eq!((bank.balance("alice").await, bank.balance("bob").await), (70, 30));
 }
 
 // Goal: if one call refuses, nothing is changed. The error names the call, and has its own error.

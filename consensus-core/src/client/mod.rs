@@ -311,7 +311,10 @@ impl<W> Client<W> {
             SubmitError::StorageFull if may_end => {
                 self.finish(id, Err(CallError::StorageFull), out);
             }
-            SubmitError::Transfer(_) | SubmitError::NoLeases | SubmitError::TooManyKeys { .. }
+            SubmitError::Transfer(_)
+            | SubmitError::NoLeases
+            | SubmitError::Unsupported
+            | SubmitError::TooManyKeys { .. }
                 if may_end =>
             {
                 self.finish(id, Err(CallError::Refused(error)), out);
@@ -332,6 +335,7 @@ impl<W> Client<W> {
             | SubmitError::Transferring { .. }
             | SubmitError::Transfer(_)
             | SubmitError::NoLeases
+            | SubmitError::Unsupported
             | SubmitError::Change(_)
             | SubmitError::LeadershipLost => {}
         }

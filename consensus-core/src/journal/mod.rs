@@ -74,7 +74,7 @@
 
 mod batch;
 mod config;
-mod disk;
+pub(crate) mod disk;
 mod error;
 mod memory;
 mod recovery;

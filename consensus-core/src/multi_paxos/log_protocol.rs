@@ -107,7 +107,8 @@ impl LogProtocol for ColocatedRoles<Role> {
     }
 
     fn has_written(record: &[u8]) -> bool {
-        Entry::<Record>::is_encoded_in(record)
+        // Tags from 0x80 on are left to other protocols.
+        Entry::<Record>::is_encoded_in(record) && record.first() < Some(&0x80)
     }
 
     fn lease_until(&self) -> Option<Time> {

@@ -1,6 +1,6 @@
 //! The Backup: accepts the proposals of the primary, and watches that it executes all requests.
 
-use super::{Pbft, message::Message, state::State, view_changing::ViewChanging};
+use super::{Pbft, message::Message, state::State};
 use crate::{
     process::{Effects, Input},
     role::{Next, Step},
@@ -28,28 +28,26 @@ impl Step<Pbft> for Backup {
     fn step(
         &mut self,
         state: &mut State,
-        now: Time,
+        _: Time,
         input: Input<Pbft>,
         out: &mut Effects<Pbft>,
     ) -> Next<Pbft> {
-        let next = match input {
-            Input::Receive { message: Message::PrePrepare(proposed, batch), .. } => {
-                state.on_pre_prepare(now, (proposed, batch), out);
-                Next::Stay
+        match input {
+            Input::Receive { message: Message::PrePrepare(proposed, batch), .. }
+                if !state.is_paused() =>
+            {
+                state.on_pre_prepare(proposed, batch, out);
+                state.send_own_request(out);
             }
-            other => state.step_any_role(now, other, out),
-        };
-        if !matches!(next, Next::Stay) {
-            return next;
+            other => {
+                if let Some(next) = state.step_any_role(other, out) {
+                    return next;
+                }
+            }
         }
-        state.requests.watch(now);
-        if state.requests.has_waited(now, state.view_timeout()) {
-            return ViewChanging::start(state, state.view.next(), out);
-        }
-        Next::Stay
+        state.watch_requests(out);
+        state.leave_view_if_wanted(out)
     }
 
-    fn retire(&mut self, state: &mut State, _: &mut Effects<Pbft>) {
-        state.requests.restart_timer();
-    }
+    fn retire(&mut self, _: &mut State, _: &mut Effects<Pbft>) {}
 }

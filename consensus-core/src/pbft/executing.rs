@@ -1,110 +1,143 @@
-//! Decided batches are executed in order, and what a replica lacks for that is fetched.
+//! Executes decided batches in order: turns their requests into entries for the replica.
+
+use bytes::Bytes;
 
 use super::{
     Pbft,
-    message::{Batch, CommitProof, Message, PrePrepare},
-    record::Record,
-    state::State,
+    keys::Digest,
+    mutant::Mutant,
+    replies::FIRST_REMOTE_TICKET,
+    request::{Batch, ClientId, Request},
+    state::{Notice, State},
 };
 use crate::{
+    codec::Encode,
     log::Decided,
-    process::{Effect, Effects},
-    replica::Envelope,
-    snapshot::{Cut, Order},
+    process::{Effect, Effects, Ticket},
+    replica::{BodyRef, Envelope, EnvelopeRef, GroupCommand, SessionId},
 };
+
+/// The id of no session: ids are indexes, which begin at 1.
+const UNKNOWN_SESSION: SessionId = SessionId(0);
 
 impl State {
     /// Executes the decided batches that follow.
     pub(super) fn execute(&mut self, out: &mut Effects<Pbft>) {
-        while let Some(PrePrepare { digest, .. }) = self.next_decision() {
-            let batch = match self.batches.get(&digest) {
-                Some(batch) => Some(batch.clone()),
-                None if digest == Batch::null() => None,
-                None => return,
-            };
+        let before = self.executed;
+        while self.checkpoints.has_state()
+            && let Some(digest) = self.decided(self.executed.next())
+        {
+            let batch = self.batch(self.executed.next(), digest).cloned();
+            if batch.is_none() && digest != Batch::null() {
+                break;
+            }
             self.executed = self.executed.next();
-            self.failed_views = 0;
             if let Some(batch) = batch {
-                self.apply(&batch, out);
-            }
-            if self.executed.0.is_multiple_of(self.config.checkpoint_every) {
-                self.take_checkpoint(out);
+                self.execute_batch(&batch, out);
             }
         }
+        if self.executed > before {
+            self.remove_stale_requests(out);
+        }
+        self.report_executed(out);
     }
 
-    /// Returns the next proposal to execute, if it is decided.
-    fn next_decision(&self) -> Option<PrePrepare> {
-        self.slots.get(&self.executed.next())?.decided.as_ref()?.proposal().copied()
-    }
-
-    /// Passes the commands of a batch to the replica. They see the time that was agreed on, so a
-    /// client cannot choose it.
-    fn apply(&mut self, batch: &Batch, out: &mut Effects<Pbft>) {
-        self.time = self.time.max(batch.time);
-        let time = self.time;
-        let commands = batch.requests.iter().map(|request| {
+    fn execute_batch(&mut self, batch: &Batch, out: &mut Effects<Pbft>) {
+        self.clients.time = self.clients.time.max(batch.time);
+        self.checkpoints.count_batch(batch);
+        let mut wants_checkpoint = false;
+        for request in &batch.requests {
+            if self.clients.is_fresh(&request.body) || self.config.has_bug(Mutant::RequestReplayed)
+            {
+                self.clients.record(&request.body);
+                self.pool.on_served(request.body.client.key, self.now);
+                wants_checkpoint |= request.body.wants_checkpoint;
+                self.execute_request(request, out);
+            }
+        }
+        if wants_checkpoint && self.clients.allows_checkpoint(batch.time) {
+            self.clients.record_checkpoint(batch.time);
+            // With an entry of its own, each snapshot has another index.
             self.index = self.index.next();
-            let command = Some(Envelope::stamped(request.command.clone(), time));
-            Decided { index: self.index, command, ticket: self.requests.remove(request) }
-        });
-        out.push(Effect::Apply(commands.collect()));
-    }
-
-    fn take_checkpoint(&mut self, out: &mut Effects<Pbft>) {
-        self.unsaved.insert(self.executed, (self.index, self.time));
-        let membership = self.config.membership();
-        let cut = Cut { index: self.index, term: self.executed.0, membership };
-        out.push(Effect::Snapshot(Order::Take(cut)));
-    }
-
-    /// Asks a replica for the batch of the next decision, if this one lacks it. Each call asks
-    /// another replica that has voted for the batch.
-    pub(super) fn fetch_batch(&self, out: &mut Effects<Pbft>) {
-        let Some(PrePrepare { digest, .. }) = self.next_decision() else { return };
-        let proof = self.slots.get(&self.executed.next()).and_then(|slot| slot.decided.as_ref());
-        let voters = proof.into_iter().flat_map(|proof| &proof.commits).map(|vote| vote.signer);
-        let voters: Vec<_> = voters.filter(|voter| *voter != self.config.id()).collect();
-        let at = self.retries as usize % voters.len().max(1);
-        if let Some(voter) = voters.get(at) {
-            Self::send(*voter, Message::FetchBatch(digest), None, out);
+            out.push(Effect::Apply(vec![Decided {
+                index: self.index,
+                command: None,
+                ticket: None,
+            }]));
+            self.take_checkpoint(out);
         }
     }
 
-    /// Stores a fetched batch, if it is the next one to execute.
-    pub(super) fn on_batch(&mut self, batch: Batch, out: &mut Effects<Pbft>) {
-        let digest = batch.digest();
-        if self.next_decision().is_none_or(|proposal| proposal.digest != digest) {
-            return;
+    fn execute_request(&mut self, request: &Request, out: &mut Effects<Pbft>) {
+        let own = self.calls.in_flight.take_if(|own| own.request == *request);
+        let signed_at = own.as_ref().map(|own| own.signed_at);
+        let (commands, reads) =
+            own.map_or_else(|| self.remote_tickets(request), |own| (own.commands, own.reads));
+        let mut tickets = commands.into_iter();
+        let mut entries = Vec::with_capacity(request.body.commands.len());
+        for command in &request.body.commands {
+            match (self.entry_of(request.body.client, command), tickets.next()) {
+                (Some(entry), ticket) => {
+                    self.index = self.index.next();
+                    let command = Some(Envelope::stamped(entry, self.clients.time));
+                    entries.push(Decided { index: self.index, command, ticket });
+                }
+                (None, Some(ticket)) => out.push(Effect::Done { ticket }),
+                (None, None) => {}
+            }
         }
-        let slot = self.slots.get(&self.executed.next());
-        if let Some(proof) = slot.and_then(|slot| slot.decided.clone()) {
-            self.persist(Record::Decided(proof, Some(batch.clone())), out);
+        if !entries.is_empty() {
+            out.push(Effect::Apply(entries));
         }
-        self.batches.insert(digest, batch);
-        self.execute(out);
+        reads.into_iter().for_each(|ticket| out.push(Effect::ReadReady { ticket, at: self.index }));
+        self.calls.confirmed = signed_at.map(|at| (at, self.index)).or(self.calls.confirmed);
     }
 
-    /// Adopts a decision that this replica has missed.
-    pub(super) fn on_decided(
-        &mut self,
-        (proof, batch): (CommitProof, Option<Batch>),
-        out: &mut Effects<Pbft>,
-    ) {
-        let Some(PrePrepare { sequence, digest, .. }) = proof.proposal().copied() else { return };
-        let is_new = sequence > self.executed
-            && self.slot(sequence).is_some_and(|slot| slot.decided.is_none());
-        if !is_new || !self.config.proves_decision(&proof) {
-            return;
+    /// Returns tickets for the commands and the queries of a remote client. Another replica needs
+    /// no answers, so it gets none.
+    fn remote_tickets(&mut self, request: &Request) -> (Vec<Ticket>, Vec<Ticket>) {
+        let body = &request.body;
+        if self.config.keyring().is_replica(body.client.key) {
+            return (Vec::new(), Vec::new());
         }
-        let batch = batch.filter(|batch| batch.digest() == digest);
-        if let Some(batch) = &batch {
-            self.batches.insert(digest, batch.clone());
+        let first = FIRST_REMOTE_TICKET + self.remote_operations;
+        self.remote_operations += (body.commands.len() + body.queries.len()) as u64;
+        self.notices.push(Notice::RemoteRequest(request.clone(), Ticket(first)));
+        let mut tickets = (first..).map(Ticket);
+        (
+            tickets.by_ref().take(body.commands.len()).collect(),
+            tickets.take(body.queries.len()).collect(),
+        )
+    }
+
+    /// Returns the next entry for a client's command, without the claims that the client could lie
+    /// about. Returns `None` for a command to raise the versions that too few replicas have sent.
+    fn entry_of(&mut self, client: ClientId, entry: &Bytes) -> Option<Bytes> {
+        let Ok(mut envelope) = EnvelopeRef::read(entry) else { return Some(entry.clone()) };
+        if let Some(raise @ GroupCommand::Raise { .. }) = GroupCommand::in_entry(entry)
+            && self.clients.vote_for_raise(client.key, &raise.encoded())
+                < self.config.keyring().one_correct()
+            && !self.config.has_bug(Mutant::RaiseOfOne)
+        {
+            return None;
         }
-        if let Some(slot) = self.slot(sequence) {
-            slot.decided = Some(proof.clone());
+        match &mut envelope.body {
+            BodyRef::Open => self.clients.add_session(client, self.index.next().0),
+            BodyRef::InSession { session, .. } => {
+                if self.clients.has_session(client, session.0)
+                    || self.config.has_bug(Mutant::SessionOfOther)
+                {
+                    return Some(entry.clone());
+                }
+                *session = UNKNOWN_SESSION;
+            }
+            BodyRef::Keyed { .. } if self.config.has_bug(Mutant::KeyDigestTrusted) => {}
+            // With the digest of another command, that command's caller would get this one's reply.
+            BodyRef::Keyed { digest, command, .. } => {
+                let half = Digest::of("command", &[command]).as_bytes().first_chunk().copied();
+                *digest = u128::from_le_bytes(half.expect("a digest has 32 bytes"));
+            }
         }
-        self.persist(Record::Decided(proof, batch), out);
-        self.execute(out);
+        Some(envelope.encoded().into())
     }
 }

@@ -4,7 +4,7 @@
 //! rule. Rules for batches accept some signatures that this rule refuses, so replicas that mixed
 //! them could disagree about a message.
 
-use std::{cmp::Ordering, fmt};
+use std::fmt;
 
 use bytes::{Buf, Bytes};
 use ed25519_dalek::{Signature as DalekSignature, Signer, SigningKey, VerifyingKey};
@@ -17,8 +17,12 @@ use crate::codec::{Decode, DecodeError, Encode};
 pub struct SecretKey(SigningKey);
 
 /// The public key of a replica or a client.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct PublicKey(VerifyingKey);
+
+/// The bytes of a public key, by which requests name their client.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyId([u8; 32]);
 
 /// A signature.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +68,11 @@ impl PublicKey {
         self.0.to_bytes()
     }
 
+    /// Returns the id by which requests name this key.
+    pub fn id(&self) -> KeyId {
+        KeyId(self.to_bytes())
+    }
+
     /// Returns whether the holder of this key has signed `bytes`.
     pub(super) fn has_signed(&self, bytes: &[u8], signature: &Signature) -> bool {
         self.0.verify_strict(bytes, &DalekSignature::from_bytes(&signature.0)).is_ok()
@@ -74,26 +83,6 @@ impl PublicKey {
 fn is_reduced(bytes: &[u8; 32]) -> bool {
     let [first, middle @ .., last] = bytes;
     *first < 0xed || last & 0x7f != 0x7f || middle.iter().any(|byte| *byte != 0xff)
-}
-
-impl PartialEq for PublicKey {
-    fn eq(&self, other: &Self) -> bool {
-        self.to_bytes() == other.to_bytes()
-    }
-}
-
-impl Eq for PublicKey {}
-
-impl PartialOrd for PublicKey {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for PublicKey {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.to_bytes().cmp(&other.to_bytes())
-    }
 }
 
 impl Digest {
@@ -124,6 +113,12 @@ impl fmt::Debug for PublicKey {
     }
 }
 
+impl fmt::Debug for KeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_hex(&self.0, f)
+    }
+}
+
 impl fmt::Debug for Signature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_hex(&self.0, f)
@@ -142,41 +137,23 @@ fn take_array<const LENGTH: usize>(input: &mut Bytes) -> Result<[u8; LENGTH], De
     Ok(bytes)
 }
 
-impl Encode for PublicKey {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.to_bytes());
-    }
+macro_rules! encode_arrays {
+    ($($name:ident),+) => {$(
+        impl Encode for $name {
+            fn encode(&self, out: &mut Vec<u8>) {
+                out.extend_from_slice(&self.0);
+            }
+        }
+
+        impl Decode for $name {
+            fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+                take_array(input).map(Self)
+            }
+        }
+    )+};
 }
 
-impl Decode for PublicKey {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        Self::from_bytes(&take_array(input)?).ok_or(DecodeError::Invalid("public key"))
-    }
-}
-
-impl Encode for Signature {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.0);
-    }
-}
-
-impl Decode for Signature {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        take_array(input).map(Self)
-    }
-}
-
-impl Encode for Digest {
-    fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&self.0);
-    }
-}
-
-impl Decode for Digest {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        take_array(input).map(Self)
-    }
-}
+encode_arrays!(KeyId, Signature, Digest);
 
 #[cfg(test)]
 mod tests {

@@ -2,8 +2,13 @@
 
 use bytes::Bytes;
 
-use super::keys::{Digest, PublicKey, Signature};
-use crate::{codec::Encode, log::Index, members::NodeId, snapshot::SnapshotId, time::WallTime};
+use super::{
+    client_table::ClientTable,
+    evidence::Evidence,
+    keys::{Digest, Signature},
+    request::{Batch, Request},
+};
+use crate::{codec::Encode, members::NodeId, snapshot::SnapshotId};
 
 /// A view: a period with one primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -13,7 +18,7 @@ impl View {
     /// Returns the view that follows.
     #[must_use]
     pub fn next(self) -> Self {
-        Self(self.0 + 1)
+        Self(self.0.saturating_add(1))
     }
 }
 
@@ -25,47 +30,7 @@ impl Sequence {
     /// Returns the position that follows.
     #[must_use]
     pub fn next(self) -> Self {
-        Self(self.0 + 1)
-    }
-}
-
-/// A client's command.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
-    /// The client.
-    pub client: PublicKey,
-    /// The encoded command, with the identity by which it is applied once.
-    pub command: Bytes,
-    /// The client's signature.
-    pub signature: Signature,
-}
-
-impl Request {
-    /// Returns the request's digest, which covers its signature.
-    pub fn digest(&self) -> Digest {
-        Digest::of("request", &[&self.encoded()])
-    }
-}
-
-/// The requests at one position, in their order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Batch {
-    /// The time that the commands see.
-    pub time: WallTime,
-    /// The requests.
-    pub requests: Vec<Request>,
-}
-
-impl Batch {
-    /// Returns the digest, which covers the time, the requests and their order.
-    pub fn digest(&self) -> Digest {
-        Digest::of("batch", &[&self.encoded()])
-    }
-
-    /// Returns the digest of the null request, which executes as nothing. No batch has it
-    /// (PBFT-P18).
-    pub fn null() -> Digest {
-        Digest::of("null", &[])
+        Self(self.0.saturating_add(1))
     }
 }
 
@@ -106,24 +71,35 @@ pub struct Prepare(pub PrePrepare);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Commit(pub PrePrepare);
 
+/// A replica has executed all batches up to this position, and has them on its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Executed(pub Sequence);
+
+/// The proof that a quorum has executed all batches up to a position: the low watermark.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Watermark {
+    /// The statements of a quorum. Empty at the beginning.
+    pub votes: Vec<Signed<Executed>>,
+}
+
 /// A replica's state after all batches up to a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
-    /// The position.
-    pub sequence: Sequence,
-    /// The number of commands up to there.
-    pub index: Index,
-    /// The time of the last batch.
-    pub time: WallTime,
-    /// The digest of the state.
+    /// The snapshot with the state. Its term is the position.
+    pub snapshot: SnapshotId,
+    /// The digest of the snapshot's parts.
     pub state: Digest,
+    /// The digest of the client table.
+    pub clients: Digest,
 }
 
 /// The proof that a quorum has the same state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StableCheckpoint {
-    /// The equal checkpoints of a quorum. None at the beginning, when all states are equal.
+    /// The equal checkpoints of a quorum. Empty at the beginning, when all states are equal.
     pub checkpoints: Vec<Signed<Checkpoint>>,
+    /// The client table at the checkpoint.
+    pub clients: ClientTable,
 }
 
 /// The proof that a quorum has accepted a proposal.
@@ -142,13 +118,30 @@ pub struct CommitProof {
     pub commits: Vec<Signed<Commit>>,
 }
 
+/// A decision, with its batch unless it is null.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decision {
+    /// The proof.
+    pub proof: CommitProof,
+    /// The batch.
+    pub batch: Option<Batch>,
+}
+
+/// A replica suspects its primary, and wants this view. It still votes in its present view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Suspect(pub View);
+
+/// A node opens or accepts a connection with this peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Connect(pub NodeId);
+
 /// A replica leaves its view, and tells what the next one must keep.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChange {
     /// The new view.
     pub view: View,
-    /// The replica's last stable checkpoint.
-    pub stable: StableCheckpoint,
+    /// The replica's low watermark.
+    pub watermark: Watermark,
     /// For each later position that was prepared: the proof of the latest view. In order.
     pub prepared: Vec<PreparedProof>,
 }
@@ -173,8 +166,21 @@ pub struct Progress {
     pub has_begun: bool,
     /// The last position that was executed.
     pub executed: Sequence,
-    /// The last stable checkpoint.
+    /// The low watermark.
+    pub watermark: Sequence,
+    /// The latest checkpoint that the replica knows to be stable.
     pub stable: Sequence,
+}
+
+/// A part of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StatePart {
+    /// The number of the part.
+    pub part: u32,
+    /// The part.
+    pub bytes: Bytes,
+    /// The digest of the parts after it.
+    pub rest: Digest,
 }
 
 /// A message to a replica.
@@ -182,7 +188,7 @@ pub struct Progress {
 pub enum Message {
     /// A client's request, for the primary or for all.
     Request(Request),
-    /// A proposal, with its batch unless it is null.
+    /// A proposal. Without its batch, it only shows what the primary has signed.
     PrePrepare(Signed<PrePrepare>, Option<Batch>),
     /// A vote for a proposal.
     Prepare(Signed<Prepare>),
@@ -198,52 +204,70 @@ pub enum Message {
     NewView(Signed<NewView>),
     /// What the sender has.
     Progress(Progress),
-    /// A decision that the receiver lacks, with its batch unless it is null.
-    Decided(CommitProof, Option<Batch>),
+    /// The sender has executed so far.
+    Executed(Signed<Executed>),
+    /// A quorum has executed so far.
+    Watermark(Watermark),
+    /// A replica wants another view.
+    Suspect(Signed<Suspect>),
+    /// Asks for the decisions after a position.
+    FetchDecisions(Sequence),
+    /// Decisions that the receiver lacks, in order.
+    Decisions(Vec<Decision>),
     /// Asks for the batch with this digest.
-    FetchBatch(Digest),
+    FetchBatch(Sequence, Digest),
     /// The batch.
-    Batch(Batch),
-    /// Asks for a part of the state at a checkpoint.
-    FetchState {
-        /// The checkpoint.
-        sequence: Sequence,
-        /// The number of the part.
-        part: u32,
-    },
-    /// A part of a state.
-    StatePart {
-        /// The snapshot with the state.
-        snapshot: SnapshotId,
-        /// The number of the part.
-        part: u32,
-        /// The part.
-        bytes: Bytes,
-    },
+    Batch(Sequence, Batch),
+    /// Asks for a part of a snapshot.
+    FetchState(SnapshotId, u32),
+    /// The part.
+    StatePart(StatePart),
+    /// The proof that a replica is faulty.
+    Evidence(Evidence),
 }
 
-impl Signable for PrePrepare {
-    const KIND: u8 = 2;
+/// A replica's answers to the request of a remote client.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reply {
+    /// The digest of the request.
+    pub request: Digest,
+    /// An encoded [`Response`](crate::client::Response) for each command, and then for each query.
+    pub responses: Vec<Bytes>,
 }
 
-impl Signable for Prepare {
-    const KIND: u8 = 3;
+macro_rules! signable {
+    ($($statement:ident = $kind:literal,)+) => {$(
+        impl Signable for $statement {
+            const KIND: u8 = $kind;
+        }
+    )+};
 }
 
-impl Signable for Commit {
-    const KIND: u8 = 4;
+signable! {
+    PrePrepare = 2,
+    Prepare = 3,
+    Commit = 4,
+    Checkpoint = 5,
+    ViewChange = 6,
+    NewView = 7,
+    Executed = 8,
+    Suspect = 9,
+    Reply = 10,
+    Connect = 11,
 }
 
-impl Signable for Checkpoint {
-    const KIND: u8 = 5;
+impl Watermark {
+    /// Returns the position that all signers have reached.
+    pub fn sequence(&self) -> Sequence {
+        self.votes.iter().map(|vote| vote.body.0).min().unwrap_or_default()
+    }
 }
 
-impl Signable for ViewChange {
-    const KIND: u8 = 6;
-}
-
-impl Signable for NewView {
-    const KIND: u8 = 7;
+impl Checkpoint {
+    /// Returns the position.
+    pub fn sequence(&self) -> Sequence {
+        Sequence(self.snapshot.term)
+    }
 }
 
 impl StableCheckpoint {
@@ -254,7 +278,7 @@ impl StableCheckpoint {
 
     /// Returns the position.
     pub fn sequence(&self) -> Sequence {
-        self.checkpoint().map(|checkpoint| checkpoint.sequence).unwrap_or_default()
+        self.checkpoint().map(Checkpoint::sequence).unwrap_or_default()
     }
 }
 

@@ -15,74 +15,109 @@
 //!
 //! * Replicas write what they sign to disk first. So a replica that restarts is not faulty.
 //! * A replica that missed votes gets the proof of the decision instead. This works in any view.
-//! * A client has no sequence of timestamps. The replicated state recognises a repeated command by
-//!   its session, as with the other protocols.
+//! * The watermarks move without a snapshot (`watermarks.rs`). So checkpoints are as rare as the
+//!   snapshots of other protocols, and a slow snapshot delays no request.
+//! * A replica leaves its view only together with others (`suspicion.rs`).
+//! * A request has all calls that wait at its client, so that they share one signature.
+//! * A node answers its own callers from its own state (`local_calls.rs`). Only remote clients
+//!   compare replies (`remote_client.rs`).
 //! * A batch has a time, which backups compare with their clocks. Commands see that time.
 //! * A primary uses half of the window that backups accept (PBFT-P08).
-//!
-//! A replica that lacks more than the others keep in memory gets their state. It needs only one
-//! correct replica for that, since a quorum has signed the digest.
-//!
-//! No actors host this protocol yet.
 
+mod admission;
 mod agreement;
 mod backup;
+mod byzantine_config;
 mod checkpoints;
+mod client_table;
 mod config;
+mod describe;
 mod evidence;
 mod executing;
+mod faulty_replica;
+mod forgeries;
+mod invariants;
+mod keyring;
 mod keys;
+mod local_calls;
+mod log_protocol;
 mod message;
 mod mutant;
 mod new_view;
+mod part_digests;
 mod primary;
-mod progress;
 mod proofs;
 mod record;
 mod recovery;
-mod requests;
+mod remote_client;
+mod replies;
+mod request;
+mod request_pool;
+mod retransmission;
+mod signing;
 mod slots;
 mod state;
 mod state_transfer;
+mod suspicion;
 mod view_changing;
+mod watermarks;
 mod wire;
 
 pub use backup::Backup;
-pub use config::{Builder, Config, ConfigError, REPLICAS_MAX, SignedGroup};
+pub use byzantine_config::ByzantineConfig;
+pub use client_table::{ClientTable, INSTANCES_MAX, REQUEST_LIFETIME};
+pub use config::{Config, ConfigError};
 pub use evidence::Evidence;
-pub use keys::{Digest, PublicKey, SecretKey, Signature};
+pub use invariants::Observer;
+pub use keyring::{CLIENTS_MAX, Keyring, KeyringError, REPLICAS_MAX};
+pub use keys::{Digest, KeyId, PublicKey, SecretKey, Signature};
 pub use message::{
-    Batch, Checkpoint, Commit, CommitProof, Message, NewView, PrePrepare, Prepare, PreparedProof,
-    Progress, Request, Sequence, Signable, Signed, StableCheckpoint, View, ViewChange,
+    Checkpoint, Commit, CommitProof, Connect, Decision, Executed, Message, NewView, PrePrepare,
+    Prepare, PreparedProof, Progress, Reply, Sequence, Signable, Signed, StableCheckpoint,
+    StatePart, Suspect, View, ViewChange, Watermark,
 };
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 pub use primary::Primary;
 pub use record::Record;
-pub use state::State;
+pub use remote_client::RemoteClient;
+pub use replies::Replies;
+pub use request::{Batch, ClientId, REQUEST_BYTES_MAX, Request, RequestBody};
+pub use signing::{Counters, Signer, Verifier};
+pub use state::{Notice, State};
 pub use view_changing::ViewChanging;
 
 use crate::{
-    error::RecoverError,
-    process::{Effects, Input, Process, Status, Token},
+    error::{RecoverError, SubmitError},
+    members::NodeId,
+    process::{Effect, Effects, Input, Process, Status, Ticket, Token},
+    read::Read,
     role::{self, Next, Seated},
-    snapshot::Saved,
     time::{Time, WallTime},
 };
 
 /// Inputs that only this protocol has.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Control {
-    /// The wall clock of this node.
+    /// A tick, with the wall clock of this node.
     Clock(WallTime),
-    /// A state is saved, whether it is this replica's own or was sent by another one. The host also
-    /// tells this after a restart, for the state that it has restored.
-    StateSaved {
-        /// The snapshot. The term of its cut is the position.
-        saved: Saved,
-        /// The digest of the state.
-        digest: Digest,
-    },
+    /// Reads of this node's callers.
+    Read(Vec<Read>),
+    /// The request of a remote client.
+    Request(Request),
+    /// An operator's request to move the primary or to change the members. It is refused.
+    Admin(Ticket),
+    /// The node shuts down. A primary ends its view.
+    Resign(Ticket),
+    /// The disk is full, or has space again.
+    StorageFull(bool),
+    /// The host has too many entries to apply, or can take more again.
+    Behind(bool),
+    /// A peer is reachable, or is not.
+    Presence(NodeId, bool),
+    /// The host wants a checkpoint.
+    Checkpoint,
 }
 
 /// A replica: the state that all roles share, and the current role.
@@ -126,8 +161,8 @@ impl Process for Pbft {
         now: Time,
         records: impl IntoIterator<Item = (Token, Record)>,
     ) -> Result<Self, RecoverError> {
-        let (state, role) = State::recover(config, now, records);
-        Ok(Self { state, role })
+        let state = State::recover(config, now, records)?;
+        Ok(Self { role: state.role(), state })
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Effects<Self>) {
@@ -146,18 +181,27 @@ impl Seated for Pbft {
     }
 
     /// Changes the role only after an input: each role handles the inputs that end it.
-    fn preempt(_: &mut State, _: Time, _: &Input<Self>, _: &mut Effects<Self>) -> Option<Role> {
+    fn preempt(
+        state: &mut State,
+        now: Time,
+        _: &Input<Self>,
+        _: &mut Effects<Self>,
+    ) -> Option<Role> {
+        state.now = now;
         None
     }
 
     fn status(state: &State, role: &'static str) -> Status {
+        let snapshot = state.stable().checkpoint().map(|it| it.snapshot.index).unwrap_or_default();
         Status {
             role,
-            leader: Some(state.primary()),
+            leader: (state.has_begun() && state.reaches_quorum()).then(|| state.primary()),
             term: state.view.0,
             committed: state.index,
             last: state.index,
-            membership: state.config.membership(),
+            snapshot,
+            first: snapshot.next(),
+            membership: state.config.log.membership.clone(),
             ..Status::default()
         }
     }
@@ -166,48 +210,76 @@ impl Seated for Pbft {
 role::exclusive_roles!(Pbft, Role { Backup, Primary, ViewChanging });
 
 impl State {
-    /// Handles what is the same in all roles. Returns the next role if the view ends or begins.
-    fn step_any_role(
-        &mut self,
-        now: Time,
-        input: Input<Pbft>,
-        out: &mut Effects<Pbft>,
-    ) -> Next<Pbft> {
+    /// Handles what is the same in all roles. Returns the next role if a view begins.
+    fn step_any_role(&mut self, input: Input<Pbft>, out: &mut Effects<Pbft>) -> Option<Next<Pbft>> {
         match input {
-            Input::Tick => self.retry(now, out),
+            Input::Tick => self.on_tick(out),
             Input::Submit(submissions) => self.on_submit(submissions, out),
             Input::Persisted { upto } => self.on_persisted(upto, out),
-            Input::Control(Control::Clock(wall)) => self.clock = Some((now, wall)),
-            Input::Control(Control::StateSaved { saved, digest }) => {
-                self.on_state_saved((&saved, digest), out);
-            }
-            Input::Receive { from, message } => match message {
-                Message::ViewChange(change) => return self.on_view_change(change, out),
-                Message::NewView(new_view) => return self.on_new_view(now, new_view, out),
-                Message::Request(request) => self.on_request(&request),
-                Message::Prepare(vote) => self.on_prepare(vote, out),
-                Message::Commit(vote) => self.on_commit(vote, out),
-                Message::Checkpoint(vote) => self.on_checkpoint(vote, out),
-                Message::Stable(proof) => self.on_stable_proof(proof, out),
-                Message::Progress(progress) => self.on_progress(from, progress, out),
-                Message::Decided(proof, batch) => self.on_decided((proof, batch), out),
-                Message::FetchBatch(digest) => {
-                    if let Some(batch) = self.batches.get(&digest) {
-                        Self::send(from, Message::Batch(batch.clone()), None, out);
-                    }
-                }
-                Message::Batch(batch) => self.on_batch(batch, out),
-                Message::FetchState { sequence, part } => {
-                    self.on_fetch_state(from, (sequence, part), out);
-                }
-                Message::StatePart { snapshot, part, bytes } => {
-                    self.on_state_part(from, (snapshot, part, bytes), out);
-                }
-                // Only backups accept proposals.
-                Message::PrePrepare(..) => {}
-            },
             Input::Snapshot(report) => self.on_snapshot_report(report, out),
+            Input::Control(control) => self.on_control(control, out),
+            Input::Receive { from, .. }
+                if self.is_paused() || self.config.keyring().replica(from).is_none() => {}
+            Input::Receive { from, message } => {
+                if let Some(next) = self.on_message(from, message, out) {
+                    return Some(next);
+                }
+            }
         }
-        Next::Stay
+        self.update_route(out);
+        self.send_own_request(out);
+        None
+    }
+
+    fn on_control(&mut self, control: Control, out: &mut Effects<Pbft>) {
+        match control {
+            Control::Clock(wall) => {
+                self.clock = Some((self.now, wall));
+                self.on_tick(out);
+            }
+            Control::Read(reads) => reads.into_iter().for_each(|read| self.on_read(read, out)),
+            Control::Request(request) => self.on_request(request),
+            Control::Admin(ticket) => {
+                out.push(Effect::Answer { ticket, error: SubmitError::Unsupported })
+            }
+            Control::Resign(ticket) => out.push(Effect::Done { ticket }),
+            Control::StorageFull(full) => self.is_storage_full = full,
+            Control::Behind(behind) => self.is_behind = behind,
+            Control::Presence(peer, present) => self.on_presence(peer, present),
+            Control::Checkpoint => self.checkpoints.is_wanted = true,
+        }
+    }
+
+    fn on_message(
+        &mut self,
+        from: NodeId,
+        message: Message,
+        out: &mut Effects<Pbft>,
+    ) -> Option<Next<Pbft>> {
+        match message {
+            Message::Request(request) => self.on_request(request),
+            // Only backups accept proposals.
+            Message::PrePrepare(..) => {}
+            Message::Prepare(vote) => self.on_prepare(vote, out),
+            Message::Commit(vote) => self.on_commit(vote, out),
+            Message::Executed(vote) => self.on_executed(vote, out),
+            Message::Watermark(proof) => self.on_watermark(proof, out),
+            Message::Checkpoint(vote) => self.on_checkpoint(vote, out),
+            Message::Stable(proof) => self.on_stable(proof, out),
+            Message::Suspect(suspect) => self.on_suspect(suspect),
+            Message::ViewChange(change) => self.on_view_change(change),
+            Message::NewView(new_view) => return self.on_new_view(&new_view, out),
+            Message::Progress(progress) => self.on_progress(from, progress, out),
+            Message::FetchDecisions(after) => self.on_fetch_decisions(from, after, out),
+            Message::Decisions(decisions) => self.on_decisions(from, decisions, out),
+            Message::FetchBatch(sequence, digest) => {
+                self.on_fetch_batch(from, sequence, digest, out)
+            }
+            Message::Batch(sequence, batch) => self.on_batch(sequence, batch, out),
+            Message::FetchState(snapshot, part) => self.on_fetch_state(from, snapshot, part, out),
+            Message::StatePart(part) => self.on_state_part(from, part, out),
+            Message::Evidence(evidence) => self.on_evidence(evidence, out),
+        }
+        None
     }
 }

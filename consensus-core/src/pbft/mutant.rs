@@ -1,7 +1,10 @@
 //! Known bugs of implementations of this protocol.
 
 crate::mutation::mutants! {
-    pinned by test, "the test";
+    pinned by test, "the test",
+    seldom QuorumOfThreeFPlusOne | EarliestViewWins | StateUnchecked | BatchUnchecked
+        | CheckpointUnproven | PrunedEarly | RequestReplayed | KeyDigestTrusted | RaiseOfOne
+        | ReplyOfOne;
 
     /// A quorum has 2f + 1 replicas, however many there are.
     QuorumOfThreeFPlusOne = "pbft-quorum-of-3f-plus-1", "quorums_share_a_correct_replica",
@@ -54,4 +57,59 @@ crate::mutation::mutants! {
     /// A replica adopts any state that another one sends.
     StateUnchecked = "pbft-state-unchecked", "wrong_state_is_not_restored",
         "a replica restores only a state whose digest a quorum has signed";
+    /// A proposal is sent before it is durable.
+    ProposalNotDurable = "pbft-proposal-not-durable", "proposals_wait_for_the_disk",
+        "a primary that restarts knows its proposals (PBFT-P19)";
+    /// A view change is sent before it is durable.
+    ViewChangeNotDurable = "pbft-view-change-not-durable", "view_changes_survive_a_restart",
+        "a replica that restarts does not return to a view that it has left";
+    /// A replica votes for a watermark before its decisions are durable.
+    ExecutedNotDurable = "pbft-executed-not-durable", "watermark_needs_a_quorum",
+        "a quorum has the decisions below the watermark on its disks (PBFT-P20)";
+    /// The proof of a watermark is not verified.
+    WatermarkUnproven = "pbft-watermark-unproven", "watermark_needs_a_quorum",
+        "a watermark counts only with the signatures of a quorum";
+    /// A replica enters a view without adopting its watermark.
+    NewViewWatermarkIgnored = "pbft-new-view-watermark-ignored",
+        "new_view_closes_earlier_positions",
+        "a new primary cannot propose below the watermark of its view";
+    /// The proof of a fetched decision is not verified.
+    DecisionUnproven = "pbft-decision-unproven", "fetched_decisions_are_verified",
+        "a decision counts only with the commits of a quorum";
+    /// A fetched batch is not compared with the decision.
+    BatchUnchecked = "pbft-batch-unchecked", "fetched_decisions_are_verified",
+        "a replica executes only the batch with the decided digest";
+    /// The proof of a stable checkpoint is not verified.
+    CheckpointUnproven = "pbft-checkpoint-unproven", "wrong_state_is_not_restored",
+        "a checkpoint counts only with the signatures of a quorum";
+    /// Snapshots are removed before the new checkpoint is durable.
+    PrunedEarly = "pbft-pruned-early", "checkpoint_needs_a_quorum",
+        "the snapshot at which the durable log begins is kept";
+    /// Votes are not written again before old records are removed.
+    VotesNotRetained = "pbft-votes-not-retained", "checkpoint_needs_a_quorum",
+        "votes above the watermark outlive the compaction of the log";
+    /// Evidence from another replica is not verified.
+    EvidenceUnchecked = "pbft-evidence-unchecked", "false_evidence_is_refused",
+        "a replica is accused only by its own signatures";
+    /// The commands of a signed request are not checked.
+    CommandsUnchecked = "pbft-commands-unchecked", "harmful_commands_are_refused",
+        "no client can stop the replicas or move their time";
+    /// A request is executed each time that it is proposed.
+    RequestReplayed = "pbft-request-replayed", "replayed_requests_are_not_executed",
+        "a signed request is executed at most once (PBFT-P17)";
+    /// A client may use any session.
+    SessionOfOther = "pbft-session-of-other", "sessions_belong_to_their_clients",
+        "only the client that has opened a session can use it";
+    /// The client says which command an idempotency key stands for.
+    KeyDigestTrusted = "pbft-key-digest-trusted", "key_digests_are_derived",
+        "replicas compute the digest under an idempotency key themselves";
+    /// One replica can raise the group's versions.
+    RaiseOfOne = "pbft-raise-of-one", "one_replica_raises_no_version",
+        "versions are raised only if a correct replica asks for it";
+    /// A linearizable read is answered from the present state.
+    ReadNotOrdered = "pbft-read-not-ordered", "reads_go_through_the_log",
+        "a read waits for a request that was signed after it (PBFT-P16)";
+    /// A remote client accepts the first reply.
+    ReplyOfOne = "pbft-reply-of-one", "reply_needs_a_correct_replica",
+        "a client accepts a reply that f + 1 replicas have signed";
 }

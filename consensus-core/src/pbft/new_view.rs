@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     config::Config,
-    message::{Batch, NewView, PrePrepare, Sequence, Signed, StableCheckpoint, View, ViewChange},
+    message::{NewView, PrePrepare, Sequence, Signed, View, ViewChange, Watermark},
     mutant::Mutant,
+    request::Batch,
 };
 
 /// The beginning of a view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Beginning {
-    /// The latest stable checkpoint of all view changes.
-    pub(super) stable: StableCheckpoint,
+    /// The latest low watermark of all view changes.
+    pub(super) watermark: Watermark,
     /// The proposals for all later positions up to the last one that was prepared.
     pub(super) proposals: Vec<PrePrepare>,
 }
@@ -23,11 +24,11 @@ impl Beginning {
     /// If a batch may have been decided at a position, a quorum has prepared it, and at least one
     /// correct replica of that quorum has sent one of these view changes. So the proposal of the
     /// latest view is kept. All view changes count for that, not only those with the latest
-    /// checkpoint (PBFT-P06).
+    /// watermark (PBFT-P06).
     pub(super) fn of(config: &Config, view: View, view_changes: &[Signed<ViewChange>]) -> Self {
         let changes = || view_changes.iter().map(|signed| &signed.body);
-        let stable = changes().map(|it| &it.stable).max_by_key(|it| it.sequence());
-        let stable = stable.cloned().unwrap_or_default();
+        let watermark = changes().map(|it| &it.watermark).max_by_key(|it| it.sequence());
+        let watermark = watermark.cloned().unwrap_or_default();
         let mut latest: BTreeMap<Sequence, PrePrepare> = BTreeMap::new();
         for proof in changes().flat_map(|change| &change.prepared) {
             let proposal = proof.pre_prepare.body;
@@ -41,7 +42,7 @@ impl Beginning {
             }
         }
         let last = latest.keys().next_back().copied().unwrap_or_default();
-        let open = stable.sequence().0 + 1..=last.0;
+        let open = watermark.sequence().next().0..=last.0;
         let proposals = open.map(Sequence).map(|sequence| {
             let known =
                 latest.get(&sequence).filter(|_| !config.has_bug(Mutant::PreparedForgotten));
@@ -49,7 +50,7 @@ impl Beginning {
             let digest = known.map_or_else(Batch::null, |proposal| proposal.digest);
             PrePrepare { view, sequence, digest }
         });
-        Self { proposals: proposals.collect(), stable }
+        Self { proposals: proposals.collect(), watermark }
     }
 }
 
@@ -60,7 +61,7 @@ impl Config {
         let signers: BTreeSet<_> = view_changes.iter().map(|change| change.signer).collect();
         let is_valid = signed.signer == self.primary(*view)
             && signers.len() == view_changes.len()
-            && signers.len() >= self.quorum()
+            && signers.len() == self.quorum()
             && self.is_signed(signed)
             && view_changes.iter().all(|it| it.body.view == *view && self.is_valid_view_change(it));
         if !is_valid {

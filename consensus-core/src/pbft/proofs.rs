@@ -6,22 +6,34 @@ use super::{
     config::Config,
     message::{
         CommitProof, PrePrepare, PreparedProof, Signable, Signed, StableCheckpoint, ViewChange,
+        Watermark,
     },
     mutant::Mutant,
 };
 
 impl Config {
-    /// Returns whether enough distinct replicas have signed their statements.
+    /// Returns whether exactly `needed` replicas have signed one statement each. Replicas pass
+    /// proofs on, so a padded one could make their messages too long.
     fn are_signed_by<T: Signable>(&self, signed: &[Signed<T>], needed: usize) -> bool {
         let signers: BTreeSet<_> = signed.iter().map(|it| it.signer).collect();
-        signers.len() >= needed && signed.iter().all(|it| self.is_signed(it))
+        signers.len() == needed
+            && signed.len() == needed
+            && signed.iter().all(|it| self.is_signed(it))
     }
 
     /// Returns whether a quorum has the checkpoint that a proof claims.
     pub(super) fn proves_checkpoint(&self, proof: &StableCheckpoint) -> bool {
-        let Some(first) = proof.checkpoint() else { return true };
+        let Some(first) = proof.checkpoint() else { return false };
         proof.checkpoints.iter().all(|it| it.body == *first)
+            && first.clients == proof.clients.digest()
             && self.are_signed_by(&proof.checkpoints, self.quorum())
+    }
+
+    /// Returns whether a quorum has executed as much as a proof claims.
+    pub(super) fn proves_watermark(&self, proof: &Watermark) -> bool {
+        proof.votes.is_empty()
+            || self.are_signed_by(&proof.votes, self.quorum())
+            || self.has_bug(Mutant::WatermarkUnproven)
     }
 
     /// Returns whether a batch is decided, as a proof claims.
@@ -29,6 +41,7 @@ impl Config {
         let Some(first) = proof.proposal() else { return false };
         proof.commits.iter().all(|it| it.body.0 == *first)
             && self.are_signed_by(&proof.commits, self.quorum())
+            || self.has_bug(Mutant::DecisionUnproven)
     }
 
     /// Returns whether a proposal was prepared, as a proof claims.
@@ -46,8 +59,8 @@ impl Config {
 
     /// Returns whether a view change is signed, and proves what it claims.
     pub(super) fn is_valid_view_change(&self, signed: &Signed<ViewChange>) -> bool {
-        let ViewChange { view, stable, prepared } = &signed.body;
-        let (low, mut last) = (stable.sequence(), stable.sequence());
+        let ViewChange { view, watermark, prepared } = &signed.body;
+        let (low, mut last) = (watermark.sequence(), watermark.sequence());
         let in_order = prepared.iter().all(|proof| {
             let PrePrepare { view: prepared_in, sequence, .. } = proof.pre_prepare.body;
             let follows = sequence > last && prepared_in < *view;
@@ -57,7 +70,7 @@ impl Config {
         in_order
             && self.is_signed(signed)
             && (self.has_bug(Mutant::ViewChangeUnproven)
-                || self.proves_checkpoint(stable)
+                || self.proves_watermark(watermark)
                     && prepared.iter().all(|proof| self.proves_prepared(proof)))
     }
 }

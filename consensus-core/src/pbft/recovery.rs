@@ -1,128 +1,127 @@
-//! Restoring a replica from its records.
+//! Restores a replica from its records, and writes again what it needs of old ones.
 
 use super::{
-    Role,
-    backup::Backup,
+    Pbft,
+    checkpoints::HostState,
     config::Config,
-    message::{Batch, Commit, NewView, PrePrepare, Prepare, Signed, StableCheckpoint},
-    primary::Primary,
+    message::{Commit, PrePrepare, Prepare, Sequence, Signed},
+    mutant::Mutant,
     record::Record,
     state::State,
-    view_changing::ViewChanging,
 };
-use crate::{process::Token, time::Time};
+use crate::{
+    error::RecoverError,
+    process::{Effects, Token},
+    time::Time,
+};
 
 impl State {
-    /// Restores the state, and the role in which the replica was. It executes the decisions after
-    /// its stable checkpoint again.
+    /// Restores the state. The decisions after the stable checkpoint are executed again later.
     pub(super) fn recover(
         config: Config,
         now: Time,
         records: impl IntoIterator<Item = (Token, Record)>,
-    ) -> (Self, Role) {
+    ) -> Result<Self, RecoverError> {
         let mut state = Self::blank(config, now);
         for (token, record) in records {
             state.records.last = token;
-            state.restore(record);
+            state.restore(record)?;
         }
         state.records.durable = state.records.last;
-        let role = state.restored_role();
-        (state, role)
+        state.reset_to_stable();
+        // Signatures are deterministic, so these are the votes that the replica has sent.
+        let config = &state.config;
+        for slot in state.slots.values_mut() {
+            if let Some(proposed) = slot.accepted.as_ref().filter(|it| it.signer != config.id()) {
+                slot.add_prepare(config.sign(Prepare(proposed.body)));
+            }
+            if let Some(proof) = &slot.prepared {
+                slot.add_commit(config.sign(Commit(proof.pre_prepare.body)));
+            }
+        }
+        Ok(state)
     }
 
-    fn restore(&mut self, record: Record) {
+    /// Restores a record. It may repeat an earlier one.
+    fn restore(&mut self, record: Record) -> Result<(), RecoverError> {
         match record {
-            Record::Accepted(proposed, batch) => {
-                self.restore_batch(batch);
-                if proposed.body.view == self.view && self.has_begun() {
-                    self.restore_accepted(&proposed);
-                }
+            Record::Keyring(digest) if digest == self.config.keyring().digest() => {}
+            Record::Keyring(_) => return Err(RecoverError::OtherKeys),
+            Record::Batch(sequence, batch) => {
+                self.batches.entry(sequence).or_default().insert(batch.digest(), batch);
             }
+            Record::Accepted(proposed) => self.restore_accepted(proposed),
             Record::Prepared(proof) => {
-                let proposal = proof.pre_prepare.body;
-                let vote = self.config.sign(Commit(proposal));
-                let Some(slot) = self.slot(proposal.sequence) else { return };
-                if slot.prepared_in().is_none_or(|known| known < proposal.view) {
+                if let Some(slot) = self.slot(proof.pre_prepare.body.sequence) {
                     slot.prepared = Some(proof);
-                    slot.add_commit(vote);
                 }
             }
-            Record::Decided(proof, batch) => {
-                self.restore_batch(batch);
-                let sequence = proof.proposal().map(|proposal| proposal.sequence);
-                if let Some(slot) = sequence.and_then(|sequence| self.slot(sequence)) {
-                    slot.decided = Some(proof);
+            Record::Decided(proof) => {
+                if let Some(proposal) = proof.proposal() {
+                    self.decisions.insert(proposal.sequence, proof);
                 }
             }
-            Record::Checkpoint(own) => {
-                let votes = self.checkpoints.entry(own.body.sequence).or_default();
-                votes.insert(self.config.id(), own);
-            }
+            Record::Checkpoint(own) => self.checkpoints.keep_vote(own),
             Record::ViewChange(own) => {
-                if own.body.view > self.view {
-                    self.leave_view();
-                    self.view = own.body.view;
-                    self.view_changes.insert(self.config.id(), own);
-                }
+                self.set_view(own.body.view);
+                self.view_changes.insert(self.config.id(), own);
             }
-            Record::NewView(new_view) => self.restore_view(new_view),
-            Record::Stable(proof) => self.restore_stable(proof),
-            Record::Retained => {}
+            Record::NewView(new_view) if self.awaits(new_view.body.view) => {
+                self.set_new_view(&new_view);
+                new_view.body.pre_prepares.into_iter().for_each(|it| self.restore_accepted(it));
+            }
+            Record::NewView(_) => {}
+            Record::Watermark(proof) => self.set_watermark(proof),
+            Record::Stable(proof) => {
+                self.set_stable(proof);
+                self.checkpoints.host_state = HostState::Loading;
+            }
+            Record::Evidence(evidence) => self.keep_evidence(evidence),
+        }
+        Ok(())
+    }
+
+    fn restore_accepted(&mut self, proposed: Signed<PrePrepare>) {
+        if proposed.body.view == self.view
+            && let Some(slot) = self.slot(proposed.body.sequence)
+        {
+            slot.accepted = Some(proposed);
         }
     }
 
-    fn restore_batch(&mut self, batch: Option<Batch>) {
-        if let Some(batch) = batch {
-            self.batches.insert(batch.digest(), batch);
+    /// Does what the restored records allow without any message.
+    pub(super) fn resume_after_restart(&mut self, out: &mut Effects<Pbft>) {
+        let open: Vec<Sequence> = self.slots.keys().copied().collect();
+        for sequence in open {
+            self.check_prepared(sequence, out);
+            self.check_decided(sequence, out);
         }
+        self.execute(out);
     }
 
-    fn restore_accepted(&mut self, proposed: &Signed<PrePrepare>) {
-        let own =
-            (proposed.signer != self.config.id()).then(|| self.config.sign(Prepare(proposed.body)));
-        let Some(slot) = self.slot(proposed.body.sequence) else { return };
-        slot.accepted = Some(proposed.clone());
-        if let Some(vote) = own {
-            slot.add_prepare(vote);
+    /// Writes again what is needed from old records, so that the host can remove them.
+    pub(super) fn write_retained(&mut self, out: &mut Effects<Pbft>) {
+        let (id, after) = (self.config.id(), self.stable().sequence().next());
+        let mut records =
+            vec![Record::Stable(self.stable().clone()), Record::Watermark(self.watermark.clone())];
+        records.extend(match self.has_begun() {
+            true => self.new_view.clone().map(Record::NewView),
+            false => self.view_changes.get(&id).cloned().map(Record::ViewChange),
+        });
+        records.extend(self.checkpoints.votes_of(id).last().cloned().map(Record::Checkpoint));
+        records.extend(self.evidence().cloned().map(Record::Evidence));
+        for (sequence, batches) in self.batches.range(after..) {
+            records.extend(batches.values().map(|batch| Record::Batch(*sequence, batch.clone())));
         }
-    }
-
-    fn restore_view(&mut self, new_view: Signed<NewView>) {
-        let view = new_view.body.view;
-        if view < self.view || view == self.view && self.has_begun() {
-            return;
+        for slot in self.slots.values().filter(|_| !self.config.has_bug(Mutant::VotesNotRetained)) {
+            records.extend(slot.accepted.clone().map(Record::Accepted));
+            records.extend(slot.prepared.clone().map(Record::Prepared));
         }
-        self.leave_view();
-        self.view = view;
-        self.view_changes.retain(|_, change| change.body.view > view);
-        self.new_view = Some(new_view.clone());
-        new_view.body.pre_prepares.iter().for_each(|proposed| self.restore_accepted(proposed));
-    }
-
-    fn restore_stable(&mut self, proof: StableCheckpoint) {
-        let Some(checkpoint) = proof.checkpoint().copied() else { return };
-        if checkpoint.sequence <= self.stable.sequence() {
-            return;
+        records.extend(self.decisions.range(after..).map(|(_, it)| Record::Decided(it.clone())));
+        let first = self.persist(Record::Keyring(self.config.keyring().digest()), out);
+        for record in records {
+            self.persist(record, out);
         }
-        (self.executed, self.index) = (checkpoint.sequence, checkpoint.index);
-        self.time = checkpoint.time;
-        self.stable = proof;
-        self.checkpoints = self.checkpoints.split_off(&checkpoint.sequence.next());
-        self.forget_old_slots();
-    }
-
-    fn restored_role(&self) -> Role {
-        if !self.has_begun() {
-            return ViewChanging::resume().into();
-        }
-        if !self.is_primary() {
-            return Backup::new().into();
-        }
-        let accepted = self.slots.iter().filter(|(_, slot)| slot.accepted.is_some());
-        let last = accepted.map(|(sequence, _)| *sequence).max();
-        let changes = self.new_view.iter().flat_map(|new_view| &new_view.body.view_changes);
-        let stable = changes.map(|change| change.body.stable.sequence()).max();
-        let last = last.max(stable).max(Some(self.stable.sequence()));
-        Primary::new(last.unwrap_or_default()).into()
+        self.records.compaction = Some((self.records.last, first));
     }
 }

@@ -8,21 +8,20 @@ use super::{
         Commit, CommitProof, PrePrepare, Prepare, PreparedProof, Sequence, Signable, Signed, View,
     },
 };
-use crate::members::NodeId;
+use crate::{members::NodeId, time::Time};
 
 /// What a replica knows about one position.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slot {
     /// The proposal that this replica has accepted in its view.
     pub(super) accepted: Option<Signed<PrePrepare>>,
+    pub(super) accepted_at: Time,
     /// The latest vote of each backup, and of each replica.
     prepares: BTreeMap<NodeId, Signed<Prepare>>,
     commits: BTreeMap<NodeId, Signed<Commit>>,
     /// The proof of the latest view in which the position was prepared. It outlives the view
     /// (PBFT-P05).
     pub(super) prepared: Option<PreparedProof>,
-    /// The proof of the decision.
-    pub(super) decided: Option<CommitProof>,
 }
 
 /// The positions, by number.
@@ -88,7 +87,7 @@ impl Slot {
         keep(&mut self.commits, vote)
     }
 
-    /// Returns this replica's own votes.
+    /// Returns the latest votes of a replica.
     pub(super) fn votes_of(
         &self,
         replica: NodeId,

@@ -2,28 +2,34 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    mem,
+    sync::atomic::Ordering::Relaxed,
 };
 
 use super::{
     Pbft,
+    checkpoints::Checkpoints,
+    client_table::ClientTable,
     config::Config,
     evidence::Evidence,
     keys::Digest,
+    local_calls::LocalCalls,
     message::{
-        Batch, Checkpoint, Commit, Message, NewView, Sequence, Signed, StableCheckpoint, View,
-        ViewChange,
+        Commit, CommitProof, Executed, Message, NewView, Sequence, Signed, StableCheckpoint, View,
+        ViewChange, Watermark,
     },
+    mutant::Mutant,
     record::Record,
-    requests::Requests,
+    request::{Batch, Request},
+    request_pool::RequestPool,
+    retransmission::RetryTimer,
     slots::{Slot, Slots},
     state_transfer::StateTransfer,
+    suspicion::Suspicion,
 };
 use crate::{
     log::Index,
     members::NodeId,
-    process::{Address, Effect, Effects, RoleId, Token},
-    snapshot::SnapshotId,
+    process::{Address, Effect, Effects, RoleId, Ticket, Token},
     time::{Time, WallTime},
 };
 
@@ -31,84 +37,98 @@ use crate::{
 #[derive(Clone, Debug)]
 pub struct State {
     pub(super) config: Config,
-    pub(super) view: View,
-    /// The message that began the view; `None` in the first view.
-    pub(super) new_view: Option<Signed<NewView>>,
-    /// The latest view change of each replica.
-    pub(super) view_changes: BTreeMap<NodeId, Signed<ViewChange>>,
-    /// How many views this replica has left since it last executed a batch.
-    pub(super) failed_views: u32,
-
-    /// The positions after the stable checkpoint, and decisions before it for slow replicas.
-    pub(super) slots: Slots,
-    pub(super) batches: BTreeMap<Digest, Batch>,
-    pub(super) requests: Requests,
-
-    pub(super) executed: Sequence,
-    pub(super) index: Index,
-    /// The time of the last executed batch.
-    pub(super) time: WallTime,
+    /// The time of the present step.
+    pub(super) now: Time,
     /// This node's wall clock at a time of its monotonic clock.
     pub(super) clock: Option<(Time, WallTime)>,
 
-    pub(super) stable: StableCheckpoint,
-    /// The checkpoints of each replica that are not stable yet.
-    pub(super) checkpoints: BTreeMap<Sequence, BTreeMap<NodeId, Signed<Checkpoint>>>,
-    /// Checkpoints whose state is not saved yet.
-    pub(super) unsaved: BTreeMap<Sequence, (Index, WallTime)>,
-    /// The saved states from the stable checkpoint on.
-    pub(super) saved: BTreeMap<Sequence, SnapshotId>,
-    pub(super) transfer: Option<StateTransfer>,
+    pub(super) view: View,
+    /// The message that began the last view; `None` in the first view.
+    pub(super) new_view: Option<Signed<NewView>>,
+    /// The latest view change of each replica.
+    pub(super) view_changes: BTreeMap<NodeId, Signed<ViewChange>>,
+    pub(super) suspicion: Suspicion,
+
+    pub(super) watermark: Watermark,
+    /// How far each replica has executed.
+    pub(super) executed_votes: BTreeMap<NodeId, Signed<Executed>>,
+    /// The votes between the watermarks.
+    pub(super) slots: Slots,
+    /// The decisions after the stable checkpoint, and a few before it for slow replicas.
+    pub(super) decisions: BTreeMap<Sequence, CommitProof>,
+    /// The decided batches, and all that this replica has accepted for other positions. A later
+    /// view may decide any of them.
+    pub(super) batches: BTreeMap<Sequence, BTreeMap<Digest, Batch>>,
+
+    pub(super) pool: RequestPool,
+    pub(super) calls: LocalCalls,
+    pub(super) executed: Sequence,
+    pub(super) index: Index,
+    pub(super) clients: ClientTable,
+    pub(super) checkpoints: Checkpoints,
+    pub(super) transfer: StateTransfer,
 
     pub(super) records: Records,
-    pub(super) next_retry: Time,
-    /// How many times the replica has told others what it lacks.
-    pub(super) retries: u64,
+    pub(super) is_storage_full: bool,
+    /// Whether the host has too many entries to apply.
+    pub(super) is_behind: bool,
+    pub(super) retry: RetryTimer,
     pub(super) evidence: BTreeMap<NodeId, Evidence>,
+    pub(super) notices: Vec<Notice>,
+    /// The number of operations of remote clients that this process has executed.
+    pub(super) remote_operations: u64,
 }
 
-/// The records that were handed to the host, and what waits for them.
+/// An output that only this protocol has. The host handles it before the effects of the same step.
+#[derive(Clone, Debug)]
+pub enum Notice {
+    /// The request of a remote client is executed. Its commands, and then its queries, have the
+    /// tickets from this one on. The host passes both to [`Replies`](super::Replies).
+    RemoteRequest(Request, Ticket),
+    /// A replica is proven to be faulty.
+    Evidence(Box<Evidence>),
+}
+
+/// The records that were handed to the host, and the actions that wait for them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Records {
     pub(super) last: Token,
     pub(super) durable: Token,
-    /// This replica's own votes. They count once they are durable.
-    votes: VecDeque<(Token, OwnVote)>,
-    /// Earlier records can be removed once this one is durable.
+    /// This replica's own commits. They count once they are durable.
+    pub(super) commits: VecDeque<(Token, Signed<Commit>)>,
+    /// Once the first record is durable, all before the second can be removed.
     pub(super) compaction: Option<(Token, Token)>,
-}
-
-/// A vote of this replica that it must not forget.
-#[derive(Clone, Debug)]
-pub(super) enum OwnVote {
-    Commit(Signed<Commit>),
-    Checkpoint(Signed<Checkpoint>),
 }
 
 impl State {
     pub(super) fn blank(config: Config, now: Time) -> Self {
         Self {
             config,
+            now,
+            clock: None,
             view: View::default(),
             new_view: None,
             view_changes: BTreeMap::new(),
-            failed_views: 0,
+            suspicion: Suspicion::default(),
+            watermark: Watermark::default(),
+            executed_votes: BTreeMap::new(),
             slots: Slots::new(),
+            decisions: BTreeMap::new(),
             batches: BTreeMap::new(),
-            requests: Requests::default(),
+            pool: RequestPool::default(),
+            calls: LocalCalls::default(),
             executed: Sequence::default(),
             index: Index::ZERO,
-            time: WallTime::default(),
-            clock: None,
-            stable: StableCheckpoint::default(),
-            checkpoints: BTreeMap::new(),
-            unsaved: BTreeMap::new(),
-            saved: BTreeMap::new(),
-            transfer: None,
+            clients: ClientTable::default(),
+            checkpoints: Checkpoints::default(),
+            transfer: StateTransfer::default(),
             records: Records::default(),
-            next_retry: now,
-            retries: 0,
+            is_storage_full: false,
+            is_behind: false,
+            retry: RetryTimer::default(),
             evidence: BTreeMap::new(),
+            notices: Vec::new(),
+            remote_operations: 0,
         }
     }
 
@@ -117,14 +137,14 @@ impl State {
         self.view
     }
 
-    /// Returns the last position that was executed, and the number of commands up to there.
-    pub fn executed(&self) -> (Sequence, Index) {
-        (self.executed, self.index)
+    /// Returns the last position that was executed.
+    pub fn executed(&self) -> Sequence {
+        self.executed
     }
 
-    /// Returns the last stable checkpoint.
+    /// Returns the last stable checkpoint whose snapshot this replica has.
     pub fn stable(&self) -> &StableCheckpoint {
-        &self.stable
+        &self.checkpoints.stable
     }
 
     /// Returns the proof against each replica that has signed two statements that contradict each
@@ -133,10 +153,14 @@ impl State {
         self.evidence.values()
     }
 
+    /// Removes and returns the notices for the host.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
     /// Returns the digest of the batch that was decided at a position, if this replica knows it.
     pub fn decided(&self, sequence: Sequence) -> Option<Digest> {
-        let proof = self.slots.get(&sequence)?.decided.as_ref()?;
-        proof.proposal().map(|proposal| proposal.digest)
+        Some(self.decisions.get(&sequence)?.proposal()?.digest)
     }
 
     pub(super) fn primary(&self) -> NodeId {
@@ -147,74 +171,132 @@ impl State {
         self.primary() == self.config.id()
     }
 
-    /// Returns the position's slot; `None` if it is outside of the window.
-    pub(super) fn slot(&mut self, sequence: Sequence) -> Option<&mut Slot> {
-        let stable = self.stable.sequence();
-        let ahead = sequence.0.checked_sub(stable.0)?;
-        let is_open = (1..=self.config.window()).contains(&ahead);
-        is_open.then(|| self.slots.entry(sequence).or_default())
+    /// Returns whether the replica's view has begun.
+    pub(super) fn has_begun(&self) -> bool {
+        self.view == self.new_view.as_ref().map(|it| it.body.view).unwrap_or_default()
     }
 
-    /// Writes a record, and returns its token.
+    /// Returns whether the replica takes no part, because its host cannot keep up.
+    pub(super) fn is_paused(&self) -> bool {
+        self.is_storage_full || self.is_behind
+    }
+
+    /// Returns the wall clock; `None` if the host has not told it.
+    pub(super) fn wall_time(&self) -> Option<WallTime> {
+        self.clock.map(|(at, wall)| wall + self.now.since(at))
+    }
+
+    /// Returns whether a position is between the watermarks.
+    pub(super) fn is_in_window(&self, sequence: Sequence) -> bool {
+        let ahead = sequence.0.saturating_sub(self.watermark.sequence().0);
+        (1..=self.config.window()).contains(&ahead)
+    }
+
+    /// Returns the position's slot; `None` if it is not between the watermarks.
+    pub(super) fn slot(&mut self, sequence: Sequence) -> Option<&mut Slot> {
+        self.is_in_window(sequence).then(|| self.slots.entry(sequence).or_default())
+    }
+
+    pub(super) fn batch(&self, sequence: Sequence, digest: Digest) -> Option<&Batch> {
+        self.batches.get(&sequence)?.get(&digest)
+    }
+
+    /// Keeps and writes the batch with this digest.
+    pub(super) fn store_batch(
+        &mut self,
+        sequence: Sequence,
+        digest: Digest,
+        batch: Batch,
+        out: &mut Effects<Pbft>,
+    ) {
+        if self.batches.entry(sequence).or_default().insert(digest, batch.clone()).is_none() {
+            self.persist(Record::Batch(sequence, batch), out);
+        }
+    }
+
+    /// Writes a record, and returns its token. The first record of a journal names the keyring.
     pub(super) fn persist(&mut self, record: Record, out: &mut Effects<Pbft>) -> Token {
-        self.records.last = self.records.last.next();
-        out.push(Effect::Persist { token: self.records.last, record });
+        let is_first = self.records.last == Token::default();
+        let keyring = is_first.then(|| Record::Keyring(self.config.keyring().digest()));
+        for record in keyring.into_iter().chain([record]) {
+            self.records.last = self.records.last.next();
+            out.push(Effect::Persist { token: self.records.last, record });
+        }
         self.records.last
     }
 
-    pub(super) fn send(
-        to: NodeId,
-        message: Message,
-        after: Option<Token>,
-        out: &mut Effects<Pbft>,
-    ) {
-        out.push(Effect::Send { to: Address { node: to, seat: RoleId::ONLY }, message, after });
+    /// Sends a message. If it may have a vote of this replica, it waits for all records.
+    pub(super) fn send(&self, to: NodeId, message: Message, out: &mut Effects<Pbft>) {
+        let waits = self.records.last > self.records.durable && self.waits_for_disk(&message);
+        let (to, after) =
+            (Address { node: to, seat: RoleId::ONLY }, waits.then_some(self.records.last));
+        self.config.verifier().counters().messages.fetch_add(1, Relaxed);
+        out.push(Effect::Send { to, message, after });
+    }
+
+    fn waits_for_disk(&self, message: &Message) -> bool {
+        match message {
+            Message::PrePrepare(..) => !self.config.has_bug(Mutant::ProposalNotDurable),
+            Message::Prepare(_) => !self.config.has_bug(Mutant::PrepareNotDurable),
+            Message::Commit(_) => !self.config.has_bug(Mutant::CommitNotDurable),
+            Message::ViewChange(_) => !self.config.has_bug(Mutant::ViewChangeNotDurable),
+            Message::Executed(_) => !self.config.has_bug(Mutant::ExecutedNotDurable),
+            Message::NewView(_)
+            | Message::Watermark(_)
+            | Message::Checkpoint(_)
+            | Message::Stable(_) => true,
+            Message::Request(_)
+            | Message::Progress(_)
+            | Message::Suspect(_)
+            | Message::FetchDecisions(_)
+            | Message::Decisions(_)
+            | Message::FetchBatch(..)
+            | Message::Batch(..)
+            | Message::FetchState(..)
+            | Message::StatePart(_)
+            | Message::Evidence(_) => false,
+        }
     }
 
     /// Sends a message to all other replicas.
-    pub(super) fn send_all(
-        &self,
-        message: &Message,
-        after: Option<Token>,
-        out: &mut Effects<Pbft>,
-    ) {
-        for replica in self.config.replicas().filter(|replica| *replica != self.config.id()) {
-            Self::send(replica, message.clone(), after, out);
-        }
+    pub(super) fn send_all(&self, message: &Message, out: &mut Effects<Pbft>) {
+        self.config.peers().for_each(|peer| self.send(peer, message.clone(), out));
     }
 
-    /// Keeps a vote of this replica until its record is durable.
-    pub(super) fn count_when_durable(&mut self, token: Token, vote: OwnVote) {
-        self.records.votes.push_back((token, vote));
-    }
-
-    /// Counts this replica's votes whose records are durable now.
     pub(super) fn on_persisted(&mut self, upto: Token, out: &mut Effects<Pbft>) {
         self.records.durable = self.records.durable.max(upto);
-        while let Some((_, vote)) = self.records.votes.pop_front_if(|(token, _)| *token <= upto) {
-            match vote {
-                OwnVote::Commit(vote) => self.count_commit(vote, out),
-                OwnVote::Checkpoint(vote) => self.count_checkpoint(vote, out),
-            }
+        while let Some((_, vote)) = self.records.commits.pop_front_if(|(token, _)| *token <= upto) {
+            self.count_commit(vote, out);
         }
         if let Some((_, before)) = self.records.compaction.take_if(|(token, _)| *token <= upto) {
             out.push(Effect::Compact { before });
+            self.prune_snapshots(out);
         }
     }
 
-    /// Keeps the first proof against each replica.
-    pub(super) fn accuse(&mut self, evidence: Evidence) {
-        tracing::error!(
-            replica = %evidence.replica(),
-            "a replica has signed two statements that contradict each other: it is faulty"
-        );
-        self.evidence.entry(evidence.replica()).or_insert(evidence);
+    /// Keeps the first valid proof against each replica, and passes it on.
+    pub(super) fn on_evidence(&mut self, evidence: Evidence, out: &mut Effects<Pbft>) {
+        if self.evidence.contains_key(&evidence.replica())
+            || !evidence.is_valid(self.config.verifier())
+                && !self.config.has_bug(Mutant::EvidenceUnchecked)
+        {
+            return;
+        }
+        self.persist(Record::Evidence(evidence.clone()), out);
+        self.send_all(&Message::Evidence(evidence.clone()), out);
+        self.keep_evidence(evidence);
     }
 
-    /// Removes what was accepted in the view that ends. The proofs of what was prepared remain.
-    pub(super) fn leave_view(&mut self) {
-        for slot in self.slots.values_mut() {
-            mem::take(&mut slot.accepted);
+    pub(super) fn keep_evidence(&mut self, evidence: Evidence) {
+        if self.evidence.insert(evidence.replica(), evidence.clone()).is_none() {
+            self.notices.push(Notice::Evidence(Box::new(evidence)));
         }
+    }
+
+    /// Changes the view. What was accepted is removed, and the proofs of what was prepared remain.
+    pub(super) fn set_view(&mut self, view: View) {
+        self.view = view;
+        self.slots.values_mut().for_each(|slot| slot.accepted = None);
+        self.pool.restart_timer(self.now);
     }
 }

@@ -1,14 +1,16 @@
-//! The transfer of a state, for a replica that lacks decisions which the others have forgotten.
+//! Reads snapshots, sends them, and fetches the one of the latest stable checkpoint.
 //!
-//! The replica knows from a quorum which state is right, so it can take it from anyone.
+//! Each part is verified before it is stored, so it may come from any replica.
 
 use bytes::Bytes;
 
 use super::{
     Pbft,
+    checkpoints::HostState,
     keys::Digest,
-    message::{Message, Sequence, StableCheckpoint},
+    message::{Checkpoint, Message, Sequence, StatePart},
     mutant::Mutant,
+    part_digests::{PartDigests, part_digest},
     state::State,
 };
 use crate::{
@@ -17,148 +19,156 @@ use crate::{
     snapshot::{Order, Report, Saved, SnapshotId},
 };
 
-/// The number of retries without progress after which a replica asks for a state, or asks another
-/// replica.
-const PATIENCE: u32 = 4;
-
-/// A stable checkpoint that this replica has not reached, and the transfer of its state.
-#[derive(Clone, Debug)]
+/// The transfer of a snapshot to this replica.
+#[derive(Clone, Debug, Default)]
 pub(super) struct StateTransfer {
-    target: StableCheckpoint,
-    /// The replica that is asked, as a position in the proof.
-    source: usize,
-    /// The last executed position, and the next part, at the last progress.
-    reached: (Sequence, u32),
-    /// The number of retries since then.
-    waited: u32,
-    is_asking: bool,
-}
-
-impl StateTransfer {
-    fn source(&self) -> Option<NodeId> {
-        self.target.checkpoints.get(self.source).map(|checkpoint| checkpoint.signer)
-    }
+    /// The digests of the verified parts, and of the next one.
+    digests: Vec<Digest>,
+    /// Whether a part has arrived since the last retry.
+    has_advanced: bool,
+    /// The number of times that the replica has turned to another peer.
+    attempts: usize,
 }
 
 impl State {
-    /// Remembers a checkpoint that this replica has not reached.
-    pub(super) fn lag_behind(&mut self, target: StableCheckpoint) {
-        let known = self.transfer.as_ref().map(|transfer| transfer.target.sequence());
-        if known.is_some_and(|known| known >= target.sequence()) {
-            return;
-        }
-        let reached = (self.executed, 0);
-        let transfer = StateTransfer { target, source: 0, reached, waited: 0, is_asking: false };
-        self.transfer = Some(transfer);
+    /// Returns the latest stable checkpoint, if this replica must fetch its snapshot.
+    fn missing_checkpoint(&self) -> Option<Checkpoint> {
+        let checkpoints = &self.checkpoints;
+        checkpoints.latest.checkpoint().copied().filter(|latest| {
+            checkpoints.host_state != HostState::Loading
+                && !checkpoints.snapshots.contains_key(&latest.snapshot)
+                && !checkpoints.saving.contains(&latest.sequence())
+        })
     }
 
-    /// Asks for the state if the replica gets no further without it.
-    pub(super) fn continue_transfer(&mut self, out: &mut Effects<Pbft>) {
-        let (executed, own) = (self.executed, self.config.id());
-        let Some(transfer) = &mut self.transfer else { return };
-        if transfer.target.sequence() <= executed {
-            self.transfer = None;
+    /// Asks another peer for the next part, unless parts or decisions keep arriving.
+    pub(super) fn retry_transfer(&mut self, is_stalled: bool, out: &mut Effects<Pbft>) {
+        let Some(target) = self.missing_checkpoint() else { return self.transfer.digests.clear() };
+        let transfer = &mut self.transfer;
+        if std::mem::take(&mut transfer.has_advanced)
+            || !is_stalled && self.executed < target.sequence()
+        {
             return;
         }
-        if executed > transfer.reached.0 {
-            (transfer.reached, transfer.waited, transfer.is_asking) = ((executed, 0), 0, false);
+        if transfer.digests.first() != Some(&target.state) {
+            transfer.digests = vec![target.state];
         }
-        transfer.waited += 1;
-        if transfer.waited < PATIENCE {
-            return;
-        }
-        (transfer.reached, transfer.waited, transfer.is_asking) = ((executed, 0), 0, true);
-        transfer.source = (transfer.source + 1) % transfer.target.checkpoints.len().max(1);
-        if transfer.source() != Some(own) {
-            self.ask_for_part(out);
+        transfer.attempts += 1;
+        let at = transfer.attempts % self.config.peers().count().max(1);
+        if let Some(peer) = self.config.peers().nth(at) {
+            self.fetch_next_part(peer, out);
         }
     }
 
-    fn ask_for_part(&self, out: &mut Effects<Pbft>) {
-        let Some(transfer) = self.transfer.as_ref().filter(|transfer| transfer.is_asking) else {
-            return;
-        };
-        let (sequence, part) = (transfer.target.sequence(), transfer.reached.1);
-        if let Some(source) = transfer.source() {
-            Self::send(source, Message::FetchState { sequence, part }, None, out);
+    /// Returns the snapshot that is being fetched, and the number of its next part.
+    fn next_part(&self) -> Option<(SnapshotId, u32)> {
+        let digests = &self.transfer.digests;
+        let target = self.missing_checkpoint().filter(|it| digests.first() == Some(&it.state))?;
+        Some((target.snapshot, digests.len() as u32 - 1))
+    }
+
+    fn fetch_next_part(&self, peer: NodeId, out: &mut Effects<Pbft>) {
+        if let Some((snapshot, part)) = self.next_part() {
+            self.send(peer, Message::FetchState(snapshot, part), out);
         }
     }
 
-    /// Reads a part of the state at the stable checkpoint for another replica.
     pub(super) fn on_fetch_state(
         &self,
         to: NodeId,
-        (sequence, part): (Sequence, u32),
+        snapshot: SnapshotId,
+        part: u32,
         out: &mut Effects<Pbft>,
     ) {
-        if let Some(snapshot) = self.saved.get(&sequence).copied() {
+        if self.checkpoints.snapshots.get(&snapshot).is_some_and(|it| it.after(part).is_some()) {
             out.push(Effect::Snapshot(Order::Fetch { to, snapshot, part }));
         }
     }
 
-    /// Stores a part if it is the next one.
-    pub(super) fn on_state_part(
-        &self,
-        from: NodeId,
-        (snapshot, part, bytes): (SnapshotId, u32, Bytes),
-        out: &mut Effects<Pbft>,
-    ) {
-        let is_expected = self.transfer.as_ref().is_some_and(|transfer| {
-            transfer.is_asking
-                && transfer.source() == Some(from)
-                && transfer.reached.1 == part
-                && transfer.target.sequence().0 == snapshot.term
-        });
-        if is_expected {
-            out.push(Effect::Snapshot(Order::Store { from, snapshot, part, bytes }));
+    pub(super) fn on_state_part(&mut self, from: NodeId, sent: StatePart, out: &mut Effects<Pbft>) {
+        let StatePart { part, bytes, rest } = sent;
+        let Some((snapshot, _)) = self.next_part().filter(|(_, next)| *next == part) else {
+            return;
+        };
+        if self.transfer.digests.last() != Some(&part_digest(&bytes, rest))
+            && !self.config.has_bug(Mutant::StateUnchecked)
+        {
+            return;
         }
+        self.transfer.digests.push(rest);
+        self.transfer.has_advanced = true;
+        out.push(Effect::Snapshot(Order::Store { from, snapshot, part, bytes }));
     }
 
-    /// Handles what the host has read or stored.
     pub(super) fn on_snapshot_report(&mut self, report: Report, out: &mut Effects<Pbft>) {
         match report {
-            Report::Fetched { to, snapshot, part, bytes: Some(bytes) } => {
-                Self::send(to, Message::StatePart { snapshot, part, bytes }, None, out);
+            Report::Saved(saved) | Report::Stored { whole: Some(saved), .. } => {
+                self.on_saved(&saved, out)
             }
             Report::Stored { from, next, whole: None, .. } => {
-                let transfer = self.transfer.as_mut().filter(|it| it.source() == Some(from));
-                if let Some(transfer) = transfer {
-                    (transfer.reached.1, transfer.waited) = (next, 0);
-                    self.ask_for_part(out);
+                // After an error the host begins again.
+                self.transfer.digests.truncate(next as usize + 1);
+                if next > 0 {
+                    self.fetch_next_part(from, out);
                 }
             }
-            // The digest of a saved state comes with an input of its own.
-            Report::Stored { whole: Some(_), .. } | Report::Saved(_) => {}
-            // Another replica is asked later, or the next checkpoint is saved.
-            Report::Fetched { bytes: None, .. } | Report::Failed | Report::Lost => {}
+            Report::Fetched { to, snapshot, part, bytes: Some(bytes) } => {
+                self.on_part_read(to, (snapshot, part), bytes, out)
+            }
+            Report::Fetched { snapshot, bytes: None, .. } => {
+                self.checkpoints.snapshots.remove(&snapshot);
+                self.checkpoints.saving.retain(|saving| *saving != Sequence(snapshot.term));
+            }
+            Report::Failed => self.checkpoints.saving.clear(),
+            Report::Lost => {
+                self.checkpoints.host_state = HostState::Lost;
+                self.checkpoints.snapshots.clear();
+                self.checkpoints.saving.clear();
+            }
         }
     }
 
-    /// Handles that the host has saved a state: this replica's own, or one of another replica.
-    pub(super) fn on_state_saved(
+    /// Begins to compute the digest of a snapshot that is on the disk.
+    fn on_saved(&mut self, saved: &Saved, out: &mut Effects<Pbft>) {
+        let checkpoints = &mut self.checkpoints;
+        match checkpoints.stable.checkpoint().filter(|it| it.snapshot.term == saved.id.term) {
+            // There are two snapshots of this position, and the host may have loaded the wrong one.
+            Some(stable) if stable.snapshot != saved.id => checkpoints.host_state = HostState::Lost,
+            Some(_) if checkpoints.host_state == HostState::Loading => {
+                checkpoints.host_state = HostState::Present
+            }
+            Some(_) | None => {}
+        }
+        checkpoints.snapshots.entry(saved.id).or_insert_with(|| PartDigests::new(saved.parts));
+        self.hash_next_part(saved.id, out);
+        self.execute(out);
+    }
+
+    fn hash_next_part(&mut self, snapshot: SnapshotId, out: &mut Effects<Pbft>) {
+        match self.checkpoints.snapshots.get(&snapshot).and_then(PartDigests::missing) {
+            Some(part) => {
+                out.push(Effect::Snapshot(Order::Fetch { to: self.config.id(), snapshot, part }))
+            }
+            None => self.on_snapshot_hashed(snapshot, out),
+        }
+    }
+
+    /// Handles a part that the host has read for a peer, or for this replica's digest.
+    fn on_part_read(
         &mut self,
-        (saved, digest): (&Saved, Digest),
+        to: NodeId,
+        (snapshot, part): (SnapshotId, u32),
+        bytes: Bytes,
         out: &mut Effects<Pbft>,
     ) {
-        let sequence = Sequence(saved.cut.term);
-        if sequence <= self.executed {
-            self.saved.insert(sequence, saved.id);
-            self.sign_checkpoint(sequence, digest, out);
-            return;
+        let Some(digests) = self.checkpoints.snapshots.get_mut(&snapshot) else { return };
+        if to != self.config.id() {
+            if let Some(rest) = digests.after(part) {
+                self.send(to, Message::StatePart(StatePart { part, bytes, rest }), out);
+            }
+        } else if digests.missing() == Some(part) {
+            digests.add(&bytes);
+            self.hash_next_part(snapshot, out);
         }
-        let target = self.transfer.as_ref().map(|transfer| transfer.target.clone());
-        let Some(target) = target.filter(|target| target.sequence() == sequence) else { return };
-        let Some(proven) = target.checkpoint().copied() else { return };
-        let is_right = proven.state == digest && proven.index == saved.id.index;
-        if !is_right && !self.config.has_bug(Mutant::StateUnchecked) {
-            tracing::warn!(?sequence, "another replica has sent a wrong state");
-            return;
-        }
-        self.transfer = None;
-        self.saved.insert(sequence, saved.id);
-        out.push(Effect::Snapshot(Order::Restore(saved.id)));
-        (self.executed, self.index, self.time) = (sequence, proven.index, proven.time);
-        self.adopt_stable(target, out);
-        self.execute(out);
     }
 }

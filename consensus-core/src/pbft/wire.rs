@@ -1,264 +1,225 @@
 //! The encoding of messages and records. Signatures cover it, so a value has only one encoding.
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use bytes::Bytes;
 
 use super::{
-    keys::{Digest, PublicKey, Signature},
+    client_table::{ClientTable, Instance, KeyEntry},
+    evidence::Evidence,
     message::{
-        Batch, Checkpoint, Commit, CommitProof, Message, NewView, PrePrepare, Prepare,
-        PreparedProof, Progress, Request, Sequence, Signed, StableCheckpoint, View, ViewChange,
+        Checkpoint, Commit, CommitProof, Connect, Decision, Executed, Message, NewView, PrePrepare,
+        Prepare, PreparedProof, Progress, Reply, Sequence, Signed, StableCheckpoint, StatePart,
+        Suspect, View, ViewChange, Watermark,
     },
     record::Record,
+    request::{Batch, ClientId, Request, RequestBody},
 };
 use crate::{
     codec::{
-        Decode, DecodeError, Encode, put_bytes, put_list, put_option, put_u32, put_u64, take_bool,
-        take_bytes, take_list, take_option, take_u8, take_u32, take_u64,
+        Decode, DecodeError, Encode, put_all, put_bytes, put_option, put_u32, put_u64, take_all,
+        take_bool, take_bytes, take_option, take_u8, take_u32, take_u64,
     },
-    log::Index,
+    members::NodeId,
     membership::take_node,
-    snapshot::SnapshotId,
     time::WallTime,
 };
 
-/// Reads a list. The size of the frame limits its length.
-fn take_items<T: Decode>(input: &mut Bytes) -> Result<Vec<T>, DecodeError> {
-    take_list(input, usize::MAX)
+/// A value within a message or a record.
+trait Field: Sized {
+    fn put(&self, out: &mut Vec<u8>);
+    fn take(input: &mut Bytes) -> Result<Self, DecodeError>;
 }
 
-fn put_tagged<T: Encode>(out: &mut Vec<u8>, tag: u8, value: &T) {
-    out.push(tag);
-    value.encode(out);
+impl<T: Encode + Decode> Field for T {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.encode(out);
+    }
+
+    fn take(input: &mut Bytes) -> Result<Self, DecodeError> {
+        Self::decode(input)
+    }
 }
 
-/// Implements the encoding of structs whose fields are written one after the other.
-macro_rules! encode_fields {
-    ($($name:ident { $($field:ident: $put:expr, $take:expr;)+ })+) => {
-        $(
-            impl Encode for $name {
-                fn encode(&self, out: &mut Vec<u8>) {
-                    $($put(out, &self.$field);)+
-                }
+/// Implements [`Field`] from an expression that writes a value, and one that reads it.
+macro_rules! fields {
+    (|$value:ident, $out:ident, $input:ident| $($type:ty: $put:expr, $take:expr;)+) => {$(
+        impl Field for $type {
+            fn put(&self, $out: &mut Vec<u8>) {
+                let $value = self;
+                $put;
             }
 
-            impl Decode for $name {
-                fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-                    Ok(Self { $($field: $take(input)?,)+ })
-                }
-            }
-        )+
-    };
-}
-
-fn put<T: Encode>(out: &mut Vec<u8>, value: &T) {
-    value.encode(out);
-}
-
-encode_fields! {
-    Request {
-        client: put, PublicKey::decode;
-        command: |out, command: &Bytes| put_bytes(out, command), take_bytes;
-        signature: put, Signature::decode;
-    }
-    Batch {
-        time: |out, time: &WallTime| put_u64(out, time.0), |input| take_u64(input).map(WallTime);
-        requests: put_list, take_items;
-    }
-    PrePrepare {
-        view: put, View::decode;
-        sequence: put, Sequence::decode;
-        digest: put, Digest::decode;
-    }
-    Checkpoint {
-        sequence: put, Sequence::decode;
-        index: |out, index: &Index| put_u64(out, index.0), |input| take_u64(input).map(Index);
-        time: |out, time: &WallTime| put_u64(out, time.0), |input| take_u64(input).map(WallTime);
-        state: put, Digest::decode;
-    }
-    StableCheckpoint {
-        checkpoints: put_list, take_items;
-    }
-    PreparedProof {
-        pre_prepare: put, Signed::decode;
-        prepares: put_list, take_items;
-    }
-    CommitProof {
-        commits: put_list, take_items;
-    }
-    ViewChange {
-        view: put, View::decode;
-        stable: put, StableCheckpoint::decode;
-        prepared: put_list, take_items;
-    }
-    NewView {
-        view: put, View::decode;
-        view_changes: put_list, take_items;
-        pre_prepares: put_list, take_items;
-    }
-    Progress {
-        view: put, View::decode;
-        has_begun: |out: &mut Vec<u8>, flag: &bool| out.push(u8::from(*flag)), take_bool;
-        executed: put, Sequence::decode;
-        stable: put, Sequence::decode;
-    }
-}
-
-impl Encode for View {
-    fn encode(&self, out: &mut Vec<u8>) {
-        put_u64(out, self.0);
-    }
-}
-
-impl Decode for View {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        take_u64(input).map(Self)
-    }
-}
-
-impl Encode for Sequence {
-    fn encode(&self, out: &mut Vec<u8>) {
-        put_u64(out, self.0);
-    }
-}
-
-impl Decode for Sequence {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        take_u64(input).map(Self)
-    }
-}
-
-impl Encode for Prepare {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-}
-
-impl Decode for Prepare {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        PrePrepare::decode(input).map(Self)
-    }
-}
-
-impl Encode for Commit {
-    fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out);
-    }
-}
-
-impl Decode for Commit {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        PrePrepare::decode(input).map(Self)
-    }
-}
-
-impl<T: Encode> Encode for Signed<T> {
-    fn encode(&self, out: &mut Vec<u8>) {
-        put_u64(out, self.signer.number());
-        self.body.encode(out);
-        self.signature.encode(out);
-    }
-}
-
-impl<T: Decode> Decode for Signed<T> {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        let signer = take_node(input)?;
-        Ok(Self { signer, body: T::decode(input)?, signature: Signature::decode(input)? })
-    }
-}
-
-impl Encode for Message {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Request(request) => put_tagged(out, 1, request),
-            Self::PrePrepare(proposed, batch) => {
-                put_tagged(out, 2, proposed);
-                put_option(out, batch.as_ref());
-            }
-            Self::Prepare(vote) => put_tagged(out, 3, vote),
-            Self::Commit(vote) => put_tagged(out, 4, vote),
-            Self::Checkpoint(vote) => put_tagged(out, 5, vote),
-            Self::Stable(proof) => put_tagged(out, 6, proof),
-            Self::ViewChange(change) => put_tagged(out, 7, change),
-            Self::NewView(new_view) => put_tagged(out, 8, new_view),
-            Self::Progress(progress) => put_tagged(out, 9, progress),
-            Self::Decided(proof, batch) => {
-                put_tagged(out, 10, proof);
-                put_option(out, batch.as_ref());
-            }
-            Self::FetchBatch(digest) => put_tagged(out, 11, digest),
-            Self::Batch(batch) => put_tagged(out, 12, batch),
-            Self::FetchState { sequence, part } => {
-                put_tagged(out, 13, sequence);
-                put_u32(out, *part);
-            }
-            Self::StatePart { snapshot, part, bytes } => {
-                put_tagged(out, 14, snapshot);
-                put_u32(out, *part);
-                put_bytes(out, bytes);
+            fn take($input: &mut Bytes) -> Result<Self, DecodeError> {
+                $take
             }
         }
+    )+};
+}
+
+fields! { |value, out, input|
+    bool: out.push(u8::from(*value)), take_bool(input);
+    u32: put_u32(out, *value), take_u32(input);
+    u64: put_u64(out, *value), take_u64(input);
+    Bytes: put_bytes(out, value), take_bytes(input);
+    NodeId: put_u64(out, value.number()), take_node(input);
+    WallTime: put_u64(out, value.0), take_u64(input).map(Self);
+    Option<Batch>: put_option(out, value.as_ref()), take_option(input);
+    Arc<RequestBody>: value.encode(out), RequestBody::decode(input).map(Self::new);
+}
+
+/// The size of the frame limits the length of a list.
+impl<T: Field> Field for Vec<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_all(out, self.iter(), |out, item| item.put(out));
+    }
+
+    fn take(input: &mut Bytes) -> Result<Self, DecodeError> {
+        (0..take_u32(input)?).map(|_| T::take(input)).collect()
     }
 }
 
-impl Decode for Message {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        Ok(match take_u8(input)? {
-            1 => Self::Request(Request::decode(input)?),
-            2 => Self::PrePrepare(Signed::decode(input)?, take_option(input)?),
-            3 => Self::Prepare(Signed::decode(input)?),
-            4 => Self::Commit(Signed::decode(input)?),
-            5 => Self::Checkpoint(Signed::decode(input)?),
-            6 => Self::Stable(StableCheckpoint::decode(input)?),
-            7 => Self::ViewChange(Signed::decode(input)?),
-            8 => Self::NewView(Signed::decode(input)?),
-            9 => Self::Progress(Progress::decode(input)?),
-            10 => Self::Decided(CommitProof::decode(input)?, take_option(input)?),
-            11 => Self::FetchBatch(Digest::decode(input)?),
-            12 => Self::Batch(Batch::decode(input)?),
-            13 => Self::FetchState { sequence: Sequence::decode(input)?, part: take_u32(input)? },
-            14 => Self::StatePart {
-                snapshot: SnapshotId::decode(input)?,
-                part: take_u32(input)?,
-                bytes: take_bytes(input)?,
-            },
-            tag => return Err(DecodeError::UnknownTag { what: "PBFT message", tag }),
-        })
+impl<K: Field + Ord, V: Field> Field for BTreeMap<K, V> {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_all(out, self.iter(), |out, (key, value)| {
+            key.put(out);
+            value.put(out);
+        });
+    }
+
+    fn take(input: &mut Bytes) -> Result<Self, DecodeError> {
+        let mut map = Self::new();
+        take_all(input, |input| {
+            let key = K::take(input)?;
+            if map.last_key_value().is_some_and(|(last, _)| *last >= key) {
+                return Err(DecodeError::Invalid("order of keys"));
+            }
+            map.insert(key, V::take(input)?);
+            Ok(())
+        })?;
+        Ok(map)
     }
 }
 
-impl Encode for Record {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Accepted(proposed, batch) => {
-                put_tagged(out, 1, proposed);
-                put_option(out, batch.as_ref());
+/// Implements the encoding of structs: their fields, one after the other.
+macro_rules! structs {
+    ($($name:ident $(<$of:ident>)? { $($field:tt),+ })+) => {$(
+        impl$(<$of: Encode + Decode>)? Encode for $name$(<$of>)? {
+            fn encode(&self, out: &mut Vec<u8>) {
+                $(self.$field.put(out);)+
             }
-            Self::Prepared(proof) => put_tagged(out, 2, proof),
-            Self::Decided(proof, batch) => {
-                put_tagged(out, 3, proof);
-                put_option(out, batch.as_ref());
-            }
-            Self::Checkpoint(own) => put_tagged(out, 4, own),
-            Self::ViewChange(own) => put_tagged(out, 5, own),
-            Self::NewView(new_view) => put_tagged(out, 6, new_view),
-            Self::Stable(proof) => put_tagged(out, 7, proof),
-            Self::Retained => out.push(8),
         }
-    }
+
+        impl$(<$of: Encode + Decode>)? Decode for $name$(<$of>)? {
+            fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+                Ok(Self { $($field: Field::take(input)?,)+ })
+            }
+        }
+    )+};
 }
 
-impl Decode for Record {
-    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
-        Ok(match take_u8(input)? {
-            1 => Self::Accepted(Signed::decode(input)?, take_option(input)?),
-            2 => Self::Prepared(PreparedProof::decode(input)?),
-            3 => Self::Decided(CommitProof::decode(input)?, take_option(input)?),
-            4 => Self::Checkpoint(Signed::decode(input)?),
-            5 => Self::ViewChange(Signed::decode(input)?),
-            6 => Self::NewView(Signed::decode(input)?),
-            7 => Self::Stable(StableCheckpoint::decode(input)?),
-            8 => Self::Retained,
-            tag => return Err(DecodeError::UnknownTag { what: "PBFT record", tag }),
-        })
+structs! {
+    View { 0 }
+    Sequence { 0 }
+    Signed<T> { signer, body, signature }
+    ClientId { key, instance }
+    RequestBody { client, number, time, commands, queries, wants_checkpoint }
+    Request { body, signature }
+    Reply { request, responses }
+    Batch { time, requests }
+    PrePrepare { view, sequence, digest }
+    Prepare { 0 }
+    Commit { 0 }
+    Executed { 0 }
+    Suspect { 0 }
+    Connect { 0 }
+    Watermark { votes }
+    Checkpoint { snapshot, state, clients }
+    StableCheckpoint { checkpoints, clients }
+    ClientTable { time, checkpoint_time, keys, raises }
+    KeyEntry { evicted, instances }
+    Instance { number, time, sessions }
+    PreparedProof { pre_prepare, prepares }
+    CommitProof { commits }
+    Decision { proof, batch }
+    ViewChange { view, watermark, prepared }
+    NewView { view, view_changes, pre_prepares }
+    Progress { view, has_begun, executed, watermark, stable }
+    StatePart { part, bytes, rest }
+}
+
+/// Implements the encoding of enums: a tag, and the fields of the variant.
+macro_rules! enums {
+    ($(
+        $name:ident, $what:literal { $($tag:literal => $variant:ident($($field:ident),+),)+ }
+    )+) => {$(
+        impl Encode for $name {
+            fn encode(&self, out: &mut Vec<u8>) {
+                match self {
+                    $(Self::$variant($($field),+) => {
+                        out.push($tag);
+                        $($field.put(out);)+
+                    })+
+                }
+            }
+        }
+
+        impl Decode for $name {
+            fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+                match take_u8(input)? {
+                    $($tag => {
+                        $(let $field = Field::take(input)?;)+
+                        Ok(Self::$variant($($field),+))
+                    })+
+                    tag => Err(DecodeError::UnknownTag { what: $what, tag }),
+                }
+            }
+        }
+    )+};
+}
+
+/// The lowest tag of messages and records. The other protocols use lower ones.
+pub(super) const FIRST_TAG: u8 = 0xa0;
+
+enums! {
+    Message, "PBFT message" {
+        0xa0 => Request(request),
+        0xa1 => PrePrepare(proposed, batch),
+        0xa2 => Prepare(vote),
+        0xa3 => Commit(vote),
+        0xa4 => Checkpoint(vote),
+        0xa5 => Stable(proof),
+        0xa6 => ViewChange(change),
+        0xa7 => NewView(new_view),
+        0xa8 => Progress(progress),
+        0xa9 => Executed(vote),
+        0xaa => Watermark(proof),
+        0xab => Suspect(suspect),
+        0xac => FetchDecisions(after),
+        0xad => Decisions(decisions),
+        0xae => FetchBatch(sequence, digest),
+        0xaf => Batch(sequence, batch),
+        0xb0 => FetchState(snapshot, part),
+        0xb1 => StatePart(part),
+        0xb2 => Evidence(evidence),
+    }
+    Record, "PBFT record" {
+        0xa0 => Keyring(digest),
+        0xa1 => Batch(sequence, batch),
+        0xa2 => Accepted(proposed),
+        0xa3 => Prepared(proof),
+        0xa4 => Decided(proof),
+        0xa5 => Checkpoint(own),
+        0xa6 => ViewChange(own),
+        0xa7 => NewView(new_view),
+        0xa8 => Watermark(proof),
+        0xa9 => Stable(proof),
+        0xaa => Evidence(evidence),
+    }
+    Evidence, "evidence" {
+        1 => PrePrepares(first, second),
+        2 => Prepares(first, second),
+        3 => Commits(first, second),
+        4 => Checkpoints(first, second),
     }
 }

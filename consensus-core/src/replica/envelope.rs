@@ -194,7 +194,7 @@ impl<'a> EnvelopeRef<'a> {
     ///
     /// # Errors
     /// [`DecodeError`] when the bytes are not an envelope.
-    pub(super) fn read(envelope: &'a [u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn read(envelope: &'a [u8]) -> Result<Self, DecodeError> {
         let (tag, rest) = envelope.split_first().ok_or(DecodeError::Truncated)?;
         let (at, rest) = number(rest)?;
         let body = match tag {

@@ -6,7 +6,9 @@
 use super::{
     Deciding, Plan, Report, Shrunk, Store, Workload, decide, run, shrink, shrink_decisions,
 };
-use crate::{fast_paxos, log_protocol::LogProtocol, multi_paxos::MultiPaxos, paxos, raft::Raft};
+use crate::{
+    fast_paxos, log_protocol::LogProtocol, multi_paxos::MultiPaxos, paxos, pbft::Pbft, raft::Raft,
+};
 
 type Run = fn(&Plan, &dyn Workload<Store>) -> Result<Report, String>;
 type Shrink = fn(&Plan, &dyn Workload<Store>) -> Result<Option<Shrunk>, String>;
@@ -23,7 +25,8 @@ const fn of_decisions<P: Deciding>() -> (Decide, ShrinkDecisions) {
 }
 
 /// The simulations of stores, by protocol.
-pub static STORE_SIMULATIONS: [(Run, Shrink); 2] = [of_log::<Raft>(), of_log::<MultiPaxos>()];
+pub static STORE_SIMULATIONS: [(Run, Shrink); 3] =
+    [of_log::<Raft>(), of_log::<MultiPaxos>(), of_log::<Pbft>()];
 
 /// The simulations of decisions, by protocol.
 pub static DECISION_SIMULATIONS: [(Decide, ShrinkDecisions); 2] =

@@ -200,12 +200,27 @@ impl FromStr for Fault {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Faults(u64);
 
+/// The faults by which a node may lose its disk.
+pub(super) const DISK_LOSSES: [Fault; 3] =
+    [Fault::WipedDisk, Fault::BitRot, Fault::MisdirectedWrite];
+
 /// The bit of the first incident. The bits below it are for faults.
-const FIRST_INCIDENT: usize = 48;
+const FIRST_INCIDENT: usize = 40;
 
 impl Faults {
     /// No fault.
     pub const NONE: Self = Self(0);
+
+    /// Returns all kinds of lie. No [`Profile`] has them.
+    pub fn lies() -> Self {
+        Incident::ALL.iter().copied().filter(|it| it.is_lie()).fold(Self::NONE, Self::with_incident)
+    }
+
+    /// Returns all lies, and all faults that lose no disk. A replica without its disk counts as
+    /// faulty, so in these runs as many replicas lie as the protocol tolerates.
+    pub fn byzantine() -> Self {
+        DISK_LOSSES.into_iter().fold(Profile::All.faults(), Self::without).union(Self::lies())
+    }
 
     /// Returns the set with `fault` in it.
     #[must_use]
@@ -325,7 +340,11 @@ impl Profile {
             }
             Self::All => {
                 let all: Faults = range(Fault::Loss, Fault::WitnessLetGo);
-                Incident::ALL.iter().copied().fold(all, Faults::with_incident)
+                Incident::ALL
+                    .iter()
+                    .copied()
+                    .filter(|it| !it.is_lie())
+                    .fold(all, Faults::with_incident)
             }
         }
     }

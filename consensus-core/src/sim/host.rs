@@ -12,7 +12,7 @@ use super::{
     journal_disk::JournalDisk,
     machine::{Clock, Machine, ProcessState},
     presence::Presence,
-    protocol::Adversary,
+    protocol::{Adversary, FaultyReplica},
     random::Random,
     releases::ReleaseState,
     rollout::Edition,
@@ -121,6 +121,8 @@ pub(super) struct Host<P: LogProtocol, S: StateMachine> {
     /// torn. Then a durable batch may be lost without a trace.
     pub(super) is_overwritten: bool,
     pub(super) adversary: Option<Box<dyn Adversary<P>>>,
+    /// Changes the messages of the process, if the node is a faulty replica.
+    pub(super) liar: Option<Box<dyn FaultyReplica<P::Message>>>,
     pub(super) process: Option<P>,
     /// The role and term, and the membership, when they were last recorded.
     pub(super) role: (&'static str, u64),
@@ -202,6 +204,7 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
             is_disk_damaged: false,
             is_overwritten: false,
             adversary,
+            liar: None,
             process: None,
             role: ("", 0),
             membership: Membership::default(),
@@ -320,7 +323,7 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
 
     /// Tells whether the protocol's invariants are checked on the node.
     pub(super) fn is_checked(&self) -> bool {
-        !self.machine.is_excluded && self.adversary.is_none()
+        !self.machine.is_excluded && self.adversary.is_none() && self.liar.is_none()
     }
 
     /// Tells whether the node must serve after all faults are repaired.
@@ -380,8 +383,9 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
         };
         let status = process.status();
         format!(
-            "is {} in term {} with the members {}: {} of {} entries are committed, {} are applied, \
-             {} calls wait",
+            "is {}{} in term {} with the members {}: {} of {} entries are committed, {} are \
+             applied, {} calls wait",
+            if self.liar.is_some() { "a faulty " } else { "" },
             status.role,
             status.term,
             status.membership.describe(),

@@ -1,5 +1,6 @@
 //! Incidents, which are events of normal operation besides faults: releases of the program, old
-//! images of disks, clocks that run ahead. More kinds may be added.
+//! images of disks, clocks that run ahead. The lies of faulty replicas count as incidents, too.
+//! More kinds may be added.
 
 use std::{fmt, str::FromStr};
 
@@ -26,9 +27,31 @@ pub enum Incident {
     OldDisk,
     /// A clock runs ahead by days.
     ClockAhead,
+    /// A faulty replica sends nothing for a while.
+    Silence,
+    /// A faulty replica omits messages at random.
+    Omission,
+    /// A faulty replica sends nothing to some replicas.
+    TargetedOmission,
+    /// A faulty replica sends messages late.
+    Withholding,
+    /// A faulty replica repeats old messages, also those of other replicas.
+    Replay,
+    /// A faulty replica proposes or votes for different batches. The faulty replicas collude.
+    Equivocation,
+    /// A faulty replica signs under the name of a client or another replica.
+    Forgery,
+    /// A faulty replica changes one value of a message.
+    Mutation,
+    /// A faulty replica hides or invents batches in a view change or a new view.
+    BadViewChange,
+    /// A faulty replica sends a wrong checkpoint or snapshot.
+    CorruptState,
+    /// A faulty replica repeats a request, misuses a session, or sends a harmful command.
+    BadRequest,
 }
 
-const KINDS: usize = 8;
+const KINDS: usize = Incident::ALL.len();
 
 impl Incident {
     /// All kinds.
@@ -41,6 +64,17 @@ impl Incident {
         Self::FirstRelease,
         Self::OldDisk,
         Self::ClockAhead,
+        Self::Silence,
+        Self::Omission,
+        Self::TargetedOmission,
+        Self::Withholding,
+        Self::Replay,
+        Self::Equivocation,
+        Self::Forgery,
+        Self::Mutation,
+        Self::BadViewChange,
+        Self::CorruptState,
+        Self::BadRequest,
     ];
 
     /// Returns its name.
@@ -54,7 +88,23 @@ impl Incident {
             Self::FirstRelease => "first-release",
             Self::OldDisk => "old-disk",
             Self::ClockAhead => "clock-ahead",
+            Self::Silence => "silence",
+            Self::Omission => "omission",
+            Self::TargetedOmission => "targeted-omission",
+            Self::Withholding => "withholding",
+            Self::Replay => "replay",
+            Self::Equivocation => "equivocation",
+            Self::Forgery => "forgery",
+            Self::Mutation => "mutation",
+            Self::BadViewChange => "bad-view-change",
+            Self::CorruptState => "corrupt-state",
+            Self::BadRequest => "bad-request",
         }
+    }
+
+    /// Returns whether only a protocol for replicas that may lie tolerates it.
+    pub fn is_lie(self) -> bool {
+        (Self::Silence..=Self::BadRequest).contains(&self)
     }
 
     /// Returns its place among all kinds.

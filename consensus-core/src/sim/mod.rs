@@ -38,6 +38,7 @@
 //! * `rollout.rs`, `releases.rs`, `disks.rs`, `clocks.rs`: several releases of the program in one
 //!   group; disks that are replaced by older copies; wall clocks that run ahead.
 //! * `protocol.rs`: the protocol's [`Judge`], and the hook for an [`Adversary`].
+//! * `byzantine.rs`: keys, and which replicas lie.
 //! * `log_checker.rs`, `execution.rs`: whether what callers were told agrees with the log; running
 //!   commands without a replica.
 //! * `runner.rs`: one run.
@@ -133,6 +134,10 @@
 //! cannot read. `log_checker.rs` replays each command by the version at its index. At the end all
 //! nodes run the later release, and the group's version must be raised.
 //!
+//! **Lies.** Under PBFT, up to a third of the nodes send their messages through a
+//! [`FaultyReplica`], until the end of the run. They serve no callers, and are not checked. All
+//! signatures are real. One that a node of the run has made is recognised and not verified again.
+//!
 //! **Old disks.** In some runs a node's disk is copied, and later replaced by the copy. Nodes
 //! remember how long each other's journals were (`identity`). One of them must refuse the node
 //! before the node sends anything; then the node counts as lost, like one with an empty disk. A
@@ -145,6 +150,7 @@
 //! # What is not simulated
 //!
 //! * The loss of a majority at once.
+//! * Under PBFT: remote clients, several releases, old disks, and clocks that are off by days.
 //! * A majority of wall clocks that is wrong by days, where callers use idempotency keys. A clock
 //!   counts as wrong for the rest of a run, since other nodes may have used its reading.
 //! * An old disk while no node runs that knows of the newer one: then the newer disk is put back.
@@ -164,6 +170,7 @@ pub mod linearizability;
 pub mod models;
 pub mod partition;
 
+mod byzantine;
 mod callers;
 mod clocks;
 #[doc(hidden)]
@@ -232,7 +239,7 @@ pub use incident::Incident;
 pub use operations::{Asked, Ended};
 pub use order::in_true_time;
 pub use plan::{Builder, NODES_MAX, Plan, PlanError};
-pub use protocol::{Adversary, Broken, Judge, Snapshots};
+pub use protocol::{Adversary, Broken, FaultyReplica, Judge, Snapshots};
 pub use random::Random;
 pub use report::Report;
 pub use runner::{Run, run};

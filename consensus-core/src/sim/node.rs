@@ -55,6 +55,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         config.tail_entries = environment.snapshots.tail_entries;
         config.tail_bytes = environment.snapshots.tail_bytes;
         config.fed_bytes = environment.snapshots.fed_bytes;
+        config.byzantine = self.script.byzantine.as_ref().map(|it| it.config::<S>(node));
         #[cfg(feature = "mutants")]
         {
             config.bug = self.plan.bug();
@@ -73,7 +74,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         let mut offset = host.machine.random.between(Duration::ZERO, Duration::from_millis(5));
         // Without faults, the timer of one node starts before all others, so that there is only one
         // candidate.
-        let calm = self.plan.faults() == Faults::NONE && node.number() > 1;
+        let calm = self.plan.faults() == Faults::NONE && node.number() > 1 && !P::BYZANTINE;
         offset += self.script.environment.election_timeout * if calm { 3 } else { 0 };
         self.engine.schedule_in(offset, Event::Tick(node, generation));
         if self.host(node).adversary.is_some() {
@@ -113,6 +114,10 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         })?;
         let local = self.host(node).machine.clock.now(now);
         let config = P::configure(&config).expect("the simulator draws valid settings");
+        if let Some(script) = self.script.byzantine.as_ref().filter(|it| it.faulty.contains(&node))
+        {
+            self.host(node).liar = P::faulty_replica(&config, &script.faulty, script.lies);
+        }
         let process = P::recover(config, local, decoded);
         let process = process.map_err(|error| {
             self.engine.failure(Flaw::Durability, format!("{node} cannot start: {error}"))
@@ -315,7 +320,8 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
                 .try_for_each(|(to, message)| self.send_message(node, to, &message));
         }
         let before = self.host(node).transfer_target();
-        self.step(node, Input::Tick)?;
+        let tick = P::tick(|| self.host(node).machine.clock.wall(now));
+        self.step(node, tick)?;
         self.count_own_transfer(node, before);
         self.report_backlog(node)?;
         self.host(node).update_peer_clocks();
@@ -356,6 +362,9 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
             return out
                 .into_iter()
                 .try_for_each(|(peer, reply)| self.send_message(to, peer, &reply));
+        }
+        if let Some(liar) = &mut self.host(to).liar {
+            liar.observe(&message);
         }
         self.note_contact(to, from, None)?;
         self.step(to, Input::Receive { from, message })

@@ -16,6 +16,7 @@ pub struct Plan {
     callers: usize,
     duration: Duration,
     faults: Faults,
+    faulty: Option<u64>,
     pace: u64,
     recording: bool,
     invariants: bool,
@@ -35,6 +36,7 @@ impl Plan {
                 callers: 1,
                 duration: Duration::from_secs(60),
                 faults: Profile::All.faults(),
+                faulty: None,
                 pace: 1,
                 recording: false,
                 invariants: true,
@@ -103,6 +105,10 @@ impl Plan {
     /// Returns the factor by which faults are more frequent than usual.
     pub fn pace(&self) -> u64 {
         self.pace
+    }
+
+    pub(super) fn faulty(&self) -> Option<u64> {
+        self.faulty
     }
 
     pub(super) fn checks_invariants(&self) -> bool {
@@ -175,6 +181,14 @@ impl Builder {
     #[must_use]
     pub fn pace(mut self, pace: u64) -> Self {
         self.plan.pace = pace;
+        self
+    }
+
+    /// Sets how many replicas lie, if the faults include lies. At least one replica stays correct.
+    /// Default: up to as many as the protocol tolerates.
+    #[must_use]
+    pub fn faulty(mut self, replicas: u64) -> Self {
+        self.plan.faulty = Some(replicas);
         self
     }
 

@@ -42,7 +42,8 @@ impl Presence {
 impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
     /// Sends heartbeats if they are due, and reports peers that have become silent to the process.
     pub(super) fn update_presence(&mut self, node: NodeId) -> Result<(), Failure> {
-        if !self.script.environment.may_quiesce {
+        let is_reported = self.script.byzantine.as_ref().is_some_and(|it| it.reports_presence);
+        if !self.script.environment.may_quiesce && !is_reported {
             return Ok(());
         }
         let (now, heartbeat) = (self.engine.now, self.script.environment.heartbeat);

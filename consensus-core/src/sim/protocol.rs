@@ -1,5 +1,6 @@
 //! What the simulator needs of a protocol that replicates a log, besides [`LogProtocol`].
 
+use super::incident::Incident;
 use crate::{
     log_protocol::LogProtocol,
     members::NodeId,
@@ -96,4 +97,14 @@ pub trait Adversary<P: LogProtocol> {
         message: P::Message,
         out: &mut Vec<(NodeId, P::Message)>,
     );
+}
+
+/// Changes the messages of a node that runs the protocol, and so makes it a faulty replica.
+pub trait FaultyReplica<M> {
+    /// Notes a message that the node receives.
+    fn observe(&mut self, message: &M);
+
+    /// Adds the messages that the node sends instead of this one to `out`, each with its receiver.
+    /// Returns the kind of lie, if it was one.
+    fn send(&mut self, to: NodeId, message: M, out: &mut Vec<(NodeId, M)>) -> Option<Incident>;
 }

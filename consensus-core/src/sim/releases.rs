@@ -386,6 +386,8 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
                 | Incident::Raise
                 | Incident::UnknownCommand
                 | Incident::FirstRelease => self.change_release(planned),
+                // Lies are not planned: faulty replicas draw them.
+                _ => Ok(()),
             },
             Some(_) | None => Ok(()),
         }
@@ -406,13 +408,8 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
             Incident::LateRollback if is_raised => {
                 (Edition::Former, "it restarts with the earlier release, which is too old")
             }
-            Incident::Rollback
-            | Incident::LateRollback
-            | Incident::Raise
-            | Incident::UnknownCommand
-            | Incident::FirstRelease
-            | Incident::OldDisk
-            | Incident::ClockAhead => return Ok(()),
+            // No other incident changes the release.
+            _ => return Ok(()),
         };
         if host.edition == edition || !host.is_healthy() {
             return Ok(());

@@ -7,6 +7,7 @@ use std::{
 };
 
 use super::{
+    byzantine::ByzantineScript,
     callers::describe_level,
     engine::Engine,
     event::Event,
@@ -74,6 +75,9 @@ impl<'a, P: LogProtocol, S: StateMachine> Run<'a, P, S> {
         let mut script = Script::draw(&able, (program, begins), bodies, probes);
         if P::FLEXIBLE_QUORUMS {
             script.environment.draw_quorums(plan);
+        }
+        if P::BYZANTINE {
+            script.byzantine = Some(ByzantineScript::draw(&able, &mut script.environment));
         }
         if let Some(rollout) = rollout {
             script.roll_out(&able, rollout);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
+    byzantine::ByzantineScript,
     fault::{Fault, Faults},
     incident::{Incident, PlannedIncident},
     leases::Leases,
@@ -42,6 +43,7 @@ pub(super) struct Script {
     pub(super) versions: Versions,
     pub(super) rollout: Option<Rollout>,
     pub(super) planned_incidents: Vec<PlannedIncident>,
+    pub(super) byzantine: Option<ByzantineScript>,
 }
 
 /// The behaviour of the group and its environment during a whole run. Odds are in millionths.
@@ -169,6 +171,7 @@ impl Script {
             versions,
             rollout,
             planned_incidents,
+            byzantine: None,
         }
     }
 

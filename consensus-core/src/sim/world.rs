@@ -224,13 +224,22 @@ impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
         }
     }
 
-    /// Sends a message of the protocol.
+    /// Sends a message of the protocol. A faulty replica may send others instead.
     pub(super) fn send_message(
         &mut self,
         from: NodeId,
         to: NodeId,
         message: &P::Message,
     ) -> Result<(), Failure> {
+        let Some(liar) = &mut self.host(from).liar else { return self.transmit(from, to, message) };
+        let mut told = Vec::new();
+        if let Some(lie) = liar.send(to, message.clone(), &mut told) {
+            self.engine.counts.count_incident(lie);
+        }
+        told.iter().try_for_each(|(to, message)| self.transmit(from, *to, message))
+    }
+
+    fn transmit(&mut self, from: NodeId, to: NodeId, message: &P::Message) -> Result<(), Failure> {
         if self.host(from).is_checked() {
             let verdict = self.judge.sent(from, to, message);
             self.check_verdict(verdict)?;

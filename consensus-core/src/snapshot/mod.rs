@@ -82,7 +82,7 @@ pub use store::{Opened, Received, Store};
 
 use crate::{
     codec::{Decode, DecodeError, Encode, put_u64, take_u64},
-    journal::DiskError,
+    journal::disk::DiskError,
     log::Index,
     members::NodeId,
     membership::Membership,

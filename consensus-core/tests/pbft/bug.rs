@@ -6,7 +6,7 @@ use std::{
     thread,
 };
 
-use consensus_core::pbft::{Builder, Mutant};
+use consensus_core::pbft::Mutant;
 
 thread_local! {
     static BUG: Cell<Option<Mutant>> = const { Cell::new(None) };
@@ -20,10 +20,7 @@ pub(crate) fn with<T>(bug: Option<Mutant>, test: impl FnOnce() -> T) -> thread::
     result
 }
 
-/// Puts the bug into a configuration.
-pub(crate) fn configure(builder: Builder) -> Builder {
-    match BUG.get() {
-        Some(mutant) => builder.mutant(mutant),
-        None => builder,
-    }
+/// Returns the bug that is put back.
+pub(crate) fn current() -> Option<Mutant> {
+    BUG.get()
 }

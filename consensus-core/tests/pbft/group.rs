@@ -1,17 +1,23 @@
 //! A group of replicas with their keys. Tests can sign anything for any of them.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, NodeId, WallTime,
+    Cx, GroupId, Interface, LogConfig, Members, NodeId, StateMachine, WallTime,
     codec::Encode,
+    mutants::Bug,
     pbft::{
-        Batch, Commit, Config, Digest, PrePrepare, Prepare, PreparedProof, Request, SecretKey,
-        Sequence, Signed, SignedGroup, StableCheckpoint, View, ViewChange,
+        Batch, ByzantineConfig, ClientId, Commit, CommitProof, Config, Decision, Digest, Executed,
+        Keyring, PrePrepare, Prepare, PreparedProof, Request, RequestBody, SecretKey, Sequence,
+        Signed, Signer, Verifier, View, ViewChange, Watermark,
     },
     replica::{Body, Envelope},
 };
+use serde::{Deserialize, Serialize};
 
 use crate::bug;
 
@@ -28,35 +34,99 @@ fn key(number: u64) -> SecretKey {
     SecretKey::from_bytes(&bytes)
 }
 
-/// Returns the configuration of a replica. The group has the replicas from 1 to `replicas`.
-pub(crate) fn config(number: u64, replicas: u64) -> Config {
-    config_with(number, replicas, 4)
+/// The number of the key of a remote client.
+pub(crate) const CLIENT: u64 = 99;
+
+/// The time after which a primary is suspected.
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A state whose commands are texts.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Texts;
+
+impl StateMachine for Texts {
+    type Command = String;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    const INTERFACE: Interface = Interface { commands: &[], queries: &[] };
+
+    fn apply(&mut self, _: &mut Cx, _: String) {}
+
+    fn answer(&self, (): ()) {}
 }
 
-/// Returns a configuration with a checkpoint after so many batches.
-pub(crate) fn config_with(number: u64, replicas: u64, checkpoint_every: u64) -> Config {
-    let group = SignedGroup { cluster: "tests", group: GroupId::named("map"), epoch: 1 };
-    let members = (1..=replicas).map(|number| (id(number), key(number).public()));
-    let builder = Config::builder(id(number), key(number), &group, members);
-    let builder = builder.checkpoint_every(checkpoint_every).retry(Duration::from_millis(50));
-    let builder = builder.request_timeout(Duration::from_millis(500)).batch_requests_max(8);
-    bug::configure(builder).build().expect("it is valid")
+pub(crate) fn verifier(replicas: u64, epoch: u64, cluster: &str, group: &str) -> Verifier {
+    let replicas = (1..=replicas).map(|number| (id(number), key(number).public())).collect();
+    let keyring = Keyring::new(epoch, replicas, &[key(CLIENT).public()]).expect("it is valid");
+    Verifier::new(Arc::new(keyring), cluster, GroupId::named(group))
 }
 
-/// Returns a command.
-pub(crate) fn command(name: &str) -> Bytes {
-    let body = Body::Keyed { key: name.to_owned().into(), digest: 0, command: Bytes::new() };
+static FOUR: LazyLock<Verifier> = LazyLock::new(|| verifier(4, 1, "tests", "map").with_cache());
+
+/// Returns the signer of a replica or of the client, in a group of four.
+pub(crate) fn signer(number: u64) -> Signer {
+    Signer::new(key(number), FOUR.clone())
+}
+
+/// Returns the configuration of a replica in a group of four.
+pub(crate) fn config(number: u64) -> Config {
+    config_in(number, FOUR.clone())
+}
+
+/// Returns a configuration whose watermarks move after four batches.
+pub(crate) fn config_in(number: u64, verifier: Verifier) -> Config {
+    let members: Members = verifier.keyring().replicas().collect();
+    let mut byzantine = ByzantineConfig::new::<Texts>(Signer::new(key(number), verifier));
+    byzantine.watermark_every = 4;
+    let mut config = LogConfig::new(id(number), GroupId::named("map"), members);
+    (config.election_timeout, config.heartbeat) = (TIMEOUT, TIMEOUT / 10);
+    (config.byzantine, config.bug) = (Some(byzantine), bug::current().map(Bug::Pbft));
+    Config::new(&config).expect("it is valid")
+}
+
+pub(crate) fn text(name: &str) -> Bytes {
+    rmp_serde::to_vec(name).expect("a text can be encoded").into()
+}
+
+pub(crate) fn envelope(body: Body) -> Bytes {
     Envelope { at: NOW, body }.encoded().into()
 }
 
-/// Returns a request of a replica's caller.
+/// Returns an entry with this encoded command.
+pub(crate) fn keyed(command: impl Into<Bytes>) -> Bytes {
+    envelope(Body::Keyed { key: "key".into(), digest: 0, command: command.into() })
+}
+
+/// Returns an entry with a valid command.
+pub(crate) fn command(name: &str) -> Bytes {
+    keyed(text(name))
+}
+
+/// Returns the first request of a client, after `change` has filled it.
+pub(crate) fn request_with(client: u64, change: impl FnOnce(&mut RequestBody)) -> Request {
+    let signer = signer(client);
+    let mut body = RequestBody::new(ClientId { key: signer.public().id(), instance: 7 }, 1, NOW);
+    change(&mut body);
+    signer.sign_request(body)
+}
+
+/// Returns a request with one command. Each name comes from another instance of the client.
 pub(crate) fn request(client: u64, name: &str) -> Request {
-    config(client, 4).sign_request(command(name))
+    request_with(client, |body| {
+        body.client.instance = GroupId::named(name).0;
+        body.commands.push(command(name));
+    })
+}
+
+pub(crate) fn batch_of(request: Request) -> Batch {
+    Batch { time: NOW, requests: vec![request] }
 }
 
 /// Returns a batch with one request.
 pub(crate) fn batch(name: &str) -> Batch {
-    Batch { time: NOW, requests: vec![request(1, name)] }
+    batch_of(request(1, name))
 }
 
 pub(crate) fn proposal(view: u64, sequence: u64, digest: Digest) -> PrePrepare {
@@ -65,20 +135,20 @@ pub(crate) fn proposal(view: u64, sequence: u64, digest: Digest) -> PrePrepare {
 
 /// Signs a proposal as the primary of its view, in a group of four.
 pub(crate) fn propose(proposal: PrePrepare) -> Signed<PrePrepare> {
-    config(primary(proposal.view), 4).sign(proposal)
+    config(primary(proposal.view)).sign(proposal)
 }
 
 /// Returns the primary of a view, in a group of four.
 pub(crate) fn primary(view: View) -> u64 {
-    config(1, 4).primary(view).number()
+    config(1).primary(view).number()
 }
 
 pub(crate) fn prepare(replica: u64, proposal: PrePrepare) -> Signed<Prepare> {
-    config(replica, 4).sign(Prepare(proposal))
+    config(replica).sign(Prepare(proposal))
 }
 
 pub(crate) fn commit(replica: u64, proposal: PrePrepare) -> Signed<Commit> {
-    config(replica, 4).sign(Commit(proposal))
+    config(replica).sign(Commit(proposal))
 }
 
 /// Returns the proof that a proposal is prepared, in a group of four.
@@ -93,6 +163,18 @@ pub(crate) fn view_change(
     view: u64,
     prepared: Vec<PreparedProof>,
 ) -> Signed<ViewChange> {
-    let stable = StableCheckpoint::default();
-    config(replica, 4).sign(ViewChange { view: View(view), stable, prepared })
+    let watermark = Watermark::default();
+    config(replica).sign(ViewChange { view: View(view), watermark, prepared })
+}
+
+/// Returns the decision of the replicas 1, 3 and 4 in the first view.
+pub(crate) fn decision(sequence: u64, batch: Batch) -> Decision {
+    let commits = [1, 3, 4].map(|from| commit(from, proposal(0, sequence, batch.digest()))).into();
+    Decision { proof: CommitProof { commits }, batch: Some(batch) }
+}
+
+pub(crate) fn watermark(sequence: u64) -> Watermark {
+    Watermark {
+        votes: [1, 3, 4].map(|from| config(from).sign(Executed(Sequence(sequence)))).into(),
+    }
 }

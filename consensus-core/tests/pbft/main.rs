@@ -1,16 +1,18 @@
 //! Tests of PBFT, with real keys.
 //!
-//! * `rules.rs` has a test for each rule, most with a single replica.
-//! * `random.rs` runs clusters with random faults, in which some replicas lie. `PBFT_SEEDS=10000`
-//!   sets the number of runs.
+//! * `agreement.rs`, `views.rs`, `checkpoints.rs` and `clients.rs` have a test for each rule.
+//! * `random.rs` simulates clusters in which some replicas lie.
+//! * `exhaustive.rs` visits every state of a small cluster.
 //! * `mutants.rs` puts known bugs back, and expects that the tests find them.
 
+mod agreement;
 mod bug;
-mod cluster;
+mod checkpoints;
+mod clients;
+mod exhaustive;
 mod group;
-mod liar;
 mod mutants;
 mod random;
-mod rules;
-mod states;
+mod replica;
+mod views;
 mod wire;

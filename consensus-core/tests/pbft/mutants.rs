@@ -2,7 +2,7 @@
 
 use consensus_core::pbft::Mutant;
 
-use crate::{bug, rules};
+use crate::bug;
 
 // Goal: each rule is tested by the test that its bug names, which fails if the rule is broken.
 #[test]
@@ -17,29 +17,42 @@ fn tests_find_bugs() {
 /// Returns the test of the rule that a bug breaks.
 fn test(mutant: Mutant) -> fn() {
     macro_rules! named {
-        ($($test:ident),+ $(,)?) => {
+        ($($file:ident::$test:ident),+ $(,)?) => {
             match mutant.test() {
-                $(stringify!($test) => rules::$test,)+
+                $(stringify!($test) => crate::$file::$test,)+
                 other => panic!("{other} is no test"),
             }
         };
     }
     named!(
-        quorums_share_a_correct_replica,
-        forged_messages_are_ignored,
-        forged_requests_are_not_executed,
-        wrong_time_is_not_accepted,
-        second_proposal_is_refused,
-        votes_survive_a_restart,
-        votes_for_decisions_wait_for_the_disk,
-        batch_needs_a_quorum,
-        decision_needs_a_quorum,
-        decision_survives_a_view_change,
-        latest_prepared_batch_is_kept,
-        lying_new_view_is_refused,
-        unproven_view_change_is_refused,
-        one_replica_changes_no_view,
-        checkpoint_needs_a_quorum,
-        wrong_state_is_not_restored,
+        agreement::quorums_share_a_correct_replica,
+        agreement::forged_messages_are_ignored,
+        agreement::forged_requests_are_not_executed,
+        agreement::wrong_time_is_not_accepted,
+        agreement::second_proposal_is_refused,
+        agreement::votes_survive_a_restart,
+        agreement::votes_for_decisions_wait_for_the_disk,
+        agreement::batch_needs_a_quorum,
+        agreement::decision_needs_a_quorum,
+        agreement::proposals_wait_for_the_disk,
+        agreement::fetched_decisions_are_verified,
+        agreement::false_evidence_is_refused,
+        checkpoints::watermark_needs_a_quorum,
+        checkpoints::checkpoint_needs_a_quorum,
+        checkpoints::wrong_state_is_not_restored,
+        clients::harmful_commands_are_refused,
+        clients::replayed_requests_are_not_executed,
+        clients::sessions_belong_to_their_clients,
+        clients::key_digests_are_derived,
+        clients::one_replica_raises_no_version,
+        clients::reads_go_through_the_log,
+        clients::reply_needs_a_correct_replica,
+        views::decision_survives_a_view_change,
+        views::latest_prepared_batch_is_kept,
+        views::lying_new_view_is_refused,
+        views::unproven_view_change_is_refused,
+        views::one_replica_changes_no_view,
+        views::view_changes_survive_a_restart,
+        views::new_view_closes_earlier_positions,
     )
 }

@@ -1,95 +1,68 @@
-//! Random runs: lost, repeated and late messages, crashes, and replicas that lie.
+//! Simulated clusters with faults, in which some replicas lie. `consensus sim` runs more seeds.
 
-use std::{env, time::Duration};
+use std::time::Duration;
 
-use crate::{
-    bug,
-    cluster::{Cluster, Plan},
+use consensus_core::{
+    pbft::Pbft,
+    sim::{
+        Builder, Counts, Fault, Faults, Incident, Plan, Profile, Report, Store, StoreWorkload,
+        What, run,
+    },
 };
 
-/// The number of commands of a run.
-const COMMANDS: u64 = 30;
-
-/// The longest time that the replicas need once there are no more faults but the liars.
-const PATIENCE: Duration = Duration::from_secs(120);
-
-/// Returns the number of runs of a test.
-#[expect(clippy::disallowed_methods, reason = "it is a setting of the tests")]
-fn seeds() -> u64 {
-    let seeds = env::var("PBFT_SEEDS").ok();
-    seeds.map_or(20, |text| text.parse().expect("PBFT_SEEDS is a number"))
+fn plan(nodes: u64, faults: Faults) -> Builder {
+    Plan::builder().nodes(nodes).faults(faults).operations(100).duration(Duration::from_secs(20))
 }
 
-/// Runs a cluster. Its replicas must execute the same commands, and all of them in the end.
-pub(crate) fn run(plan: Plan) -> Cluster {
-    run_cluster(Cluster::new(plan), plan)
+fn report(plan: Builder, seed: u64, recording: bool) -> Report {
+    let plan = plan.seed(seed).build().expect("it is valid").recording(recording);
+    run::<Pbft, Store>(&plan, &StoreWorkload).expect("the store has operations")
 }
 
-fn run_cluster(mut cluster: Cluster, plan: Plan) -> Cluster {
-    for number in 0..COMMANDS {
-        cluster.submit(number.wrapping_mul(plan.seed | 1));
-        cluster.run(Duration::from_millis(100));
-    }
-    cluster.stop_faults();
-    let mut waited = Duration::ZERO;
-    // What a restarted replica has lost, its callers send again. Here a new command shows that the
-    // group still works.
-    cluster.run(Duration::from_secs(3));
-    let executed = cluster.executed();
-    cluster.submit(0);
-    while !cluster.has_executed(executed + 1) {
-        cluster.run(Duration::from_secs(1));
-        waited += Duration::from_secs(1);
-        assert!(waited < PATIENCE, "nothing is executed any more: {}", cluster.describe());
-    }
-    cluster
-}
-
-// Goal: up to a third of the replicas can do what they like. The others execute the same commands,
-// go on, and accuse only liars.
+// Goal: up to a third of the replicas can tell every kind of lie. The others agree, serve their
+// callers, fetch snapshots, and accuse only liars.
 #[test]
 fn liars_change_nothing() {
-    let mut accused = 0;
-    for seed in 0..seeds() {
-        let replicas = if seed.is_multiple_of(5) { 7 } else { 4 };
-        let liars = (replicas - 1) / 3;
-        let plan = Plan { seed, replicas, liars, has_faults: !seed.is_multiple_of(3) };
-        let cluster = bug::with(None, || run(plan));
-        let Ok(cluster) = cluster else { panic!("seed {seed} fails: {plan:?}") };
-        let proven = cluster.accused();
-        assert!(proven.iter().all(|replica| *replica <= liars), "{seed}: {proven:?}");
-        accused += usize::from(!proven.is_empty());
+    let mut counts = Counts::default();
+    for (seed, nodes) in (0..40).zip([4, 4, 4, 5, 7].into_iter().cycle()) {
+        let report = report(plan(nodes, Faults::byzantine()), seed, false);
+        assert!(report.failure.is_none(), "seed {seed}, {nodes} nodes: {:?}", report.failure);
+        counts.add(&report.counts);
     }
-    assert!(accused > 0, "liars leave evidence");
+    assert_eq!(counts.missing_incidents(Faults::lies(), 40), []);
+    assert!(counts.of(Fault::SnapshotInstalled) > 0);
 }
 
-// Goal: without liars nobody is accused, whatever the network and the disks do.
+// Goal: without liars no replica is accused, whatever the network and the disks do. A seed always
+// gives the same run.
 #[test]
-fn honest_replicas_are_never_accused() {
-    for seed in 0..seeds() / 3 {
-        let plan = Plan { seed, replicas: 4, liars: 0, has_faults: true };
-        assert!(run(plan).accused().is_empty(), "{seed}");
+fn correct_replicas_are_never_accused() {
+    for seed in 0..10 {
+        let [first, again] = [(); 2].map(|()| report(plan(4, Profile::All.faults()), seed, false));
+        assert!(first.failure.is_none(), "seed {seed}: {:?}", first.failure);
+        assert_eq!(first.digest, again.digest);
     }
 }
 
-// Goal: a replica that was away for longer than the others keep decisions gets their state, even if
-// some of them send parts of another one.
+// Goal: the checks see what liars can do: two of four break the agreement. The two decisions name
+// both liars, and a correct replica has stored evidence.
 #[test]
-fn absent_replica_gets_the_state() {
-    for (seed, replicas, liars) in [(1, 4, 0), (2, 7, 1), (3, 7, 1)] {
-        let plan = Plan { seed, replicas, liars, has_faults: false };
-        let mut cluster = Cluster::new(plan);
-        cluster.stop(replicas, Duration::from_secs(4));
-        assert!(run_cluster(cluster, plan).transfers > 0, "{plan:?}");
-    }
-}
-
-// Goal: the checks see what liars can do: one more than a third breaks the agreement.
-#[test]
-fn too_many_liars_are_noticed() {
-    let breaks = |seed| {
-        let plan = Plan { seed, replicas: 4, liars: 2, has_faults: false };
-        bug::with(None, || run(plan)).is_err()
+fn too_many_liars_break_the_agreement() {
+    let plan = plan(4, Faults::NONE.with_incident(Incident::Equivocation)).faulty(2);
+    let is_evidence =
+        |what: &What| matches!(what, What::Persist { text, .. } if text.starts_with("evidence"));
+    let is_broken = |report: Report| {
+        let Some(failure) = report.failure else { return false };
+        let accused: Vec<_> =
+            failure.evidence.iter().filter(|line| line.contains("signed two commits")).collect();
+        let is_correct =
+            |node: u64| !accused.iter().any(|line| line.starts_with(&format!("n{node} ")));
+        failure.what.contains("another replica has decided")
+            && accused.len() == 2
+            && report
+                .trace
+                .iter()
+                .any(|line| line.node.is_some_and(is_correct) && is_evidence(&line.what))
     };
-    assert!((0..20).any(breaks));
+    assert!((0..20).any(|seed| is_broken(report(plan.clone(), seed, true))));
 }

@@ -2,67 +2,81 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Rng, WallTime,
     codec::{Decode, Encode},
     pbft::{
-        Batch, Checkpoint, CommitProof, Message, NewView, Progress, Record, Sequence,
-        StableCheckpoint, View,
+        Batch, Evidence, Executed, Message, NewView, Progress, Record, Sequence, StatePart,
+        Suspect, View,
     },
-    snapshot::SnapshotId,
 };
-use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
+use rand_chacha::{
+    ChaCha8Rng,
+    rand_core::{Rng, SeedableRng},
+};
 
-use crate::group::{
-    batch, commit, config, prepare, prepared, proposal, propose, request, view_change,
+use crate::{
+    group::{
+        batch, commit, config, decision, prepare, prepared, proposal, propose, request,
+        view_change, watermark,
+    },
+    replica::Replica,
 };
 
 fn messages() -> Vec<Message> {
     let batch = batch("a");
     let proposal = proposal(0, 1, batch.digest());
-    let state = Checkpoint {
-        sequence: Sequence(4),
-        index: consensus_core::Index(9),
-        time: WallTime(7),
-        state: batch.digest(),
-    };
-    let stable = StableCheckpoint { checkpoints: vec![config(1, 4).sign(state)] };
+    let stable = crate::checkpoints::with_checkpoint().process.state().stable().clone();
     let change = view_change(2, 1, vec![prepared(proposal)]);
     let (view_changes, pre_prepares) = (vec![change.clone()], vec![propose(proposal)]);
-    let new_view = NewView { view: View(1), view_changes, pre_prepares };
-    let progress =
-        Progress { view: View(3), has_begun: true, executed: Sequence(8), stable: Sequence(4) };
-    let snapshot = SnapshotId { index: consensus_core::Index(9), term: 8, digest: 7 };
+    let (sequence, view) = (Sequence(4), View(1));
     vec![
         Message::Request(request(1, "a")),
         Message::PrePrepare(propose(proposal), Some(batch.clone())),
         Message::PrePrepare(propose(proposal), None),
         Message::Prepare(prepare(2, proposal)),
         Message::Commit(commit(2, proposal)),
-        Message::Checkpoint(config(2, 4).sign(state)),
+        Message::Executed(config(2).sign(Executed(sequence))),
+        Message::Watermark(watermark(4)),
+        Message::Checkpoint(stable.checkpoints[0].clone()),
+        Message::FetchState(stable.checkpoints[0].body.snapshot, 3),
         Message::Stable(stable),
+        Message::Suspect(config(2).sign(Suspect(view))),
         Message::ViewChange(change),
-        Message::NewView(config(2, 4).sign(new_view)),
-        Message::Progress(progress),
-        Message::Decided(CommitProof { commits: vec![commit(1, proposal)] }, Some(batch.clone())),
-        Message::FetchBatch(batch.digest()),
-        Message::Batch(batch),
-        Message::FetchState { sequence: Sequence(8), part: 3 },
-        Message::StatePart { snapshot, part: 3, bytes: Bytes::from_static(b"state") },
+        Message::NewView(config(2).sign(NewView { view, view_changes, pre_prepares })),
+        Message::Progress(Progress {
+            view,
+            has_begun: true,
+            executed: Sequence(9),
+            watermark: Sequence(8),
+            stable: sequence,
+        }),
+        Message::FetchDecisions(sequence),
+        Message::Decisions(vec![decision(1, batch.clone())]),
+        Message::FetchBatch(sequence, batch.digest()),
+        Message::StatePart(StatePart {
+            part: 3,
+            bytes: Bytes::from("state"),
+            rest: batch.digest(),
+        }),
+        Message::Batch(sequence, batch),
+        Message::Evidence(Evidence::Commits(commit(1, proposal), commit(2, proposal))),
     ]
 }
 
 fn records() -> Vec<Record> {
     let records = messages().into_iter().filter_map(|message| match message {
-        Message::PrePrepare(proposed, batch) => Some(Record::Accepted(proposed, batch)),
-        Message::Decided(proof, batch) => Some(Record::Decided(proof, batch)),
+        Message::PrePrepare(proposed, _) => Some(Record::Accepted(proposed)),
+        Message::Batch(sequence, batch) => Some(Record::Batch(sequence, batch)),
+        Message::Decisions(mut decisions) => Some(Record::Decided(decisions.pop()?.proof)),
+        Message::Watermark(proof) => Some(Record::Watermark(proof)),
         Message::Checkpoint(own) => Some(Record::Checkpoint(own)),
         Message::Stable(proof) => Some(Record::Stable(proof)),
         Message::ViewChange(own) => Some(Record::ViewChange(own)),
         Message::NewView(new_view) => Some(Record::NewView(new_view)),
+        Message::Evidence(evidence) => Some(Record::Evidence(evidence)),
         _ => None,
     });
     let proof = prepared(proposal(0, 1, Batch::null()));
-    records.chain([Record::Prepared(proof), Record::Retained]).collect()
+    records.chain([Record::Prepared(proof), Record::Keyring(Batch::null())]).collect()
 }
 
 fn is_read_back<T: Encode + Decode + PartialEq + std::fmt::Debug>(value: &T) {
@@ -80,11 +94,12 @@ fn messages_and_records_are_read_back() {
     records().iter().for_each(is_read_back);
 }
 
-// Goal: whatever the bytes are, reading them never panics, and what is read has no second encoding:
-// otherwise a signature would cover two messages.
+// Goal: whatever the bytes are, reading and handling them never panics, and what is read has no
+// second encoding: otherwise a signature would cover two messages.
 #[test]
 fn values_have_one_encoding() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
+    let mut replica = Replica::new(2);
     for message in messages() {
         let bytes = message.encoded();
         for _ in 0..300 {
@@ -93,6 +108,7 @@ fn values_have_one_encoding() {
             changed[at] ^= 1 << (random.next_u64() % 8);
             if let Ok(read) = Message::decode_all(Bytes::from(changed.clone())) {
                 assert_eq!(read.encoded(), changed);
+                replica.receive(1, read);
             }
         }
     }

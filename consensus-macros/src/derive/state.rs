@@ -21,6 +21,12 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
     let versions = &input.options.versions;
     let (version, form) = (versions.version, versions.form());
     let is_keyed = input.options.key.is_some();
+    let trusted = input.fields.iter().enumerate().find(|(_, field)| field.options.trusted);
+    let trusted = trusted.map(|(at, field)| {
+        let name = field.ident.map_or_else(|| at.to_string(), Ident::to_string);
+        let option = quote!(::core::option::Option);
+        quote!(const TRUSTED_FIELD: #option<&'static str> = #option::Some(#name);)
+    });
     let former = former(versions, private);
     let Encoded { names, optional } = &input.encoded;
     let resets = optional.iter().map(|field| reset_new_field(field, private));
@@ -39,6 +45,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             const FORM: u32 = #form;
             const FIELDS: &'static [&'static str] = &[#(#names),*];
             const IS_KEYED: bool = #is_keyed;
+            #trusted
 
             #former
 

@@ -43,6 +43,15 @@ pub(crate) fn check<'a>(input: &Input<'a>, derive: Derive, errors: &mut Errors) 
     if derive == Derive::Replicated {
         input.fields.iter().for_each(|field| new_field(input, field, errors));
     }
+    if input.options.protocol.as_ref().is_some_and(|protocol| protocol == "pbft") {
+        for field in input.fields.iter().filter(|field| field.options.trusted) {
+            errors.at_with_help(
+                field.kind,
+                "pbft compares the states of all nodes, and a field with `trust` may differ",
+                "use a deterministic type such as `BTreeMap`, and remove `trust`",
+            );
+        }
+    }
     let floats = input.options.floats;
     let mut unchecked = Vec::new();
     for field in input.fields.iter().filter(|field| !field.options.trusted) {

@@ -36,6 +36,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const PROTOCOL: #private::Protocol = #declared::PROTOCOL;
             const SETTINGS: &'static [(&'static str, &'static str)] = #declared::SETTINGS;
             const IS_KEYED: bool = #declared::IS_KEYED;
+            const TRUSTED_FIELD: ::core::option::Option<&'static str> = #declared::TRUSTED_FIELD;
         }
 
         #since

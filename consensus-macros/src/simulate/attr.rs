@@ -27,9 +27,9 @@ pub(crate) struct Options {
 
 const KNOWN: [&str; 9] =
     ["seeds", "nodes", "ops", "clients", "seconds", "protocols", "faults", "profile", "crate"];
-const PROFILES: [&str; 6] = ["calm", "network", "crash", "disk", "clock", "all"];
+const PROFILES: [&str; 7] = ["calm", "network", "crash", "disk", "clock", "all", "byzantine"];
 /// `Sim` in `consensus-actors` documents these faults.
-const FAULTS: [&str; 27] = [
+const FAULTS: [&str; 28] = [
     "crash",
     "pause",
     "partition",
@@ -55,6 +55,7 @@ const FAULTS: [&str; 27] = [
     "lease",
     "old_disk",
     "clock_ahead",
+    "byzantine",
     "all",
     "none",
 ];

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::process::{own_processor_time, resident_bytes};
 use crate::{
-    cluster::{LeaderCluster, Setup, client_of_leader, gather},
+    cluster::{LeaderCluster, Setup, gather},
     load,
     map::{Map, MapClient},
     report::{Report, rounded},
@@ -51,7 +51,7 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
         let cluster = MemoryCluster::start(3)?;
         let runtime = actix_rt::System::new();
         let clients: Vec<MapClient> = runtime.block_on(cluster.host::<Map>("map"))?;
-        let client = runtime.block_on(client_of_leader(&clients))?;
+        let client = runtime.block_on(setup.replication.client_of_leader(&clients))?;
         let arbiter = cluster.nodes()[0].arbiter();
         Ok(GrowingLog::begin(setup, (client, arbiter), (cluster, runtime)))
     })?;

@@ -324,7 +324,8 @@ impl Cluster {
         self.set_process(id, process);
     }
 
-    fn run(&mut self, id: u64, mut command: Command) {
+    /// Starts a node with any command.
+    pub(crate) fn run(&mut self, id: u64, mut command: Command) {
         let logs = self.dir.path().join("logs");
         let process = Process::start(&mut command, &logs, &format!("node-{id}"));
         self.set_process(id, process);
@@ -412,7 +413,8 @@ impl Cluster {
             let statuses = self.statuses(ids);
             let term = statuses.iter().map(|(_, status)| status.term).max()?;
             let in_term = || statuses.iter().filter(|(_, status)| status.term == term);
-            let (leader, _) = in_term().find(|(_, status)| status.role == "leader")?;
+            let (leader, _) =
+                in_term().find(|(_, it)| matches!(&*it.role, "leader" | "primary"))?;
             let following = in_term().filter(|(_, status)| status.leader == Some(*leader)).count();
             (following > self.nodes.len() / 2).then_some(*leader)
         })

@@ -22,6 +22,7 @@ mod orders;
 mod panics;
 #[cfg(feature = "postgres")]
 mod parcels;
+mod pbft;
 mod peer;
 mod process;
 mod quorum;

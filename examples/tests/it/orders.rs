@@ -48,17 +48,21 @@ pub(crate) fn number(out: &str, begin: &str, column: usize) -> u64 {
 }
 
 /// Runs `load` to its end; returns its exit code and what it printed.
-fn load(dir: &Path, flags: &[&str]) -> (Option<i32>, String) {
+pub(crate) fn load(
+    dir: &Path,
+    flags: &[&str],
+    environment: &[(&str, &str)],
+) -> (Option<i32>, String) {
     let base = free_base().to_string();
     let mut command = command_in(dir);
-    command.args(["load", "--base-port", &base]).args(flags);
+    command.args(["load", "--base-port", &base]).args(flags).envs(environment.iter().copied());
     let mut process = Process::start(&mut command, &dir.join("logs"), "load");
     let code = process.wait(LOAD_PATIENCE).code();
     (code, format!("{}{}", process.out(), process.log()))
 }
 
 /// Returns the data directory of a run, from its output.
-fn data_of(out: &str) -> PathBuf {
+pub(crate) fn data_of(out: &str) -> PathBuf {
     let path = out.lines().find_map(|line| line.split_once("data and logs in "));
     PathBuf::from(path.unwrap_or_else(|| panic!("no data in:\n{out}")).1)
 }
@@ -71,7 +75,7 @@ fn data_of(out: &str) -> PathBuf {
 fn checkouts_end_although_processes_are_killed() {
     let _lock = MachineLock::exclusive();
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (code, out) = load(dir.path(), &["--orders", "60", "--kills", "6", "--seed", "7"]);
+    let (code, out) = load(dir.path(), &["--orders", "60", "--kills", "6", "--seed", "7"], &[]);
     eprintln!("{out}");
     assert_eq!(code, Some(0), "{out}");
     assert_eq!(number(&out, "orders placed", 0), 60);
@@ -99,7 +103,7 @@ fn checkouts_end_although_processes_are_killed() {
 fn a_run_with_unknown_results_fails_and_keeps_its_data() {
     let _lock = MachineLock::shared();
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (code, out) = load(dir.path(), &["--orders", "3", "--kills", "0", "--patience", "0"]);
+    let (code, out) = load(dir.path(), &["--orders", "3", "--kills", "0", "--patience", "0"], &[]);
     assert_eq!(code, Some(1), "{out}");
     for order in 0..3 {
         let error = format!("error: order-{order}: the customer received no result");

@@ -112,6 +112,7 @@ fn build(profile: &Path, example: &str) {
     let built = Command::new(env!("CARGO"))
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .args(["build", "--quiet", "--package", "examples", "--example", example])
+        .args(["--features", "consensus-actors/mutants"])
         .args(["--profile", name, "--target-dir"])
         .arg(target)
         .args(cfg!(feature = "postgres").then_some("--features=postgres"))
@@ -302,13 +303,13 @@ pub(crate) fn free_address() -> SocketAddr {
 }
 
 /// Returns a base port with enough free ports above it, for a `dev` cluster with up to nine nodes
-/// or for the shop. The shop has ten processes with three ports each.
+/// or for the shop. The shop has up to sixteen processes with three ports each.
 pub(crate) fn free_base() -> u16 {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     eventually("a row of ports is free", Duration::from_secs(5), || {
         let base = next_port(22_000..32_000, 200, &NEXT);
         let free = |port| is_free(loopback(port));
-        (1..=10).all(|id| [0, 50, 100].iter().all(|row| free(base + row + id))).then_some(base)
+        (1..=16).all(|id| [0, 50, 100].iter().all(|row| free(base + row + id))).then_some(base)
     })
 }
 

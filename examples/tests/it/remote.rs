@@ -24,7 +24,7 @@ use crate::{
 
 /// The state that the nodes of `examples/counter.rs` host.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-struct Counter {
+pub(crate) struct Counter {
     value: i64,
 }
 
@@ -45,7 +45,7 @@ impl Counter {
 /// The maximum time until an add has a definite answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn runtime() -> Runtime {
+pub(crate) fn runtime() -> Runtime {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().build().expect("a runtime")
 }

@@ -5,16 +5,14 @@ use std::{
     collections::{BTreeMap, VecDeque},
     io, mem,
     pin::pin,
-    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, NodeId, SubmitError, Time,
+    NodeId, SubmitError, Time,
     client::{
-        Attempted, Client, ClientEffect, ClusterInfo, Failure, LeaderDiscovery, Move, Patience,
-        Response,
+        Attempted, Client, ClientEffect, ClusterInfo, Failure, LeaderDiscovery, Move, Response,
     },
     codec::{Decode, DecodeError},
 };
@@ -23,29 +21,24 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::connection::{self, ConnectError, Connection, Event};
+use super::{
+    config::{Caller, ClientConfig, PATIENCE},
+    connection::{self, ConnectError, Connection, Event},
+};
 use crate::{
     client::{
-        call::{Answer, check_token, lacks_leader},
-        pending_call::{CallReceiver, PendingCall},
+        call::{Answer, lacks_leader},
+        pending_call::CallReceiver,
     },
-    clock::NodeClock,
-    error::{Code, Error, Result},
+    error::Result,
     transport::{
-        Item, Kind, Network,
-        client_handshake::{Greeting, Host},
+        Item, Kind,
+        client_handshake::Host,
         external_client::{BATCH_BYTES, REQUESTS_MAX},
         framed_connection::{self, FramedConnection},
         put_item,
     },
 };
-
-/// When requests are sent again. The times are those of a node with an election timeout of 1 s.
-const PATIENCE: Patience =
-    Patience { retry_after: Duration::from_secs(1), pause: Duration::from_millis(100) };
-
-/// The deadline of calls for which none is set.
-const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The interval between ticks while there are no calls.
 const IDLE_TICK: Duration = Duration::from_secs(1);
@@ -57,28 +50,13 @@ const PROBE_AFTER: (Duration, Duration) = (Duration::from_millis(500), Duration:
 /// How long the node may take to answer an empty frame before the connection is closed.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The parts that the task is created from.
-pub(crate) struct ClientConfig {
-    pub(crate) name: Arc<str>,
-    pub(crate) group: GroupId,
-    /// The addresses that the program gave to the client.
-    pub(crate) seeds: Vec<String>,
-    /// The seed for the random pauses between attempts to connect.
-    pub(crate) seed: u64,
-    pub(crate) greeting: Greeting,
-    pub(crate) network: Arc<dyn Network>,
-    pub(crate) clock: NodeClock,
-    /// The interval between ticks while there are calls.
-    pub(crate) tick: Duration,
-}
-
 /// The channel that reports whether the group was found, and the deadline for finding it.
 type GroupSearch = (oneshot::Sender<Result>, Instant);
 
 /// The task of one client.
 pub(crate) struct ConnectionTask {
     config: ClientConfig,
-    client: Client<oneshot::Sender<Result<Answer>>>,
+    client: Client<Caller>,
     discovery: LeaderDiscovery,
     connection: Connection,
     /// The node that receives queries while the client is not connected to a leader.
@@ -96,7 +74,7 @@ pub(crate) struct ConnectionTask {
     probe_sent_at: Option<Instant>,
     search: Option<GroupSearch>,
     moves: Vec<Move>,
-    effects: Vec<ClientEffect<oneshot::Sender<Result<Answer>>>>,
+    effects: Vec<ClientEffect<Caller>>,
 }
 
 impl ConnectionTask {
@@ -136,10 +114,10 @@ impl ConnectionTask {
                 event = self.connection.next() => self.on_event(event),
                 call = calls.recv(), if open => match call {
                     Some((call, _permit)) => {
-                        self.on_call(call);
+                        self.config.start_call(&mut self.client, call);
                         // Other waiting calls go into the same batch.
                         while let Ok((call, _permit)) = calls.try_recv() {
-                            self.on_call(call);
+                            self.config.start_call(&mut self.client, call);
                         }
                     }
                     None => open = false,
@@ -186,18 +164,6 @@ impl ConnectionTask {
                 (self.probe_sent_at, self.needs_cluster_info) = (Some(Instant::now()), true);
             }
             Some(_) | None => {}
-        }
-    }
-
-    fn on_call(&mut self, PendingCall { ask, after, deadline, answer, .. }: PendingCall) {
-        if let Err(error) = check_token(after, self.config.group, &self.config.name) {
-            answer.send(Err(error)).ok();
-            return;
-        }
-        let deadline = self.now() + deadline.unwrap_or(DEFAULT_DEADLINE);
-        let wall = self.config.clock.wall();
-        if let Err((error, answer)) = self.client.call(ask, answer, wall, deadline) {
-            answer.send(Err(Error::of_call(&error, &self.config.name))).ok();
         }
     }
 
@@ -312,7 +278,7 @@ impl ConnectionTask {
                 ClientEffect::Finish { caller, result, .. } => {
                     let ClientConfig { group, name, .. } = &self.config;
                     let answer = match lacks_leader(&result) && self.is_refused() {
-                        true => Err(self.not_found()),
+                        true => Err(self.config.not_found(&self.errors)),
                         false => Answer::from_result(result, *group, name),
                     };
                     caller.send(answer).ok();
@@ -351,7 +317,7 @@ impl ConnectionTask {
         if !are_all_refused && Instant::now() < *deadline && !found.is_closed() {
             return false;
         }
-        let error = self.not_found();
+        let error = self.config.not_found(&self.errors);
         if let Some((found, _)) = self.search.take() {
             found.send(Err(error)).ok();
         }
@@ -362,22 +328,5 @@ impl ConnectionTask {
     fn is_refused(&self) -> bool {
         let is_permanent = |error: &ConnectError| error.is_permanent;
         !matches!(self.connection, Connection::Up(..)) && self.errors.values().any(is_permanent)
-    }
-
-    fn not_found(&self) -> Error {
-        let name = &self.config.name;
-        let errors = || self.config.seeds.iter().filter_map(|seed| self.errors.get(seed));
-        let worst = errors().max_by_key(|it| (it.is_permanent, it.code != Code::Unreachable));
-        let code = worst.map_or(Code::Unreachable, |error| error.code);
-        let reasons = self.config.seeds.iter().map(|seed| {
-            let reason = self.errors.get(seed).map_or("no answer yet", |it| &it.reason);
-            format!("{seed}: {reason}")
-        });
-        let reasons = reasons.collect::<Vec<_>>().join("; ");
-        let help = match code {
-            Code::Unreachable => "; start the nodes, or check that these are their peer ports",
-            _ => "",
-        };
-        Error::new(code, format!("cannot connect to group {name:?}: {reasons}{help}"))
     }
 }

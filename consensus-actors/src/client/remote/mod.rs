@@ -5,7 +5,7 @@
 //! it works with any runtime and in a plain `main`, and the clients of a program share nothing. On
 //! request, the task runs on the caller's runtime instead. The core ([`consensus_core::client`])
 //! decides how calls are sent, as in a node. This module provides the connection, the clock and the
-//! channels to callers.
+//! channels to callers. A client with a key runs the task in `signing_task.rs` instead.
 //!
 //! # The connection
 //!
@@ -31,20 +31,28 @@
 //! The greeting names the group, and what the client expects of it: the name of the state machine
 //! and a fingerprint of each operation. The group must have all of them.
 
+mod config;
 mod connection;
 mod connection_task;
+mod replica_link;
+mod signing_task;
 
-use std::{future::IntoFuture, io, marker::PhantomData, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet, future::IntoFuture, io, marker::PhantomData, path::PathBuf, pin::Pin,
+    sync::Arc, time::Duration,
+};
 
 use consensus_core::GroupId;
 use tokio::{runtime::Handle, sync::oneshot};
 
-pub(crate) use self::connection_task::{ClientConfig, ConnectionTask};
+use self::signing_task::SigningTask;
+pub(crate) use self::{config::ClientConfig, connection_task::ConnectionTask};
 use crate::{
     client::{Client, pending_call::CallSender},
     clock::{MachineTimeSource, NodeClock},
     duration::IntoDuration,
     error::{Code, Error, Result},
+    keys::{CLIENT_KEY, Keys},
     replicated::Replicated,
     transport::{Tcp, client_handshake::Greeting},
 };
@@ -64,6 +72,7 @@ pub struct Connecting<S> {
     addresses: Vec<String>,
     group: String,
     cluster: Option<String>,
+    key_file: Option<PathBuf>,
     deadline: Result<Duration>,
     /// Whether the client runs on the caller's runtime instead of a thread of its own.
     on_caller_runtime: bool,
@@ -79,6 +88,7 @@ impl<S: Replicated> Connecting<S> {
             addresses: addresses.into_iter().map(Into::into).collect(),
             group: group.into(),
             cluster: None,
+            key_file: std::env::var_os(CLIENT_KEY).map(PathBuf::from),
             deadline: Ok(DEFAULT_DEADLINE),
             on_caller_runtime: false,
             state: PhantomData,
@@ -90,6 +100,30 @@ impl<S: Replicated> Connecting<S> {
     pub fn cluster(mut self, name: impl Into<String>) -> Self {
         self.cluster = Some(name.into());
         self
+    }
+
+    /// Sets the client's key for a group under PBFT: a file from `keys generate DIR --client NAME`,
+    /// with `public.json` beside it. Default: the path in `CONSENSUS_CLIENT_KEY`.
+    ///
+    /// Give the client the addresses of all nodes. It signs its requests, and accepts an
+    /// answer that more nodes have signed than may be faulty.
+    pub fn key_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.key_file = Some(path.into());
+        self
+    }
+
+    /// Reads the client's keys, if it has any.
+    fn read_keys(&self) -> Result<Option<Keys>> {
+        let Some(file) = &self.key_file else { return Ok(None) };
+        let keys = Keys::of_client(file)?;
+        let nodes = keys.keyring.replicas().len();
+        if self.addresses.iter().collect::<BTreeSet<_>>().len() <= 2 * keys.keyring.faulty_max() {
+            let message = format!(
+                "a client with a key trusts no single node; give it the addresses of all {nodes}"
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        Ok(Some(keys))
     }
 
     /// Runs the client on the tokio runtime on which this is awaited, instead of a thread of its
@@ -109,7 +143,7 @@ impl<S: Replicated> Connecting<S> {
 
     /// Starts the thread of a client, and waits until it has found its group.
     async fn connect(self) -> Result<Client<S>> {
-        let deadline = self.deadline?;
+        let (keys, deadline) = (self.read_keys()?, self.deadline?);
         if self.addresses.is_empty() {
             let message = "a client needs the address of at least one node's peer port";
             return Err(Error::new(Code::Config, message));
@@ -131,8 +165,14 @@ impl<S: Replicated> Connecting<S> {
             clock: NodeClock::start(Arc::new(MachineTimeSource)),
             tick: TICK,
         };
-        let run =
-            async move { ConnectionTask::new(config()).run(receiver, (found, deadline)).await };
+        let run = async move {
+            match keys {
+                None => ConnectionTask::new(config()).run(receiver, (found, deadline)).await,
+                Some(keys) => {
+                    SigningTask::new(config(), keys).run(receiver, (found, deadline)).await
+                }
+            }
+        };
         if self.on_caller_runtime {
             let runtime = Handle::try_current().map_err(|_| {
                 let message = "`on_this_runtime` needs a running tokio runtime, and there is none; \

@@ -6,6 +6,7 @@ use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use consensus_core::{
     Decided, StateMachine, Time,
     client::{Admin, Answered, Failure, Request},
+    pbft::Replies,
     replica::Rejection,
 };
 
@@ -72,6 +73,7 @@ impl<S: StateMachine> Replica<S> {
                     self.review_at = Some(self.context.clock.now());
                 }
                 Decision::TakeSnapshot(cut) => self.take_snapshot(cut, ctx),
+                Decision::Notice(notice) => self.on_notice(*notice),
                 Decision::DeclineSnapshot => self.decline_snapshot(),
                 Decision::RestoreSnapshot(snapshot) => self.restore_snapshot(snapshot, ctx),
             }
@@ -113,6 +115,7 @@ impl<S: StateMachine> Replica<S> {
                 }
                 if let (Some(ticket), Some(Err(Rejection::Locked)), Some(command)) =
                     (entry.ticket, &reply, &entry.command)
+                    && !Replies::is_remote(ticket)
                 {
                     // It waits until the transaction has ended.
                     self.transactions.queue.on_finished(ticket);
@@ -172,7 +175,8 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn report_behind(&mut self) {
         // A leader that has stopped needs another entry to continue. So the entries that it keeps
         // must not prevent it from accepting new ones.
-        let leads = self.client.leader() == Some(self.context.node);
+        let leads =
+            self.client.leader() == Some(self.context.node) && self.context.byzantine.is_none();
         if let Some(is_behind) = self.backlog.behind_change(self.is_stopped() && leads) {
             let (node, group) = (self.context.node, &self.context.name);
             let change = if is_behind { "too many" } else { "few enough" };

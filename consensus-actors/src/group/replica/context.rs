@@ -1,10 +1,11 @@
 //! The parts of its node and its protocol that a replica uses.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use consensus_core::{
     GroupId, Index, NodeId, Read, Submission, Ticket,
     client::{Admin, Attempt, Patience},
+    pbft::{Request, Signer},
     transaction::Heuristic,
 };
 use tokio::sync::oneshot;
@@ -21,6 +22,8 @@ use crate::{
 pub(crate) trait ProtocolHandle: Send + Sync {
     /// Proposes commands.
     fn submit(&self, submissions: Vec<Submission>);
+    /// Proposes the signed request of a remote client.
+    fn submit_signed(&self, request: Request);
     /// Requests reads.
     fn read(&self, reads: Vec<Read>);
     /// Requests a snapshot of the committed state.
@@ -70,4 +73,13 @@ pub(crate) struct ReplicaContext {
     pub(crate) heuristic: Option<Heuristic>,
     /// Whether the replica runs on another thread than the node's other actors.
     pub(crate) is_apart: bool,
+    pub(crate) byzantine: Option<ByzantineContext>,
+}
+
+/// The parts of its node that a replica uses if it does not trust the others.
+pub(crate) struct ByzantineContext {
+    pub(crate) signer: Signer,
+    pub(crate) cluster: String,
+    /// The data directory, unless the node runs in memory.
+    pub(crate) data: Option<PathBuf>,
 }

@@ -3,6 +3,7 @@
 use consensus_core::{
     StateMachine, SubmitError,
     client::{Answered, Failure},
+    pbft::Replies,
     replica::{Rejection, Reply},
 };
 
@@ -20,7 +21,8 @@ impl<S: StateMachine> Replica<S> {
             let query = self.query(ticket);
             let reply: Reply =
                 query.map_or(Err(Rejection::Malformed), |query| self.replica.query(query));
-            if reply == Err(Rejection::Locked) {
+            // All replicas must give a remote client the same answer, so that client asks again.
+            if reply == Err(Rejection::Locked) && !Replies::is_remote(ticket) {
                 self.wait_for_locks(ticket);
                 continue;
             }

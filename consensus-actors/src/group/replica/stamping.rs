@@ -69,7 +69,10 @@ impl<S: StateMachine> Replica<S> {
     /// Advances the time in the log, if this replica leads a group whose clocks were corrected.
     fn advance_time(&mut self, now: Time) {
         let Self { context, stamps, replica, client, .. } = self;
-        if client.leader() != Some(context.node) || replica.versions().framework < ADVANCES_FROM {
+        if client.leader() != Some(context.node)
+            || replica.versions().framework < ADVANCES_FROM
+            || context.byzantine.is_some()
+        {
             return;
         }
         let reading = context.clock.reading(now);

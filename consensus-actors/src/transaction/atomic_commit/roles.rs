@@ -181,6 +181,7 @@ impl<R: CommitRoles> EffectSink<Transactions<R>> for RoleEffectSink {
                 | Decision::Done { .. }
                 | Decision::TakeSnapshot(_)
                 | Decision::DeclineSnapshot
+                | Decision::Notice(_)
                 | Decision::RestoreSnapshot(_)
                 | Decision::Route { .. } => {}
             }

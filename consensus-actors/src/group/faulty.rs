@@ -1,0 +1,91 @@
+//! Makes a node lie, for tests. Only builds with the feature `mutants` have this.
+//!
+//! `FAULTY_NODE` in the environment has the id of the node. `FAULTY_LIES` may list the kinds of
+//! lie, separated by commas; by default the node tells all.
+
+use std::env;
+
+use consensus_core::{
+    Address, NodeId, Status, Token,
+    client::{Attempt, Response},
+    codec::Encode,
+    pbft::Reply,
+    sim::{Faults, FaultyReplica},
+    snapshot::Order,
+};
+
+use super::role::{Decision, EffectSink, HostedLog};
+
+fn is_faulty(node: NodeId) -> bool {
+    env::var("FAULTY_NODE").is_ok_and(|id| id.parse() == Ok(node.number()))
+}
+
+/// Returns a function that makes a sink change the node's messages, if the node is to lie.
+pub(crate) fn sink_wrapper<P: HostedLog>(
+    node: NodeId,
+    config: &P::Config,
+) -> impl FnOnce(Box<dyn EffectSink<P>>) -> Box<dyn EffectSink<P>> + use<P> {
+    let lies = || match env::var("FAULTY_LIES") {
+        Ok(names) => names
+            .split(',')
+            .map(|name| name.parse().expect("FAULTY_LIES names kinds of lie"))
+            .fold(Faults::NONE, Faults::with_incident),
+        Err(_) => Faults::lies(),
+    };
+    let liar = is_faulty(node).then(|| P::faulty_replica(config, &[node], lies())).flatten();
+    move |sink| {
+        let Some(liar) = liar else { return sink };
+        tracing::warn!(%node, "this node lies, because FAULTY_NODE is set");
+        Box::new(FaultySink { sink, liar })
+    }
+}
+
+/// Returns the reply that a faulty node sends before any other node can: each answer is -1.
+pub(crate) fn false_reply(
+    node: NodeId,
+    request: &consensus_core::pbft::RequestBody,
+) -> Option<Reply> {
+    is_faulty(node).then(|| {
+        let response =
+            Response { attempt: Attempt(0), result: Ok(bytes::Bytes::from_static(b"\xff").into()) };
+        let responses =
+            vec![response.encoded().into(); request.commands.len() + request.queries.len()];
+        Reply { request: request.digest(), responses }
+    })
+}
+
+struct FaultySink<P: HostedLog> {
+    sink: Box<dyn EffectSink<P>>,
+    liar: Box<dyn FaultyReplica<P::Message>>,
+}
+
+impl<P: HostedLog> EffectSink<P> for FaultySink<P> {
+    fn send(&mut self, messages: Vec<(Address, P::Message)>) {
+        for (Address { node, seat }, message) in messages {
+            let mut told = Vec::new();
+            self.liar.send(node, message, &mut told);
+            self.sink
+                .send(told.into_iter().map(|(node, it)| (Address { node, seat }, it)).collect());
+        }
+    }
+
+    fn persist(&mut self, records: Vec<(Token, P::Record)>, awaited: bool) -> Option<Token> {
+        self.sink.persist(records, awaited)
+    }
+
+    fn decide(&mut self, decisions: Vec<Decision>) {
+        self.sink.decide(decisions);
+    }
+
+    fn order(&mut self, order: Order) {
+        self.sink.order(order);
+    }
+
+    fn compact(&mut self, before: Token) {
+        self.sink.compact(before);
+    }
+
+    fn publish(&mut self, status: Status) {
+        self.sink.publish(status);
+    }
+}

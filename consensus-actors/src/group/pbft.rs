@@ -1,0 +1,54 @@
+//! PBFT's roles as actors.
+
+use actix::Recipient;
+use consensus_core::{
+    Input,
+    pbft::{self, Config, Control, Pbft, Request, Role, Signer, State},
+};
+
+use crate::{
+    group::{
+        role::{Decision, Hosted, HostedLog, RoleActor, RoleContext},
+        role_slot::Delivery,
+    },
+    node::StartGroup,
+};
+
+/// The actor of the replica that proposes.
+pub(crate) type Primary = RoleActor<Pbft, pbft::Primary>;
+
+/// The actor of a replica that votes on the primary's proposals.
+pub(crate) type Backup = RoleActor<Pbft, pbft::Backup>;
+
+/// The actor of a replica that waits for the next view.
+pub(crate) type ViewChanging = RoleActor<Pbft, pbft::ViewChanging>;
+
+impl Hosted for Pbft {
+    fn start(
+        role: Role,
+        context: Box<RoleContext<Self>>,
+        first: bool,
+    ) -> Recipient<Delivery<Self>> {
+        match role {
+            Role::Primary(role) => Primary::launch(role, context, first),
+            Role::Backup(role) => Backup::launch(role, context, first),
+            Role::ViewChanging(role) => ViewChanging::launch(role, context, first),
+        }
+    }
+
+    fn take_notices(state: &mut State) -> Vec<Decision> {
+        state.take_notices().into_iter().map(|notice| Decision::Notice(Box::new(notice))).collect()
+    }
+}
+
+impl HostedLog for Pbft {
+    fn signer(config: &Config) -> Option<Signer> {
+        Some(config.signer().clone())
+    }
+
+    fn signed_request(request: Request) -> Input<Self> {
+        Input::Control(Control::Request(request))
+    }
+}
+
+impl StartGroup for Pbft {}

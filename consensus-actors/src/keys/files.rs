@@ -1,0 +1,172 @@
+//! A directory of keys: `public.json` lists all public keys, and each secret key has a file of its
+//! own that only its owner can read.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Display,
+    fs::{self, OpenOptions},
+    io::Write,
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    path::{Path, PathBuf},
+};
+
+use consensus_core::{
+    NodeId,
+    pbft::{CLIENTS_MAX, Keyring, PublicKey, REPLICAS_MAX, SecretKey},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    durable_file::{create_durably, replace_file},
+    error::{Code, Error, Result},
+};
+
+/// The file with the public keys.
+pub(crate) const PUBLIC_FILE: &str = "public.json";
+
+/// The content of [`PUBLIC_FILE`]. Keys are hexadecimal.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PublicKeys {
+    epoch: u64,
+    nodes: BTreeMap<u64, String>,
+    #[serde(default)]
+    clients: BTreeMap<String, String>,
+}
+
+pub(super) fn file_error(path: &Path, reason: impl Display) -> Error {
+    Error::new(Code::Config, format!("{}: {reason}", path.display()))
+}
+
+/// Reads a file without the byte order mark and the white space that editors add.
+pub(super) fn read_text(path: &Path, advice: &str) -> Result<String> {
+    let text =
+        fs::read_to_string(path).map_err(|error| file_error(path, format!("{error}; {advice}")))?;
+    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+}
+
+fn key_bytes(text: &str) -> Option<[u8; 32]> {
+    hex::decode(text).ok()?.try_into().ok()
+}
+
+fn read_public(path: &Path) -> Result<PublicKeys> {
+    let text = read_text(path, "copy it from another node, or run `keys generate DIR`")?;
+    serde_json::from_str(&text)
+        .map_err(|error| file_error(path, format!("{error}; this is not a list of public keys")))
+}
+
+/// Reads the public keys in a directory.
+pub(crate) fn read_keyring(directory: &Path) -> Result<Keyring> {
+    let path = directory.join(PUBLIC_FILE);
+    let PublicKeys { epoch, nodes, clients } = read_public(&path)?;
+    let key = |owner: String, text: &str| {
+        let key = key_bytes(text).and_then(|bytes| PublicKey::from_bytes(&bytes));
+        key.ok_or_else(|| {
+            file_error(&path, format!("{owner} has no valid key; copy its 64 digits again"))
+        })
+    };
+    let nodes = nodes.iter().map(|(id, text)| {
+        let node = NodeId::new(*id).ok_or_else(|| file_error(&path, "node ids start at 1"))?;
+        Ok((node, key(format!("node {id}"), text)?))
+    });
+    let clients = clients.iter().map(|(name, text)| key(format!("client {name:?}"), text));
+    Keyring::new(epoch, nodes.collect::<Result<_>>()?, &clients.collect::<Result<Vec<_>>>()?)
+        .map_err(|error| file_error(&path, error))
+}
+
+/// Reads a secret key. No error shows the file's content.
+pub(crate) fn read_secret(path: &Path) -> Result<SecretKey> {
+    let text = read_text(path, "copy the key from where `keys generate` has written it")?;
+    let mode = fs::metadata(path)?.permissions().mode() & 0o777;
+    if mode & 0o077 != 0 {
+        return Err(file_error(
+            path,
+            format!("other users have access to this key (mode {mode:o}); run `chmod 600` on it"),
+        ));
+    }
+    let bytes = key_bytes(&text)
+        .ok_or_else(|| file_error(path, "this is not a key from `keys generate`"))?;
+    Ok(SecretKey::from_bytes(&bytes))
+}
+
+pub(super) fn node_file(directory: &Path, node: u64) -> PathBuf {
+    directory.join(format!("node-{node}.key"))
+}
+
+/// Generates keys for PBFT, as `keys generate` does. Returns the files with the secret keys.
+///
+/// It writes `node-ID.key` for each node and `client-NAME.key` for each client into `directory`,
+/// and adds their public keys to `public.json` there.
+///
+/// # Errors
+/// [`Code::Config`] if an id or a name is invalid or has a key already; then nothing is written.
+/// Also if a file cannot be written.
+pub fn generate_keys(
+    directory: impl AsRef<Path>,
+    nodes: impl IntoIterator<Item = u64>,
+    clients: &[&str],
+) -> Result<Vec<PathBuf>> {
+    let directory = directory.as_ref();
+    let path = directory.join(PUBLIC_FILE);
+    let mut public = match path.exists() {
+        true => read_public(&path)?,
+        false => PublicKeys { epoch: 1, nodes: BTreeMap::new(), clients: BTreeMap::new() },
+    };
+    let mut secrets = Vec::new();
+    let mut draw = |file: PathBuf, is_listed: bool| {
+        if is_listed || file.exists() {
+            return Err(file_error(
+                &file,
+                "this key was generated before; use it, or choose another directory",
+            ));
+        }
+        let mut bytes = [0; 32];
+        getrandom::fill(&mut bytes).map_err(Error::application)?;
+        secrets.push((file, hex::encode(bytes)));
+        Ok(hex::encode(SecretKey::from_bytes(&bytes).public().to_bytes()))
+    };
+    for node in nodes {
+        if node == 0 || public.nodes.len() >= REPLICAS_MAX {
+            return Err(file_error(
+                &path,
+                format!("there may be {REPLICAS_MAX} nodes, with ids from 1"),
+            ));
+        }
+        public
+            .nodes
+            .insert(node, draw(node_file(directory, node), public.nodes.contains_key(&node))?);
+    }
+    for name in clients {
+        if !is_client_name(name) || public.clients.len() >= CLIENTS_MAX {
+            let reason = format!(
+                "cannot add {name:?}: there may be {CLIENTS_MAX} clients, each named by up to 64 \
+                 letters, digits, '-' and '_'"
+            );
+            return Err(file_error(&path, reason));
+        }
+        let key =
+            draw(directory.join(format!("client-{name}.key")), public.clients.contains_key(*name))?;
+        public.clients.insert((*name).to_owned(), key);
+    }
+    write_keys(directory, &secrets, &public).map_err(|error| file_error(directory, error))?;
+    Ok(secrets.into_iter().map(|(file, _)| file).collect())
+}
+
+fn is_client_name(name: &str) -> bool {
+    (1..=64).contains(&name.len())
+        && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+}
+
+fn write_keys(
+    directory: &Path,
+    secrets: &[(PathBuf, String)],
+    public: &PublicKeys,
+) -> std::io::Result<()> {
+    create_durably(directory)?;
+    for (path, secret) in secrets {
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+        writeln!(file, "{secret}")?;
+        file.sync_all()?;
+    }
+    replace_file(directory, PUBLIC_FILE, public)
+}

@@ -1,0 +1,96 @@
+//! Messages and records in a line each, for traces.
+
+use super::{
+    evidence::Evidence,
+    message::{CommitProof, Message, NewView, PrePrepare, Progress, ViewChange},
+    record::Record,
+};
+
+pub(super) fn message(message: &Message) -> String {
+    match message {
+        Message::Request(request) => {
+            let body = &request.body;
+            format!(
+                "Request {} of {:?}, {} commands",
+                body.number,
+                body.client.key,
+                body.commands.len()
+            )
+        }
+        Message::PrePrepare(proposed, _) => format!("PrePrepare {}", proposal(&proposed.body)),
+        Message::Prepare(vote) => format!("Prepare {}", proposal(&vote.body.0)),
+        Message::Commit(vote) => format!("Commit {}", proposal(&vote.body.0)),
+        Message::Executed(vote) => format!("Executed {}", vote.body.0.0),
+        Message::Watermark(proof) => format!("Watermark {}", proof.sequence().0),
+        Message::Checkpoint(vote) => {
+            format!("Checkpoint {} {:?}", vote.body.snapshot, vote.body.state)
+        }
+        Message::Stable(proof) => format!("Stable {}", proof.sequence().0),
+        Message::Suspect(it) => format!("Suspect: {} wants view {}", it.signer, it.body.0.0),
+        Message::ViewChange(change) => format!("ViewChange {}", view_change(&change.body)),
+        Message::NewView(begun) => format!("NewView {}", new_view(&begun.body)),
+        Message::Progress(Progress { view, has_begun, executed, watermark, stable }) => format!(
+            "Progress {} view {}, executed {}, watermark {}, checkpoint {}",
+            if *has_begun { "in" } else { "before" },
+            view.0,
+            executed.0,
+            watermark.0,
+            stable.0
+        ),
+        Message::FetchDecisions(after) => format!("FetchDecisions after {}", after.0),
+        Message::Decisions(all) => {
+            let first = all.first().map(|it| decided(&it.proof)).unwrap_or_default();
+            format!("Decisions: {} from {first}", all.len())
+        }
+        Message::FetchBatch(sequence, digest) => format!("FetchBatch {digest:?} at {}", sequence.0),
+        Message::Batch(sequence, batch) => format!("Batch {:?} at {}", batch.digest(), sequence.0),
+        Message::FetchState(snapshot, part) => format!("FetchState {snapshot}, part {part}"),
+        Message::StatePart(sent) => format!("StatePart {}", sent.part),
+        Message::Evidence(evidence) => format!("Evidence: {evidence}"),
+    }
+}
+
+pub(super) fn record(record: &Record) -> String {
+    match record {
+        Record::Keyring(digest) => format!("keyring {digest:?}"),
+        Record::Batch(sequence, batch) => format!("batch {:?} at {}", batch.digest(), sequence.0),
+        Record::Accepted(proposed) => format!("accepted {}", proposal(&proposed.body)),
+        Record::Prepared(proof) => format!("prepared {}", proposal(&proof.pre_prepare.body)),
+        Record::Decided(proof) => format!("decided {}", decided(proof)),
+        Record::Checkpoint(own) => format!("checkpoint {}", own.body.snapshot),
+        Record::ViewChange(own) => format!("view change {}", view_change(&own.body)),
+        Record::NewView(begun) => format!("new view {}", new_view(&begun.body)),
+        Record::Watermark(proof) => format!("watermark {}", proof.sequence().0),
+        Record::Stable(proof) => format!("stable checkpoint {}", proof.sequence().0),
+        Record::Evidence(evidence) => format!("evidence: {evidence}"),
+    }
+}
+
+pub(super) fn proposal(PrePrepare { view, sequence, digest }: &PrePrepare) -> String {
+    format!("{digest:?} at {} in view {}", sequence.0, view.0)
+}
+
+fn decided(proof: &CommitProof) -> String {
+    proof.proposal().map(proposal).unwrap_or_default()
+}
+
+fn view_change(ViewChange { view, watermark, prepared }: &ViewChange) -> String {
+    format!("to {}, {} prepared after {}", view.0, prepared.len(), watermark.sequence().0)
+}
+
+fn new_view(NewView { view, pre_prepares, .. }: &NewView) -> String {
+    format!("{}, {} proposals", view.0, pre_prepares.len())
+}
+
+impl Evidence {
+    /// Describes the two messages, in a line each.
+    pub fn messages(&self) -> [String; 2] {
+        let messages = match self.clone() {
+            Self::PrePrepares(one, two) => [one, two].map(|it| Message::PrePrepare(it, None)),
+            Self::Prepares(one, two) => [one, two].map(Message::Prepare),
+            Self::Commits(one, two) => [one, two].map(Message::Commit),
+            Self::Checkpoints(one, two) => [one, two].map(Message::Checkpoint),
+        };
+        messages.each_ref().map(message)
+    }
+}

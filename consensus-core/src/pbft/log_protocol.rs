@@ -1,0 +1,125 @@
+//! Implements [`LogProtocol`] for PBFT.
+
+use std::error::Error;
+
+use super::{
+    Control, Pbft, config::Config, describe, faulty_replica::Liar, invariants::Observer,
+    message::Message, record::Record, wire::FIRST_TAG,
+};
+use crate::{
+    client::Admin,
+    log_protocol::{LogConfig, LogProtocol},
+    members::NodeId,
+    process::{Input, Status, Ticket},
+    read::Read,
+    role::{Seated, Step},
+    sim::{Fault, Faults, FaultyReplica, Profile},
+    snapshot::Cut,
+    time::{Time, WallTime},
+};
+
+impl LogProtocol for Pbft {
+    type Judge = Observer;
+
+    const BYZANTINE: bool = true;
+
+    fn faults() -> Faults {
+        // PBFT has no leases, witnesses, idle groups, priorities, transfers or changes of members.
+        let lacks = [
+            Fault::Temptation,
+            Fault::WitnessLetGo,
+            Fault::Rest,
+            Fault::Unrest,
+            Fault::Takeover,
+            Fault::DiskStall,
+            Fault::Transfer,
+            Fault::MembershipChange,
+        ];
+        let faults: Faults =
+            Profile::All.faults().iter().filter(|it| !lacks.contains(it)).collect();
+        faults.union(Faults::lies())
+    }
+
+    #[cfg(feature = "mutants")]
+    fn bugs() -> Vec<crate::mutants::Bug> {
+        super::Mutant::ALL.iter().copied().map(crate::mutants::Bug::Pbft).collect()
+    }
+
+    fn faulty_replica(
+        config: &Config,
+        faulty: &[NodeId],
+        lies: Faults,
+    ) -> Option<Box<dyn FaultyReplica<Message>>> {
+        Some(Box::new(Liar::new(config.clone(), faulty, lies)))
+    }
+
+    fn configure(config: &LogConfig) -> Result<Config, Box<dyn Error + Send + Sync>> {
+        Ok(Config::new(config)?)
+    }
+
+    fn tick(wall_clock: impl FnOnce() -> WallTime) -> Input<Self> {
+        Input::Control(Control::Clock(wall_clock()))
+    }
+
+    fn read(reads: Vec<Read>) -> Input<Self> {
+        Input::Control(Control::Read(reads))
+    }
+
+    fn admin(ticket: Ticket, _: Admin) -> Input<Self> {
+        Input::Control(Control::Admin(ticket))
+    }
+
+    fn resign(ticket: Ticket) -> Input<Self> {
+        Input::Control(Control::Resign(ticket))
+    }
+
+    fn storage_full(full: bool) -> Input<Self> {
+        Input::Control(Control::StorageFull(full))
+    }
+
+    fn behind(behind: bool) -> Input<Self> {
+        Input::Control(Control::Behind(behind))
+    }
+
+    fn presence(node: NodeId, present: bool) -> Input<Self> {
+        Input::Control(Control::Presence(node, present))
+    }
+
+    fn take_snapshot() -> Input<Self> {
+        Input::Control(Control::Checkpoint)
+    }
+
+    fn make_room() -> Input<Self> {
+        Input::Control(Control::Checkpoint)
+    }
+
+    fn has_written(record: &[u8]) -> bool {
+        record.first().is_some_and(|tag| *tag >= FIRST_TAG)
+    }
+
+    fn lease_until(&self) -> Option<Time> {
+        None
+    }
+
+    fn is_at_rest(&self) -> bool {
+        false
+    }
+
+    fn snapshot(&self) -> Option<Cut> {
+        let snapshot = self.state.stable().checkpoint()?.snapshot;
+        let membership = self.state.config.snapshot_membership();
+        Some(Cut { index: snapshot.index, term: snapshot.term, membership })
+    }
+
+    fn status(&self) -> Status {
+        <Self as Seated>::status(&self.state, self.role.name())
+    }
+
+    fn describe_message(message: &Message) -> String {
+        describe::message(message)
+    }
+
+    fn describe_record(record: &Record) -> String {
+        describe::record(record)
+    }
+}
