@@ -78,7 +78,8 @@ impl Protocol {
             _ if !self.is_byzantine() => Ok(()),
             Some(field) => Err(format!(
                 "{name} compares the states of all nodes, but the field `{field}` is marked \
-                 `trust` and may differ; use a deterministic type such as `BTreeMap`, or another protocol"
+                 `trust` and may differ; use a deterministic type such as `BTreeMap`, or another \
+                 protocol"
             )),
             None if nodes < NODES_MIN => Err(format!(
                 "{name} needs at least {NODES_MIN} nodes to tolerate a faulty one, not {nodes}"

@@ -27,17 +27,17 @@ fn generate(directory: &Path) -> CommandOutput {
     run(counter_command().args(["keys", "generate"]).arg(directory).args(flags))
 }
 
-fn command(cluster: &Cluster, id: u64) -> std::process::Command {
+fn command(cluster: &Cluster, id: u64, flags: &[(&str, &str)]) -> std::process::Command {
     let keys = keys(cluster).display().to_string();
-    serve(cluster.flags(id), &[("--protocol", "pbft"), ("--keys", &keys)])
+    serve(cluster.flags(id), &[&[("--protocol", "pbft"), ("--keys", &keys)], flags].concat())
 }
 
-/// Starts four nodes with these environment variables, and waits for the last three.
-fn start(environment: &[(&str, &str)]) -> Cluster {
+/// Starts four nodes with these environment variables and flags, and waits for the last three.
+fn start(environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::prepare(4);
     assert_eq!(generate(&keys(&cluster)).code, Some(0));
     for id in cluster.ids() {
-        let mut command = command(&cluster, id);
+        let mut command = command(&cluster, id, flags);
         command.envs(environment.iter().copied());
         cluster.run(id, command);
     }
@@ -62,18 +62,18 @@ fn ask(cluster: &Cluster, id: u64, words: &[&str]) -> CommandOutput {
 // Goal: each add is applied once, while primaries are killed, and then all nodes at once.
 #[test]
 fn adds_survive_kills() {
-    let mut cluster = start(&[]);
+    let mut cluster = start(&[], &[]);
     let load = Load::start(&cluster.addresses(), 8);
     for _ in 0..3 {
         let primary = cluster.leader();
         await_progress(&cluster, primary);
         cluster.kill(primary);
         await_progress(&cluster, primary % 4 + 1);
-        cluster.run(primary, command(&cluster, primary));
+        cluster.run(primary, command(&cluster, primary, &[]));
         await_progress(&cluster, primary);
     }
     cluster.kill_all();
-    cluster.ids().for_each(|id| cluster.run(id, command(&cluster, id)));
+    cluster.ids().for_each(|id| cluster.run(id, command(&cluster, id, &[])));
     cluster.await_ready();
     let history = load.finish();
     history.check();
@@ -87,7 +87,7 @@ fn adds_survive_kills() {
 // Method: the faulty node also answers each remote call with -1, before any other node can.
 #[test]
 fn faulty_node_changes_no_answer() {
-    let cluster = start(&[("FAULTY_NODE", "1")]);
+    let cluster = start(&[("FAULTY_NODE", "1")], &[]);
     cluster.await_log(1, &["this node lies"]);
     let load = Load::start(&cluster.addresses()[1..], 8);
     (2..=4).for_each(|id| await_progress(&cluster, id));
@@ -106,17 +106,20 @@ fn faulty_node_changes_no_answer() {
 }
 
 // Goal: a node that signs two things is named, and the evidence can be checked without a cluster.
+// Method: the node lies as the primary. A long timeout keeps a slow start from replacing it first.
 #[test]
 fn equivocation_leaves_evidence() {
-    let mut cluster = start(&[("FAULTY_NODE", "1"), ("FAULTY_LIES", "equivocation")]);
+    let environment = [("FAULTY_NODE", "1"), ("FAULTY_LIES", "equivocation")];
+    let mut cluster = start(&environment, &[("--election-timeout", "10s")]);
     let load = Load::start(&cluster.addresses()[1..], 4);
     let (witness, file) = eventually("a node has evidence", 3 * PATIENCE, || {
         let mut files = (2..=4).map(|id| (id, cluster.data(id).join("evidence/hits-node-1.json")));
         files.find(|(_, file)| file.exists())
     });
     load.finish().check();
-    let status = ask(&cluster, witness, &["status"]);
-    assert!(status.out.contains("hits-node-1.json"), "{status:?}");
+    eventually("the status names the file", PATIENCE, || {
+        ask(&cluster, witness, &["status"]).out.contains("hits-node-1.json").then_some(())
+    });
     cluster.kill_all();
 
     let verify = |keys: &Path| {
@@ -150,7 +153,7 @@ fn mistakes_with_keys_are_explained() {
     assert_eq!(fs::read_to_string(&file).expect("it is kept"), secret);
 
     let refuses = |advice: &str| {
-        let ended = run(&mut command(&cluster, 1));
+        let ended = run(&mut command(&cluster, 1, &[]));
         assert!(ended.code != Some(0) && ended.err.contains(advice), "{ended:?}");
         assert!(!ended.err.contains(secret.trim()));
     };
@@ -165,7 +168,7 @@ fn mistakes_with_keys_are_explained() {
 // Goal: without a listed key, a process is neither a client nor a node. Members cannot be changed.
 #[test]
 fn unlisted_keys_are_refused() {
-    let mut cluster = start(&[]);
+    let mut cluster = start(&[], &[]);
     assert_eq!(http::add(cluster.http(2), 5), 5);
     let other_keys = cluster.dir().join("other");
     generate_keys(&other_keys, 1..=4, &["shop"]).expect("the directory is new");
