@@ -136,6 +136,10 @@ impl State {
         let Some(proof) = slot.prove_decided(needed) else { return };
         self.adapt_timeout(self.now.since(slot.accepted_at));
         self.store_decision(sequence, proof, out);
+        // A replica between views accepts no proposal, so the batch will not come by itself.
+        if !self.has_begun() {
+            self.fetch_missing_batch(sequence, out);
+        }
         self.execute(out);
     }
 

@@ -129,7 +129,11 @@ impl State {
         calls.in_flight =
             Some(OwnRequest { request: request.clone(), signed_at, commands: tickets, reads });
         self.pool.add(request.clone(), self.now);
-        self.send_to_primary(&request, out);
+        match self.has_begun() {
+            true => self.send_to_primary(&request, out),
+            // This replica may have left its view alone. The others then keep their primary.
+            false => self.send_all(&Message::Request(request), out),
+        }
     }
 
     pub(super) fn send_to_primary(&self, request: &Request, out: &mut Effects<Pbft>) {

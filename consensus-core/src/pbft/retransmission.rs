@@ -48,11 +48,17 @@ impl State {
             self.send_all(&Message::Progress(self.progress()), out);
         }
         self.retry.count += 1;
-        if let Some(digest) = self.decided(next).filter(|it| self.batch(next, *it).is_none()) {
-            self.send_all(&Message::FetchBatch(next, digest), out);
-        }
+        self.fetch_missing_batch(next, out);
         self.retry_transfer(is_stalled, out);
         self.repeat_requests(out);
+    }
+
+    pub(super) fn fetch_missing_batch(&self, sequence: Sequence, out: &mut Effects<Pbft>) {
+        if let Some(digest) =
+            self.decided(sequence).filter(|it| self.batch(sequence, *it).is_none())
+        {
+            self.send_all(&Message::FetchBatch(sequence, digest), out);
+        }
     }
 
     fn progress(&self) -> Progress {

@@ -41,6 +41,20 @@ pub(crate) fn decision_survives_a_view_change() {
     assert_eq!(kept, [PrePrepare { view: View(1), ..proposal }]);
 }
 
+// Goal: a replica that has left its view alone serves its callers without waiting for a timer.
+// Method: it is the primary of the next view, and the others go on in the first one.
+#[test]
+fn lone_replica_keeps_up_with_the_old_view() {
+    let mut replica = Replica::new(2);
+    replica.leave_for(1);
+    replica.input(Input::Submit(vec![Submission { ticket: Ticket(1), command: command("a") }]));
+    assert!(replica.has_sent(|message| matches!(message, Message::Request(_))));
+    for from in [1, 3, 4] {
+        replica.commit(from, proposal(0, 1, batch("a").digest()));
+    }
+    assert!(replica.has_sent(|message| matches!(message, Message::FetchBatch(..))));
+}
+
 // Goal: positions without a prepared batch get null requests, up to the last one with a batch.
 #[test]
 fn gaps_get_null_requests() {
