@@ -70,11 +70,13 @@ pub enum DecodeError {
 }
 
 /// Appends `value` in eight bytes.
+#[inline]
 pub fn put_u64(out: &mut Vec<u8>, value: u64) {
     out.extend_from_slice(&value.to_le_bytes());
 }
 
 /// Appends `value` in four bytes.
+#[inline]
 pub fn put_u32(out: &mut Vec<u8>, value: u32) {
     out.extend_from_slice(&value.to_le_bytes());
 }
@@ -89,6 +91,7 @@ pub fn put_duration(out: &mut Vec<u8>, value: Duration) {
 ///
 /// # Panics
 /// If `value` is 4 GiB or longer; commands and frames are bounded far below.
+#[inline]
 pub fn put_bytes(out: &mut Vec<u8>, value: &[u8]) {
     assert!(u32::try_from(value.len()).is_ok(), "payloads are bounded below 4 GiB");
     put_u32(out, value.len() as u32);
@@ -99,6 +102,7 @@ pub fn put_bytes(out: &mut Vec<u8>, value: &[u8]) {
 ///
 /// # Errors
 /// [`DecodeError::Truncated`].
+#[inline]
 pub fn take_u8(input: &mut Bytes) -> Result<u8, DecodeError> {
     input.try_get_u8().map_err(|_| DecodeError::Truncated)
 }
@@ -107,6 +111,7 @@ pub fn take_u8(input: &mut Bytes) -> Result<u8, DecodeError> {
 ///
 /// # Errors
 /// [`DecodeError::Truncated`].
+#[inline]
 pub fn take_u32(input: &mut Bytes) -> Result<u32, DecodeError> {
     input.try_get_u32_le().map_err(|_| DecodeError::Truncated)
 }
@@ -115,6 +120,7 @@ pub fn take_u32(input: &mut Bytes) -> Result<u32, DecodeError> {
 ///
 /// # Errors
 /// [`DecodeError::Truncated`].
+#[inline]
 pub fn take_u64(input: &mut Bytes) -> Result<u64, DecodeError> {
     input.try_get_u64_le().map_err(|_| DecodeError::Truncated)
 }
@@ -148,6 +154,7 @@ pub fn take_bool(input: &mut Bytes) -> Result<bool, DecodeError> {
 ///
 /// # Errors
 /// [`DecodeError::Truncated`] if the length is greater than the rest of `input`.
+#[inline]
 pub fn take_bytes(input: &mut Bytes) -> Result<Bytes, DecodeError> {
     let length = take_u32(input)? as usize;
     if input.len() < length {

@@ -1,6 +1,8 @@
 //! How deeply an encoding is nested. This is checked before the encoding is read: a reader needs
 //! stack for each level, and a stack overflow ends the process.
 
+use crate::interface::Operation;
+
 /// Tells whether `encoded` has more than `limit` levels of arrays and maps. Bytes after the first
 /// invalid item are ignored.
 pub(crate) fn is_deeper(encoded: &[u8], limit: u16) -> bool {
@@ -33,27 +35,27 @@ pub(crate) fn is_deeper(encoded: &[u8], limit: u16) -> bool {
     false
 }
 
-/// Returns the name of an encoded command and the names of its arguments. Returns `None` if an
-/// argument is a list, a map or a struct.
-pub(crate) fn single_arguments(encoded: &[u8]) -> Option<(&[u8], impl Iterator<Item = &[u8]>)> {
-    let (name, rest) = short_text(encoded.strip_prefix(&[0x81])?)?;
-    let (marker @ 0x80..=0x8f, arguments) = rest.split_first()? else { return None };
-    let mut rest = arguments;
-    for _ in 0..marker & 0x0f {
-        let (_, value) = short_text(rest)?;
-        let (Item::Single, after) = Item::read(value)? else { return None };
-        rest = after;
-    }
-    let mut left = arguments;
-    let names = std::iter::from_fn(move || {
-        let (name, value) = short_text(left)?;
-        left = Item::read(value)?.1;
-        Some(name)
-    });
-    rest.is_empty().then_some((name, names))
+/// Returns whether a command has known arguments only, and none with fields that could be unknown.
+/// This is true of most commands, and they can be read without a search for ignored fields.
+#[inline]
+pub(crate) fn is_wholly_known(encoded: &[u8], known: &[Operation]) -> bool {
+    let skip_known = || {
+        let (name, rest) = short_text(encoded.strip_prefix(&[0x81])?)?;
+        let operation = known.iter().find(|it| it.name.as_bytes() == name)?;
+        let (marker @ 0x80..=0x8f, mut rest) = rest.split_first()? else { return None };
+        for _ in 0..marker & 0x0f {
+            let (name, value) = short_text(rest)?;
+            operation.arguments.iter().find(|it| it.name.as_bytes() == name)?;
+            let (Item::Single, after) = Item::read(value)? else { return None };
+            rest = after;
+        }
+        Some(rest)
+    };
+    skip_known().is_some_and(<[u8]>::is_empty)
 }
 
 /// Reads a text of up to 31 bytes, as names are.
+#[inline]
 fn short_text(encoded: &[u8]) -> Option<(&[u8], &[u8])> {
     let (marker @ 0xa0..=0xbf, rest) = encoded.split_first()? else { return None };
     rest.split_at_checked(usize::from(marker & 0x1f))
@@ -69,6 +71,7 @@ enum Item {
 
 impl Item {
     /// Reads the next item. Of an array or a map, only the header is read.
+    #[inline]
     fn read(encoded: &[u8]) -> Option<(Self, &[u8])> {
         let (marker, rest) = encoded.split_first()?;
         // The length follows the marker, in this many bytes.

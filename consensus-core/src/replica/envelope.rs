@@ -78,11 +78,13 @@ impl Envelope {
     /// The leader does this with every envelope that it proposes. So a client or node with a wrong
     /// clock can neither put a future time into the log nor keep the time in the log from
     /// advancing. Most envelopes are returned unchanged.
+    #[inline]
     pub fn stamped(encoded: Bytes, latest: WallTime) -> Bytes {
         let earliest = latest.0.saturating_sub(STAMP_AGE_MAX.as_millis() as u64);
         Self::within(encoded, WallTime(earliest), latest)
     }
 
+    #[inline]
     fn within(encoded: Bytes, earliest: WallTime, latest: WallTime) -> Bytes {
         const TIME: std::ops::Range<usize> = 1..9;
         let at = encoded.get(TIME).and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes);
@@ -194,6 +196,7 @@ impl<'a> EnvelopeRef<'a> {
     ///
     /// # Errors
     /// [`DecodeError`] when the bytes are not an envelope.
+    #[inline]
     pub(crate) fn read(envelope: &'a [u8]) -> Result<Self, DecodeError> {
         let (tag, rest) = envelope.split_first().ok_or(DecodeError::Truncated)?;
         let (at, rest) = number(rest)?;
@@ -221,6 +224,7 @@ impl<'a> EnvelopeRef<'a> {
     }
 }
 
+#[inline]
 fn number(input: &[u8]) -> Result<(u64, &[u8]), DecodeError> {
     chunk(input).map(|(number, rest)| (u64::from_le_bytes(number), rest))
 }

@@ -1,8 +1,7 @@
 //! The properties of a program that matter to its replicas, and how it reads commands from the log.
 
 use crate::{
-    encoding::{STATE_DEPTH_MAX, is_deeper, locate, single_arguments},
-    interface::Operation,
+    encoding::{STATE_DEPTH_MAX, is_deeper, is_wholly_known, locate},
     keyed::without_key,
     state_machine::{StateMachine, operation_name},
 };
@@ -147,7 +146,7 @@ impl Program {
         {
             return Err(format!("unknown variant `{name}`"));
         }
-        if is_wholly_known(command, S::INTERFACE.commands) {
+        if is_wholly_known(without_key(command), S::INTERFACE.commands) {
             let read = rmp_serde::from_slice(command);
             return read.map_err(|error| locate::<S::Command>(command, error).to_string());
         }
@@ -168,22 +167,12 @@ impl Program {
     }
 }
 
-/// Returns whether a command has known arguments only, and none with fields that could be unknown.
-/// This is true of most commands, and they can be read without a search for ignored fields.
-fn is_wholly_known(command: &[u8], known: &[Operation]) -> bool {
-    let Some((name, mut arguments)) = single_arguments(without_key(command)) else { return false };
-    let operation = known.iter().find(|operation| operation.name.as_bytes() == name);
-    operation.is_some_and(|operation| {
-        let names = operation.arguments;
-        arguments.all(|argument| names.iter().any(|known| known.name.as_bytes() == argument))
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
+    use crate::interface::Operation;
     use crate::{interface::Argument, interface::Interface, state_machine::Cx};
 
     #[derive(Clone, Default, Serialize, Deserialize)]

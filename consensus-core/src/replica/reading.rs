@@ -177,6 +177,7 @@ impl<S: StateMachine> Replica<S> {
 }
 
 /// Reads a command of the framework itself; `None` if it is a user's command.
+#[inline]
 fn group_command(command: &[u8]) -> Option<Result<GroupCommand, DecodeError>> {
     let is_one = GroupCommand::is_encoded_in(command);
     is_one.then(|| GroupCommand::decode_all(Bytes::copy_from_slice(command)))

@@ -151,6 +151,7 @@ impl LockQueue {
     }
 
     /// Notes that an entry was applied or refused. From then on the replica knows its lock.
+    #[inline]
     pub fn on_finished(&mut self, ticket: Ticket) {
         if let Some((id, parts)) = self.proposed.remove(&ticket) {
             self.locks.unlock(id, &parts);

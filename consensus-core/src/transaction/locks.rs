@@ -104,6 +104,7 @@ impl ChangeTable {
     }
 
     /// Notes a change of these parts.
+    #[inline]
     pub(crate) fn note(&mut self, parts: &Parts, index: Index) {
         self.last = index;
         let Parts::Keys(keys) = parts else {

@@ -115,6 +115,7 @@ impl TransactionTable {
     }
 
     /// Notes that a command has changed these parts.
+    #[inline]
     pub(crate) fn note_change(&mut self, parts: &Parts, index: Index) {
         self.changes.note(parts, index);
     }
@@ -384,6 +385,7 @@ impl TransactionTable {
     }
 
     /// Drops the branches that have expired, as a known bug does.
+    #[inline]
     pub(crate) fn expire(&mut self, now: WallTime) {
         if !self.bugs.has(Mutant::BranchAbortsAlone) {
             return;
