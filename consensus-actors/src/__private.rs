@@ -12,8 +12,8 @@ use crate::client;
 pub use crate::{
     Answer, Apply, Argument, Call, Client, Command, Commands, Connecting, Cx, Deterministic, Error,
     Interface, KeyedState, MayRefuse, Operation, Protocol, Query, ReadLevel, Reads, Replica,
-    Replicated, Sim, StateMachine, Transacts, cli::main, cli::tools, saga,
-    saga::macro_support as steps,
+    Replicated, Sim, StateDigest, StateMachine, Transacts, cli::main, cli::tools,
+    deterministic::SeenTypes, lock::Schemas, saga, saga::macro_support as steps,
 };
 
 /// The properties that `#[derive(Replicated)]` reads from a state type. `#[replicated]` combines
@@ -47,6 +47,9 @@ pub trait Declared: Sized {
         None
     }
 
+    /// Returns which fields may differ between replicas.
+    fn field_trust() -> FieldTrust;
+
     /// [`StateMachine::field_since`].
     fn field_since(field: &str) -> u32;
 
@@ -61,7 +64,39 @@ pub trait Declared: Sized {
     message = "the type parameters of `{Self}` are not known to behave alike on every replica",
     label = "not replicable"
 )]
-pub trait DeterministicParameters {}
+pub trait DeterministicParameters {
+    /// [`Declared::field_trust`], with what is known of the type parameters.
+    fn field_trust() -> FieldTrust;
+}
+
+/// For each field of a state: its encoded name, if known, and whether it may differ.
+pub type FieldTrust = Vec<(Option<&'static str>, bool)>;
+
+/// Finds fields under `trust` in `T`. It compiles for any `T`, so a wrong field causes one error.
+pub struct TrustProbe<T: ?Sized>(std::marker::PhantomData<T>);
+
+impl<T: Deterministic + ?Sized> TrustProbe<T> {
+    /// Hides [`UnknownTrust::may_differ`].
+    pub fn may_differ(seen: &mut SeenTypes) -> bool {
+        T::may_differ(seen)
+    }
+}
+
+/// The method of [`TrustProbe`] for types that are not known to be deterministic.
+pub trait UnknownTrust {
+    /// Returns true.
+    fn may_differ(_: &mut SeenTypes) -> bool {
+        true
+    }
+}
+
+impl<T: ?Sized> UnknownTrust for TrustProbe<T> {}
+
+/// Returns the digest of the fields that may not differ.
+pub fn digest_without_trust(state: &impl Serialize, fields: FieldTrust) -> Option<StateDigest> {
+    let skipped = fields.into_iter().filter(|(_, may_differ)| *may_differ).map(|(name, _)| name);
+    StateDigest::without(state, &skipped.collect::<Option<Vec<_>>>()?)
+}
 
 /// Converts a state that was read in an older format.
 ///

@@ -182,6 +182,8 @@ pub(crate) struct DecisionWaiters {
     protocol: DecisionProtocol,
     tickets: AtomicU64,
     waiting: Mutex<BTreeMap<Ticket, oneshot::Sender<Chosen>>>,
+    /// The decisions of which this node has records.
+    names: Mutex<BTreeSet<Name>>,
     /// Peers whose last message used the other decision protocol.
     mismatched_peers: Mutex<BTreeSet<NodeId>>,
 }
@@ -208,8 +210,17 @@ impl DecisionWaiters {
             protocol: R::PROTOCOL,
             tickets: AtomicU64::new(1),
             waiting: Mutex::default(),
+            names: Mutex::default(),
             mismatched_peers: Mutex::default(),
         }
+    }
+
+    pub(crate) fn add_names<'a>(&self, names: impl Iterator<Item = &'a Name>) {
+        lock(&self.names).extend(names.cloned());
+    }
+
+    pub(crate) fn names(&self) -> Vec<Name> {
+        lock(&self.names).iter().cloned().collect()
     }
 
     /// Stops the node's roles for decisions.
@@ -282,9 +293,13 @@ impl<R: DecisionRole> GroupReceiver for DecisionInput<R> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         let input = |item: Item| match item.kind {
             Kind::Message => Ok(Input::Receive { from, message: Named::decode_all(item.bytes)? }),
-            Kind::Request | Kind::Response | Kind::ClusterInfo | Kind::Release | Kind::Report => {
-                Err(DecodeError::Invalid("item of a peer"))
-            }
+            Kind::Request
+            | Kind::Response
+            | Kind::ClusterInfo
+            | Kind::Release
+            | Kind::Report
+            | Kind::Digest
+            | Kind::Trace => Err(DecodeError::Invalid("item of a peer")),
         };
         // An empty item reports that the peer uses the other protocol. It refers to messages that
         // this node sent before it was restarted with this protocol, so it is ignored.
@@ -342,6 +357,7 @@ impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
         records: Vec<(Token, <Decisions<R> as Process>::Record)>,
         awaited: bool,
     ) -> Option<Token> {
+        self.waiters.add_names(records.iter().map(|(_, record)| &record.name));
         self.records.append(R::PROTOCOL.group(), records, awaited)
     }
 

@@ -21,10 +21,24 @@ use consensus_core::WallTime;
     note = "derive `Deterministic` for it if it is yours, or mark the field `#[replica(trust = \
     \"why it cannot differ\")]`"
 )]
-pub trait Deterministic {}
+pub trait Deterministic {
+    /// Returns whether the type has a field under `trust`. An implementation by hand counts as one.
+    #[doc(hidden)]
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        let _ = seen;
+        true
+    }
+}
+
+/// The types that a search has visited, so that it ends for a type that contains itself.
+pub type SeenTypes = BTreeSet<&'static str>;
 
 macro_rules! deterministic {
-    ($($kind:ty),* $(,)?) => { $(impl Deterministic for $kind {})* };
+    ($($kind:ty),* $(,)?) => { $(impl Deterministic for $kind {
+            fn may_differ(_: &mut SeenTypes) -> bool {
+                false
+            }
+        })* };
 }
 
 deterministic!(
@@ -54,7 +68,11 @@ deterministic!(
 
 macro_rules! deterministic_of {
     ($($kind:ident<$($of:ident),*>),* $(,)?) => {
-        $(impl<$($of: Deterministic),*> Deterministic for $kind<$($of),*> {})*
+        $(impl<$($of: Deterministic),*> Deterministic for $kind<$($of),*> {
+            fn may_differ(seen: &mut SeenTypes) -> bool {
+                $($of::may_differ(seen))||*
+            }
+        })*
     };
 }
 
@@ -62,15 +80,48 @@ deterministic_of!(
     Vec<T>, VecDeque<T>, Option<T>, Result<T, E>, BTreeMap<K, V>, BTreeSet<T>,
 );
 
-impl<T: Deterministic + ?Sized> Deterministic for Box<T> {}
-impl<T: Deterministic + ?Sized> Deterministic for Arc<T> {}
-impl<T: Deterministic> Deterministic for [T] {}
-impl<T: Deterministic, const N: usize> Deterministic for [T; N] {}
-impl<T: Deterministic + ToOwned + ?Sized> Deterministic for Cow<'_, T> {}
-impl<T: ?Sized> Deterministic for PhantomData<T> {}
+impl<T: Deterministic + ?Sized> Deterministic for Box<T> {
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        T::may_differ(seen)
+    }
+}
+
+impl<T: Deterministic + ?Sized> Deterministic for Arc<T> {
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        T::may_differ(seen)
+    }
+}
+
+impl<T: Deterministic> Deterministic for [T] {
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        T::may_differ(seen)
+    }
+}
+
+impl<T: Deterministic, const N: usize> Deterministic for [T; N] {
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        T::may_differ(seen)
+    }
+}
+
+impl<T: Deterministic + ToOwned + ?Sized> Deterministic for Cow<'_, T> {
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        T::may_differ(seen)
+    }
+}
+
+impl<T: ?Sized> Deterministic for PhantomData<T> {
+    fn may_differ(_: &mut SeenTypes) -> bool {
+        false
+    }
+}
 
 macro_rules! deterministic_tuple {
-    ($($of:ident),*) => { impl<$($of: Deterministic),*> Deterministic for ($($of,)*) {} };
+    ($($of:ident),*) => { impl<$($of: Deterministic),*> Deterministic for ($($of,)*) {
+            fn may_differ(seen: &mut SeenTypes) -> bool {
+                $($of::may_differ(seen))||*
+            }
+        } };
 }
 
 deterministic_tuple!(A);

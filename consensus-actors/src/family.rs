@@ -5,9 +5,11 @@ use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc};
 use consensus_core::{Keyed, StateMachine};
 
 use crate::{
+    StateDigest,
     client::Client,
     error::Result,
     group::sharding::{group_name, group_of},
+    lock::Schemas,
     node::{Hosting, Node},
     replicated::{KeyedState, Replicated},
     transaction::{Home, Transaction},
@@ -170,4 +172,14 @@ where
     const PROTOCOL: crate::Protocol = S::PROTOCOL;
     const SETTINGS: &'static [(&'static str, &'static str)] = S::SETTINGS;
     const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
+
+    fn state_digest(&self) -> Option<StateDigest> {
+        self.states().iter().try_fold(S::default().state_digest()?, |all, (key, state)| {
+            Some(all.with(key, state.state_digest()?))
+        })
+    }
+
+    fn add_reply_schemas(schemas: &mut Schemas) {
+        S::add_reply_schemas(schemas);
+    }
 }

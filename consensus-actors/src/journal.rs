@@ -35,7 +35,7 @@ use consensus_core::{
     journal::{Disk, Journal, JournalError},
 };
 
-pub(crate) use files::{FileDisk, sync_directory};
+pub(crate) use files::{FileDisk, disk_error, list_files, sync_directory};
 pub(crate) use records::Records;
 use writer::SharedJournal;
 

@@ -42,8 +42,10 @@
 extern crate self as consensus_actors;
 
 mod abort;
+mod access;
 mod archive;
 mod arguments;
+mod backup;
 mod cli;
 mod client;
 mod clock;
@@ -67,11 +69,15 @@ mod node;
 mod paused;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod recorder;
 mod replicated;
 mod runtime;
 mod simulation;
 mod suggest;
 mod sync;
+mod tls;
+#[cfg_attr(not(feature = "opentelemetry"), path = "trace/disabled.rs")]
+mod trace;
 mod transport;
 
 pub mod prelude;
@@ -81,6 +87,7 @@ pub mod transaction;
 #[doc(hidden)]
 pub mod __private;
 
+pub use access::{Access, Role};
 pub use client::call::{
     Call, Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes,
 };
@@ -88,7 +95,8 @@ pub use client::remote::Connecting;
 pub use client::{Client, encoding::COMMAND_BYTES_MAX};
 pub use consensus_core::{
     Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
-    Outcome, ReadLevel, StateError, StateMachine, WallTime, is_default, read_state,
+    Outcome, ReadLevel, StateError, StateMachine, WallTime, divergence::StateDigest, is_default,
+    read_state,
 };
 pub use consensus_macros::{
     Deterministic, Replicated, command, main, query, replicated, saga, simulate, step,
@@ -103,6 +111,11 @@ pub use group::protocols::Protocol;
 pub use group::replica::Replica;
 pub use keys::files::generate_keys;
 pub use memory::MemoryCluster;
+pub use metrics;
 pub use node::{Decided, Deciding, Hosting, Node, NodeBuilder};
+#[cfg(feature = "opentelemetry")]
+pub use opentelemetry;
+pub use recorder::install_metrics_recorder;
 pub use replicated::{Answer, Apply, Command, Commands, KeyedState, Query, Replicated};
 pub use simulation::{Checked, Generator, Sim, Whole};
+pub use tls::TlsMode;

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use consensus_core::{Cx, StateMachine};
+use consensus_core::{Cx, StateMachine, divergence::StateDigest};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{client::Client, group::protocols::Protocol, lock, simulation::Sim};
@@ -38,6 +38,24 @@ pub trait Replicated: StateMachine {
     /// The first field that is marked `trust`.
     #[doc(hidden)]
     const TRUSTED_FIELD: Option<&'static str> = None;
+
+    /// Whether the state has the logs of sagas.
+    #[doc(hidden)]
+    const KEEPS_SAGAS: bool = false;
+
+    /// Returns the digest by which replicas compare their states now and then.
+    ///
+    /// The derive implements it. A state machine written by hand takes part if it returns
+    /// `StateDigest::of(self)`, or [`StateDigest::without`] the fields that may differ.
+    fn state_digest(&self) -> Option<StateDigest> {
+        None
+    }
+
+    /// Describes the types of the replies.
+    #[doc(hidden)]
+    fn add_reply_schemas(schemas: &mut lock::Schemas) {
+        let _ = schemas;
+    }
 
     /// Creates a simulation of the state machine: `Counter::simulate().check()`.
     fn simulate() -> Sim<Self> {

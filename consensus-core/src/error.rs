@@ -83,6 +83,9 @@ pub enum SubmitError {
          docs/protocols/pbft.md"
     )]
     Unsupported,
+    /// The client may not make this request.
+    #[error("the client's role, or the application, does not allow this call")]
+    Forbidden,
 }
 
 impl SubmitError {
@@ -98,6 +101,7 @@ impl SubmitError {
             | Self::TooStale { .. }
             | Self::NoLeases
             | Self::Unsupported
+            | Self::Forbidden
             | Self::Transfer(_)
             | Self::Change(_) => Outcome::NotApplied,
             Self::LeadershipLost => Outcome::Unknown,

@@ -15,6 +15,7 @@ pub mod client;
 pub mod codec;
 pub mod colocated_roles;
 pub mod decisions;
+pub mod divergence;
 pub mod encoding;
 pub mod identity;
 mod instances;
@@ -62,7 +63,7 @@ pub use change::{CONTACT_BYTES_MAX, Change, ChangeError, MEMBERS_MAX};
 pub use encoded::{encoded_fields, is_default};
 pub use error::{Outcome, RecoverError, SubmitError, TransferError};
 pub use log::{Decided, Index};
-pub use log_protocol::{LogConfig, LogProtocol};
+pub use log_protocol::{LogConfig, LogProtocol, StoredLog};
 pub use members::{InvalidNodeId, Members, NodeId};
 pub use membership::Membership;
 /// The trait with the methods of the generator that [`Cx::rng`] returns.

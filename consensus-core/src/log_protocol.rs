@@ -3,14 +3,18 @@
 
 use std::{error::Error, fmt, time::Duration};
 
+use bytes::Bytes;
+
 use crate::{
     client::Admin,
     codec::{Decode, Encode},
+    error::RecoverError,
     leadership::PRIORITY_DEFAULT,
+    log::Index,
     members::NodeId,
     membership::Membership,
     pbft::ByzantineConfig,
-    process::{GroupId, Input, Process, Status, Ticket},
+    process::{GroupId, Input, Process, Status, Ticket, Token},
     read::Read,
     sim::{Faults, FaultyReplica, Judge, Profile, Setup},
     snapshot::Cut,
@@ -111,6 +115,25 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
         true
     }
 
+    /// Returns the records of a replica whose log begins at a restored snapshot. A protocol
+    /// that returns none reads [`LogConfig::restored_index`], and its host provides the state.
+    fn first_records(cut: &Cut) -> Vec<Self::Record> {
+        let _ = cut;
+        Vec::new()
+    }
+
+    /// Returns the log in the records of one node, for a recovery without a majority.
+    ///
+    /// # Errors
+    /// [`RecoverError`] if the records contradict each other.
+    fn stored_log(
+        config: Self::Config,
+        records: Vec<(Token, Self::Record)>,
+    ) -> Result<StoredLog, RecoverError> {
+        let _ = config;
+        Ok(StoredLog { unusable: records.len(), ..StoredLog::default() })
+    }
+
     /// Returns until when, by its own clock, the process answers reads under a lease.
     fn lease_until(&self) -> Option<Time>;
 
@@ -129,6 +152,31 @@ pub trait LogProtocol: Process<Message: Encode + Decode, Record: Encode + Decode
 
     /// Describes a record, for traces.
     fn describe_record(record: &Self::Record) -> String;
+}
+
+/// The log on the disk of one node. Its last entries may not be committed.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct StoredLog {
+    /// The index of the snapshot before the entries; zero if there is none.
+    pub after: Index,
+    /// The term of that snapshot.
+    pub snapshot_term: u64,
+    /// The commands. An entry of the protocol itself is `None`.
+    pub entries: Vec<Option<Bytes>>,
+    /// The term of the last entry, if a log with a later term replaces a longer one.
+    pub term: u64,
+    /// How many more entries there are that follow a gap or lack their commands.
+    pub unusable: usize,
+    /// Whether the node is a witness, which stores no state.
+    pub is_witness: bool,
+}
+
+impl StoredLog {
+    /// Returns the last usable index.
+    pub fn last(&self) -> Index {
+        Index(self.after.0 + self.entries.len() as u64)
+    }
 }
 
 /// The configuration of a node's process, whatever the protocol. Each protocol takes what it has a
@@ -204,6 +252,8 @@ pub struct LogConfig {
     /// How many bytes of commands stay in memory for a follower that is receiving an older
     /// snapshot.
     pub fed_bytes: usize,
+    /// The index after which the log of a restored group begins; zero for other groups.
+    pub restored_index: Index,
     /// The keys and checks, for a protocol whose replicas may lie.
     pub byzantine: Option<ByzantineConfig>,
     /// The known bug that is put back.
@@ -257,6 +307,7 @@ impl LogConfig {
             tail_bytes: 16 << 20,
             // Covers the commands that are written during the transfer of a snapshot.
             fed_bytes: 128 << 20,
+            restored_index: Index::ZERO,
             byzantine: None,
             #[cfg(feature = "mutants")]
             bug: None,

@@ -82,6 +82,12 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         false
     }
 
+    /// Prepares a restored state for a new cluster. The old one has used no number from `first` on.
+    #[doc(hidden)]
+    fn on_new_cluster(&mut self, first: u64) {
+        let _ = first;
+    }
+
     /// Returns the first version that accepts the command with this name; 1 by default.
     fn since(command: &str) -> u32 {
         let _ = command;

@@ -38,12 +38,15 @@ pub(crate) struct Setup<'a> {
 pub(crate) struct Replication {
     pub(crate) protocol: Protocol,
     pub(crate) placement: Placement,
+    /// The directory of `tls init`, if the nodes use TLS.
+    pub(crate) tls: Option<&'static Path>,
 }
 
 impl Replication {
     /// Returns the name in tables.
     pub(crate) fn name(self) -> String {
         match self.placement {
+            _ if self.tls.is_some() => Self { tls: None, ..self }.name() + "+tls",
             Placement::Together => self.protocol.name().to_owned(),
             placement => format!("{}/{}", self.protocol.name(), placement.name()),
         }
@@ -123,6 +126,10 @@ impl Member {
             true => replication.configure(node).keys(data.join("keys")),
             false => replication.configure(node),
         };
+        let node = match replication.tls {
+            Some(directory) => node.tls(directory.join(format!("node-{id}"))),
+            None => node,
+        };
         let node = match self.groups.has_http() {
             true => node.http(self.http_address(id)),
             false => node,
@@ -188,6 +195,9 @@ impl Members {
         command.args(["--nodes", &nodes.to_string(), "--cast", groups.name()]);
         command.args(["--protocol", self.replication.protocol.name()]);
         command.args(["--placement", self.replication.placement.name()]);
+        if let Some(directory) = self.replication.tls {
+            command.arg("--tls").arg(directory);
+        }
         command.arg("--data").arg(&self.data).stdin(Stdio::null()).stdout(Stdio::piped());
         self.children.insert(id, command.spawn()?);
         Ok(())

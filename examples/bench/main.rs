@@ -68,6 +68,9 @@ struct Options {
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     data: PathBuf,
 
+    /// Measures the mode `durable` with TLS, too. It takes the directory of `tls init`.
+    #[arg(long, value_name = "DIR")]
+    tls: Option<PathBuf>,
     #[command(flatten)]
     member: Member,
 
@@ -97,7 +100,7 @@ impl Options {
                 false => &self.placement[..],
             };
             for placement in placements.iter().copied() {
-                replications.push(Replication { protocol, placement });
+                replications.push(Replication { protocol, placement, tls: None });
             }
         }
         replications
@@ -110,11 +113,12 @@ fn main() -> consensus_actors::Result {
         warm_up: Duration::from_secs_f64(options.warm_up),
         measured: Duration::from_secs_f64(options.seconds),
     };
+    let tls = options.tls.clone().map(|directory| &*directory.leak());
     if let Some(id) = options.member.id {
         let Some(replication) = options.replications().first().copied() else {
             return Ok(());
         };
-        return options.member.run((id, replication), &options.data);
+        return options.member.run((id, Replication { tls, ..replication }), &options.data);
     }
     if let Some(block) = options.floor_block {
         return floor::disk::write_blocks(block, &options.data, span);
@@ -137,6 +141,12 @@ fn main() -> consensus_actors::Result {
                 }
                 let setup = Setup { data: &options.data, clients, span, replication };
                 mode.measure(&setup, &mut report)?;
+                if tls.is_some() && matches!(mode, Mode::Durable) {
+                    mode.measure(
+                        &Setup { replication: Replication { tls, ..replication }, ..setup },
+                        &mut report,
+                    )?;
+                }
             }
         }
     }

@@ -29,7 +29,7 @@ const VOTE_BYTES: usize = 72;
 
 pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
     for (protocol, nodes) in [(Protocol::Raft, 3), (Protocol::Pbft, 4), (Protocol::Pbft, 7)] {
-        let replication = Replication { protocol, placement: Placement::Together };
+        let replication = Replication { tls: None, protocol, placement: Placement::Together };
         puts(&Setup { replication, ..*setup }, nodes, report)?;
     }
     report.add(puts_signed_singly(setup)?);
@@ -87,7 +87,8 @@ fn puts_signed_singly(setup: &Setup<'_>) -> Result<Row> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
         .map_err(Error::application)?;
-    let replication = Replication { protocol: Protocol::Pbft, placement: Placement::Together };
+    let replication =
+        Replication { tls: None, protocol: Protocol::Pbft, placement: Placement::Together };
     let setup = Setup { replication, ..*setup };
     let members = Members::start(&setup, (4, HostedGroups::Map), 1..=4)?;
     let value = "v".repeat(VALUE_BYTES);

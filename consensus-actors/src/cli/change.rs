@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::{
     USAGE,
     call::print_error,
+    endpoint::Endpoint,
     http::{self, Answer},
     members,
     options::{Add, Changing, Demote, Output, Promote, Remove, Replace},
@@ -127,7 +128,7 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
 }
 
 impl Request {
-    fn send(&self, addr: &str, is_preview: bool) -> Result<Answer> {
+    fn send(&self, addr: &Endpoint, is_preview: bool) -> Result<Answer> {
         let mut arguments = self.arguments.clone();
         if is_preview {
             arguments.push(("preview".to_owned(), "true".to_owned()));
@@ -153,7 +154,7 @@ fn is_confirmed(effect: &str) -> Result<bool> {
 }
 
 /// Prints how far the new node has caught up, as the called node knows it.
-fn show_progress(addr: &str, request: &Request, shown: &mut String) -> Result {
+fn show_progress(addr: &Endpoint, request: &Request, shown: &mut String) -> Result {
     let Some(new_node) = request.new_node else { return Ok(()) };
     let line = match members::behind(&members::request_members(addr)?, new_node) {
         Some(0) => format!("n{new_node} has caught up"),

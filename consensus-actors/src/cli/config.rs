@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{
     USAGE, flags, http,
-    options::{Config, ConfigVerb, Output, Show},
+    options::{Config, ConfigVerb, Output, Show, Target},
     report_error, say, serve,
 };
 use crate::{
@@ -71,7 +71,8 @@ fn request_settings(addr: &str, settings: &flags::Settings) -> Result<Value> {
         let message = "--addr shows the settings of a running node; give no other settings with it";
         return Err(Error::new(Code::Config, message));
     }
-    let (code, body) = http::get(addr, "/v1/config", &[])?;
+    let target = Target { addr: Some(addr.to_owned()), ..Target::default() };
+    let (code, body) = http::get(&target.address()?, "/v1/config", &[])?;
     if code == 200 && body.get("settings").is_some_and(Value::is_array) {
         return Ok(body);
     }

@@ -34,7 +34,7 @@ const AFTER_HELP: &str = "Each option except --set can also be set by an environ
 pub(super) struct Settings(pub(super) Sources);
 
 /// The configuration file.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct Configured {
     /// The configuration file to read.
     ///

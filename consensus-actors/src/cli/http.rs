@@ -6,6 +6,7 @@ use consensus_core::Outcome;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
+use super::endpoint::Endpoint;
 use crate::error::{Code, Error, Result};
 
 /// How long a node may take to answer. It is longer than the node's own limit for a call.
@@ -14,16 +15,6 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(15);
 /// A node's answer: its HTTP status and the JSON body.
 pub(super) type Answer = (u16, Value);
 
-fn agent(patience: Duration) -> ureq::Agent {
-    ureq::Agent::config_builder()
-        .http_status_as_error(false)
-        .timeout_global(Some(patience))
-        // A proxy for external traffic must not be used between an operator and a node.
-        .proxy(None)
-        .build()
-        .into()
-}
-
 /// Returns the URL path of these segments. Special characters are encoded.
 pub(super) fn path(segments: &[&str]) -> String {
     const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -31,13 +22,18 @@ pub(super) fn path(segments: &[&str]) -> String {
 }
 
 /// Returns the error if the node cannot have received the request, or `None` if it may have.
-fn error_before_sending(addr: &str, error: &ureq::Error) -> Option<Error> {
+fn error_before_sending(addr: &Endpoint, error: &ureq::Error) -> Option<Error> {
     use std::io::ErrorKind;
     let message = match error {
         ureq::Error::Http(_) | ureq::Error::BadUri(_) => {
             format!("the request is invalid: {error}; check --addr and --idempotency-key")
         }
         ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => no_node_message(addr, error),
+        ureq::Error::Io(io)
+            if io.get_ref().and_then(|it| it.downcast_ref()).is_some_and(is_of_handshake) =>
+        {
+            format!("TLS with {addr} failed: {io}; check --tls-dir and --addr")
+        }
         ureq::Error::Io(io) => match io.kind() {
             ErrorKind::ConnectionRefused
             | ErrorKind::HostUnreachable
@@ -51,10 +47,21 @@ fn error_before_sending(addr: &str, error: &ureq::Error) -> Option<Error> {
     Some(Error::new(Code::Unreachable, message))
 }
 
-fn no_node_message(addr: &str, error: &ureq::Error) -> String {
+fn is_of_handshake(error: &rustls::Error) -> bool {
+    use rustls::{
+        AlertDescription::{CertificateExpired, UnknownCA},
+        Error,
+    };
+    matches!(
+        error,
+        Error::InvalidCertificate(_) | Error::AlertReceived(UnknownCA | CertificateExpired)
+    )
+}
+
+pub(super) fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
     format!(
         "no node answers at {addr}: {error}; start it, or set another address with --addr or \
-         CONSENSUS_ADDR"
+         CONSENSUS_ADDR; give --tls-dir if, and only if, it serves HTTPS"
     )
 }
 
@@ -71,19 +78,19 @@ fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer,
 }
 
 /// Sends a GET request to the node at `addr`.
-pub(super) fn get(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answer> {
+pub(super) fn get(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Result<Answer> {
     read(addr, path, query, None, PATIENCE)
 }
 
 /// Sends a GET request to the node at `addr`, with the level for a query.
 pub(super) fn read(
-    addr: &str,
+    addr: &Endpoint,
     path: &str,
     query: &[(String, String)],
     level: Option<&str>,
     patience: Duration,
 ) -> Result<Answer> {
-    let request = agent(patience).get(format!("http://{addr}{path}"));
+    let request = addr.agent(patience).get(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
     let request = match level {
         Some(level) => request.header("Consensus-Read", level),
@@ -93,51 +100,63 @@ pub(super) fn read(
         let unreachable = || Error::new(Code::Unreachable, no_node_message(addr, &error));
         error_before_sending(addr, &error).unwrap_or_else(unreachable)
     })?;
-    read_answer(response).map_err(|error| {
+    let (status, body) = read_answer(response).map_err(|error| {
         let message = format!("the server at {addr} is not a node: {error}; check --addr");
         Error::new(Code::Unreachable, message)
-    })
+    })?;
+    match [Code::Unauthenticated, Code::Forbidden]
+        .into_iter()
+        .find(|it| body["code"] == it.as_str())
+    {
+        Some(code) => Err(Error::new(code, body["detail"].as_str().unwrap_or_default())),
+        None => Ok((status, body)),
+    }
 }
 
 /// Sends a DELETE request to the node at `addr`, with the arguments in the URL.
-pub(super) fn delete(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answer> {
-    let request = agent(PATIENCE).delete(format!("http://{addr}{path}"));
+pub(super) fn delete(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Result<Answer> {
+    let request = addr.agent(PATIENCE).delete(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
     let answer = request.call().and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
 }
 
 /// Sends an operator's POST request to the node at `addr`, with the arguments in the URL.
-pub(super) fn post(addr: &str, path: &str, query: &[(String, String)]) -> Result<Answer> {
-    let request = agent(PATIENCE).post(format!("http://{addr}{path}"));
+pub(super) fn post(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Result<Answer> {
+    let request = addr.agent(PATIENCE).post(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
     let answer = request.send_empty().and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
 }
 
 /// Sends a PUT request with a value to the node at `addr`.
-pub(super) fn put(addr: &str, path: &str, value: &Value) -> Result<Answer> {
-    let request = agent(PATIENCE).put(format!("http://{addr}{path}"));
+pub(super) fn put(addr: &Endpoint, path: &str, value: &Value) -> Result<Answer> {
+    let request = addr.agent(PATIENCE).put(addr.url(path));
     let answer = request.send_json(value).and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
 }
 
 /// Sends a POST request with a JSON body. With a `key`, it takes effect only once.
-pub(super) fn post_json(addr: &str, path: &str, body: &Value, key: Option<&str>) -> Result<Answer> {
-    let request = agent(PATIENCE).post(format!("http://{addr}{path}"));
+pub(super) fn post_json(
+    addr: &Endpoint,
+    path: &str,
+    body: &Value,
+    key: Option<&str>,
+) -> Result<Answer> {
+    let request = addr.agent(PATIENCE).post(addr.url(path));
     let answer = with_key(request, key).send_json(body).and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
 }
 
 /// Sends a command to a group. With a `key`, the command is applied only once.
 pub(super) fn command(
-    addr: &str,
+    addr: &Endpoint,
     path: &str,
     query: &[(String, String)],
     key: Option<&str>,
     patience: Duration,
 ) -> Result<Answer> {
-    let request = agent(patience).post(format!("http://{addr}{path}"));
+    let request = addr.agent(patience).post(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
     let answer = with_key(request, key).send_empty().and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
@@ -156,7 +175,7 @@ const REPEAT_ADVICE: &str = "repeat the command to see the result";
 const COMMAND_ADVICE: &str = "the command may have been applied: check the state before you repeat \
                               it, or repeat it with the same --idempotency-key";
 
-fn lost_answer(addr: &str, error: &ureq::Error, advice: &str) -> Error {
+fn lost_answer(addr: &Endpoint, error: &ureq::Error, advice: &str) -> Error {
     error_before_sending(addr, error).unwrap_or_else(|| {
         let message = format!("the answer of the node at {addr} was lost: {error}; {advice}");
         Error::new(Code::Unreachable, message).with_outcome(Outcome::Unknown)

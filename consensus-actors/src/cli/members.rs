@@ -6,6 +6,7 @@ use comfy_table::{Table, presets};
 use serde_json::Value;
 
 use super::{
+    endpoint::Endpoint,
     http,
     json::items,
     options::{self, Output},
@@ -24,7 +25,7 @@ pub(super) fn members(options: &options::Members) -> Result<ExitCode> {
 }
 
 /// Requests the list of members from a node.
-pub(super) fn request_members(addr: &str) -> Result<Value> {
+pub(super) fn request_members(addr: &Endpoint) -> Result<Value> {
     let (code, body) = http::get(addr, "/v1/members", &[])?;
     if code == 200 && body.get("members").is_some_and(Value::is_array) {
         return Ok(body);

@@ -1,12 +1,15 @@
 //! The command line that every application gets through `#[consensus_actors::main]`.
 
 mod admin;
+mod backup;
 mod call;
 mod change;
 mod check;
 mod config;
 mod decide;
 mod dev;
+mod doctor;
+mod endpoint;
 mod flags;
 mod history;
 mod http;
@@ -22,6 +25,7 @@ mod no_mutants;
 mod options;
 mod progress;
 mod protocol;
+mod recover;
 mod saga;
 mod serve;
 mod sim;
@@ -29,13 +33,14 @@ mod snapshot;
 mod status;
 mod tally;
 mod target;
+mod tls;
 mod tx;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
 
-use self::options::{Options, Tool, Tools, Verb};
+use self::options::{OperatorVerb, Options, Tool, Tools, Verb};
 use crate::{
     error::{Error, Result},
     node::Node,
@@ -72,23 +77,7 @@ where
         None => serve::run_single(application, options.configured, run),
         Some(Verb::Serve(serve)) => serve::serve(application, serve, run),
         Some(Verb::Dev(dev)) => dev::dev(application, dev),
-        Some(Verb::Status(status)) => status::status(&status),
-        Some(Verb::Members(options)) => members::members(&options),
-        Some(Verb::Add(options)) => change::add(&options),
-        Some(Verb::Promote(options)) => change::promote(&options),
-        Some(Verb::Demote(options)) => change::demote(&options),
-        Some(Verb::Remove(options)) => change::remove(&options),
-        Some(Verb::Replace(options)) => change::replace(&options),
-        Some(Verb::Call(call)) => call::call(&call),
-        Some(Verb::Decide(decide)) => decide::decide(&decide),
-        Some(Verb::Saga(options)) => saga::saga(&options),
-        Some(Verb::Tx(options)) => tx::tx(&options),
-        Some(Verb::TransferLeader(transfer)) => admin::transfer_leader(&transfer),
-        Some(Verb::PassOver(options)) => admin::pass_over(&options),
-        Some(Verb::Snapshot(options)) => snapshot::snapshot(&options),
-        Some(Verb::Keys(verb)) => keys::keys(verb),
-        Some(Verb::Evidence(verb)) => keys::evidence(verb),
-        Some(Verb::Config(config)) => config::config(&config),
+        Some(Verb::Operator(verb)) => operate(verb),
     };
     finish(done)
 }
@@ -98,25 +87,35 @@ pub fn tools() -> ExitCode {
     let done = match Tools::parse().tool {
         Tool::Check(check) => check::check(&check),
         Tool::Sim(sim) => sim::sim(&sim),
-        Tool::Status(status) => status::status(&status),
-        Tool::Members(options) => members::members(&options),
-        Tool::Add(options) => change::add(&options),
-        Tool::Promote(options) => change::promote(&options),
-        Tool::Demote(options) => change::demote(&options),
-        Tool::Remove(options) => change::remove(&options),
-        Tool::Replace(options) => change::replace(&options),
-        Tool::Call(call) => call::call(&call),
-        Tool::Decide(decide) => decide::decide(&decide),
-        Tool::Saga(options) => saga::saga(&options),
-        Tool::Tx(options) => tx::tx(&options),
-        Tool::TransferLeader(transfer) => admin::transfer_leader(&transfer),
-        Tool::PassOver(options) => admin::pass_over(&options),
-        Tool::Snapshot(options) => snapshot::snapshot(&options),
-        Tool::Keys(verb) => keys::keys(verb),
-        Tool::Evidence(verb) => keys::evidence(verb),
-        Tool::Config(config) => config::config(&config),
+        Tool::Operator(verb) => operate(verb),
     };
     finish(done)
+}
+
+fn operate(verb: OperatorVerb) -> Result<ExitCode> {
+    match verb {
+        OperatorVerb::Status(status) => status::status(&status),
+        OperatorVerb::Members(options) => members::members(&options),
+        OperatorVerb::Add(options) => change::add(&options),
+        OperatorVerb::Promote(options) => change::promote(&options),
+        OperatorVerb::Demote(options) => change::demote(&options),
+        OperatorVerb::Remove(options) => change::remove(&options),
+        OperatorVerb::Replace(options) => change::replace(&options),
+        OperatorVerb::Call(call) => call::call(&call),
+        OperatorVerb::Decide(decide) => decide::decide(&decide),
+        OperatorVerb::Saga(options) => saga::saga(&options),
+        OperatorVerb::Tx(options) => tx::tx(&options),
+        OperatorVerb::TransferLeader(transfer) => admin::transfer_leader(&transfer),
+        OperatorVerb::PassOver(options) => admin::pass_over(&options),
+        OperatorVerb::Snapshot(options) => snapshot::snapshot(&options),
+        OperatorVerb::Keys(verb) => keys::keys(verb),
+        OperatorVerb::Evidence(verb) => keys::evidence(verb),
+        OperatorVerb::Config(config) => config::config(&config),
+        OperatorVerb::Backup(verb) => backup::backup(verb),
+        OperatorVerb::Recover(options) => recover::recover(&options),
+        OperatorVerb::Doctor(target) => Ok(doctor::doctor(&target)),
+        OperatorVerb::Tls(verb) => tls::tls(verb),
+    }
 }
 
 /// Returns the exit code for the result of a command. Prints the error, if any.

@@ -28,45 +28,8 @@ pub(super) enum Verb {
     Dev(Dev),
     /// Runs one node of a cluster.
     Serve(Serve),
-    /// Shows the state of the groups on a node.
-    Status(Status),
-    /// Shows the members of a cluster.
-    Members(Members),
-    /// Adds a node to a cluster. By default it becomes a voter once it has caught up.
-    Add(Add),
-    /// Makes a learner a voter.
-    Promote(Promote),
-    /// Makes a voter a learner.
-    Demote(Demote),
-    /// Permanently removes a node from a cluster.
-    Remove(Remove),
-    /// Replaces a member with a new node in one step, even if the member is lost.
-    Replace(Replace),
-    /// Calls a command or a query of a group.
-    Call(Call),
-    /// Decides on a value, once for the whole cluster, or shows the decided value.
-    Decide(Decide),
-    /// Lists and shows sagas, and retries, skips, cancels or abandons them.
-    Saga(super::saga::Options),
-    /// Runs transactions, and shows or resolves unfinished ones.
-    Tx(super::tx::Options),
-    /// Transfers the leadership of a group to another node.
-    TransferLeader(TransferLeader),
-    /// Skips a log entry that no release can read, and at which a group has stopped.
-    ///
-    /// This command can also be written `skip-entry`.
-    #[command(visible_alias = "skip-entry")]
-    PassOver(PassOver),
-    /// Takes a snapshot of a group on a node, or lists the node's snapshots.
-    Snapshot(Snapshot),
-    /// Generates the keys that pbft needs.
-    #[command(subcommand)]
-    Keys(super::keys::KeysVerb),
-    /// Checks the evidence against a faulty replica under pbft.
-    #[command(subcommand)]
-    Evidence(super::keys::EvidenceVerb),
-    /// Shows or checks the configuration.
-    Config(Config),
+    #[command(flatten)]
+    Operator(OperatorVerb),
 }
 
 /// Tools for running clusters, simulations and recorded histories.
@@ -83,6 +46,13 @@ pub(super) enum Tool {
     Check(Check),
     /// Simulates clusters with faults, one run for each seed, and checks what their callers see.
     Sim(Sim),
+    #[command(flatten)]
+    Operator(OperatorVerb),
+}
+
+// The verbs of both an application and `consensus`.
+#[derive(Debug, Subcommand)]
+pub(super) enum OperatorVerb {
     /// Shows the state of the groups on a node.
     Status(Status),
     /// Shows the members of a cluster.
@@ -114,6 +84,16 @@ pub(super) enum Tool {
     PassOver(PassOver),
     /// Takes a snapshot of a group on a node, or lists the node's snapshots.
     Snapshot(Snapshot),
+    /// Saves, checks and restores a backup of all groups.
+    #[command(subcommand)]
+    Backup(super::backup::BackupVerb),
+    /// Founds a new cluster from the disks that are left, after a majority is lost for good.
+    Recover(super::recover::Recover),
+    /// Checks the configuration and the cluster, and says how to mend each finding.
+    Doctor(Target),
+    /// Makes certificates and tokens.
+    #[command(subcommand)]
+    Tls(super::tls::TlsVerb),
     /// Generates the keys that pbft needs.
     #[command(subcommand)]
     Keys(super::keys::KeysVerb),
@@ -434,14 +414,20 @@ pub(super) enum SnapshotAction {
     List,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct Target {
-    /// The HTTP address of any node of the cluster.
+    /// The HTTP address of any node of the cluster. It may begin with http:// or https://.
     ///
     /// Default: the address in CONSENSUS_ADDR, then the one in the configuration, then
     /// 127.0.0.1:4701.
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) addr: Option<String>,
+    /// The directory with ca.crt and the caller's certificate. Default: `tls.dir`.
+    #[arg(long, value_name = "DIR")]
+    pub(super) tls_dir: Option<PathBuf>,
+    /// The file with a token, which is sent instead of a certificate. Default: `token_file`.
+    #[arg(long, value_name = "FILE")]
+    pub(super) token_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) configured: flags::Configured,
     /// The output format.
@@ -449,9 +435,10 @@ pub(super) struct Target {
     pub(super) output: Output,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Output {
     /// Text for people.
+    #[default]
     Table,
     /// JSON for programs.
     Json,

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::{
     call::print_error,
+    endpoint::Endpoint,
     http,
     json::items,
     options::{Output, Target},
@@ -120,7 +121,7 @@ pub(super) fn saga(options: &Options) -> Result<ExitCode> {
 }
 
 fn send_request(
-    addr: &str,
+    addr: &Endpoint,
     request: &OperatorRequest,
     action: &str,
     step: Option<&str>,

@@ -45,8 +45,9 @@ where
     layers.set_default(&CLUSTER, name.to_owned());
     let settings = Settings::new(layers)?;
     let http = settings.http.expect("it has a default");
+    let scheme = if settings.serves_https() { "https" } else { "http" };
     say(format_args!(
-        "{name}: a single node, HTTP at http://{http}, data in {}\ntry:  {name} status\n      \
+        "{name}: a single node, HTTP at {scheme}://{http}, data in {}\ntry:  {name} status\n      \
          {name} dev     (a cluster of three)",
         settings.data.display()
     ));
@@ -81,13 +82,15 @@ where
     Fut: Future<Output = Result>,
 {
     trace(&settings.get(&LOG));
-    let node = node::launch::launch(settings)?;
-    if ends_with_stdin {
-        end_with_stdin(node.clone());
-    }
-    let done = actix_rt::System::new().block_on(run(node.clone()));
-    node.stop();
-    done.map(|()| ExitCode::SUCCESS)
+    crate::trace::with_exporter(&settings.cluster.clone(), || {
+        let node = node::launch::launch(settings)?;
+        if ends_with_stdin {
+            end_with_stdin(node.clone());
+        }
+        let done = actix_rt::System::new().block_on(run(node.clone()));
+        node.stop();
+        done.map(|()| ExitCode::SUCCESS)
+    })
 }
 
 /// Prints log events that pass the filter to standard error.

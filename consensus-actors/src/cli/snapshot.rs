@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::{
     call::print_error,
+    endpoint::Endpoint,
     http,
     json::items,
     options::{Output, Snapshot, SnapshotAction},
@@ -47,7 +48,7 @@ pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
 }
 
 /// Lists the snapshots of all groups.
-fn list_all(addr: &str, output: Output) -> Result<ExitCode> {
+fn list_all(addr: &Endpoint, output: Output) -> Result<ExitCode> {
     let (status, body) = http::get(addr, &http::path(&["v1", "groups"]), &[])?;
     if status != 200 {
         return Ok(print_error(&body, output));
@@ -81,7 +82,7 @@ fn path_of(group: &str) -> String {
 
 const COLUMNS: [&str; 4] = ["INDEX", "TERM", "BYTES", "STATE OF"];
 
-fn table(columns: &[&str]) -> Table {
+pub(super) fn table(columns: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(columns);
@@ -94,7 +95,7 @@ fn row(snapshot: &Value) -> [String; 4] {
 }
 
 /// Returns the time between `moment` and `now`. `moment` is in milliseconds since 1970.
-fn age(moment: Option<u64>, now: SystemTime) -> String {
+pub(super) fn age(moment: Option<u64>, now: SystemTime) -> String {
     let Some(moment) = moment else { return "-".to_owned() };
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let seconds = now.saturating_sub(Duration::from_millis(moment)).as_secs();

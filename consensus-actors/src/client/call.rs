@@ -26,6 +26,7 @@ use crate::{
     },
     duration::IntoDuration,
     error::{Code, Error, Result},
+    trace::Parent,
 };
 
 /// The encoded reply to a call, and the commit token of the state that it comes from.
@@ -212,7 +213,7 @@ impl<R, K> Call<R, K> {
         let mut ask = ask?;
         let after = consistency.and_then(|consistency| consistency.apply(&mut ask));
         let (answer, answered) = oneshot::channel();
-        sink.accept(PendingCall { ask, after, deadline, answer });
+        sink.accept(PendingCall { ask, after, deadline, answer, parent: Parent::current() });
         Ok(answered)
     }
 

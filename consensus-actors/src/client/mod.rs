@@ -133,8 +133,7 @@ impl<S: StateMachine> Client<S> {
     /// fails. The leader answers queries, at the levels of [`Call`]. While no leader is found, the
     /// connected node answers those whose level it can serve. The client has a session of its own,
     /// so that every command is applied once. It also has a thread of its own, which ends with the
-    /// last clone. Nodes listen on loopback only until there is TLS, so such programs must run on
-    /// the machine of a node.
+    /// last clone. From another machine it needs a certificate: [`Connecting::tls`].
     ///
     /// ```no_run
     /// # use consensus_actors::prelude::*;

@@ -8,6 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use crate::{
     client::call::Answer,
     error::{Error, Result},
+    trace::Parent,
     transaction::HostedGroupInfo,
 };
 
@@ -19,6 +20,7 @@ pub(crate) struct PendingCall {
     pub(crate) ask: Ask,
     /// The commit token for a query that must be answered after it.
     pub(crate) after: Option<CommitToken>,
+    pub(crate) parent: Parent,
     pub(crate) deadline: Option<Duration>,
     pub(crate) answer: oneshot::Sender<Result<Answer>>,
 }

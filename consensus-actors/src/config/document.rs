@@ -16,12 +16,12 @@ const MARKS: [&str; 2] = ["<!-- settings -->\n", "<!-- end of settings -->\n"];
 /// Returns the text of a setting for the page.
 fn entry(key: &Key) -> String {
     let mut text = format!("### `{}`\n\n{}\n\n", key.name, key.doc());
-    let (scope, flag) = match key.scope {
-        Scope::Tool => ("commands that call a node", "--addr"),
-        Scope::Node => ("nodes", ""),
-        Scope::Group => ("groups", ""),
+    let scope = match key.scope {
+        Scope::Tool => "commands that call a node",
+        Scope::Node => "nodes",
+        Scope::Group => "groups",
     };
-    let flag = if flag.is_empty() { format!("--{}", key.flag()) } else { flag.to_owned() };
+    let flag = format!("--{}", key.flag());
     let default = match (key.default, key.dev) {
         (Some(default), Some(dev)) => format!("; default `{default}`, in `dev` `{dev}`"),
         (Some(default), None) => format!("; default `{default}`"),

@@ -3,7 +3,8 @@
 use std::{fmt, path::PathBuf, time::Duration};
 
 use crate::{
-    DecisionProtocol, Placement, Protocol, duration::IntoDuration, transaction::HeuristicDecision,
+    DecisionProtocol, Placement, Protocol, duration::IntoDuration, tls::TlsMode,
+    transaction::HeuristicDecision,
 };
 
 /// The kind of a setting's value.
@@ -271,6 +272,19 @@ impl Choice for HeuristicDecision {
             Self::Wait => "wait",
             Self::Commit => "commit",
             Self::Abort => "abort",
+        }
+    }
+}
+
+impl Choice for TlsMode {
+    const NOUN: &'static str = "mode";
+    const ALL: &'static [Self] = &[Self::Off, Self::Optional, Self::Required];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Optional => "optional",
+            Self::Required => "required",
         }
     }
 }

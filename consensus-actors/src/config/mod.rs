@@ -42,7 +42,7 @@ mod tests;
 pub(crate) use key::{Key, Setting};
 #[cfg(test)]
 pub(crate) use kind::Size;
-pub(crate) use kind::{Address, Addresses, Typed, toml_string};
+pub(crate) use kind::{Address, Addresses, Choice, Typed, toml_string};
 pub(crate) use layers::{Layers, Origin, Selector};
 pub(crate) use settings::Settings;
 pub(crate) use source::{Flag, Sources};

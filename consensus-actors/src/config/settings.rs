@@ -14,9 +14,15 @@ use super::{
     kind::{Address, Addresses, Typed},
     layers::{Layers, Origin, Selector, Sourced},
     rules,
-    table::{ADVERTISE, CLUSTER, DATA, HTTP, ID, JOIN, LISTEN, PEERS, PROTOCOL},
+    table::{
+        ACCESS, ADVERTISE, CLUSTER, DATA, HTTP, HTTP_TLS, ID, JOIN, LISTEN, PEERS, PROTOCOL,
+        TLS_DIR, TLS_MODE,
+    },
 };
-use crate::error::{Code, Error, Result};
+use crate::{
+    error::{Code, Error, Result},
+    tls::TlsMode,
+};
 
 /// The settings of a node. They are always valid.
 #[derive(Clone, Debug)]
@@ -93,9 +99,7 @@ impl Settings {
                 "the peer address and the HTTP address are both {http}; give each its own port"
             )));
         }
-        check_loopback("peer", listen)?;
-        check_loopback("HTTP", http)?;
-        Ok(Self {
+        let settings = Self {
             id,
             peers,
             join,
@@ -105,7 +109,42 @@ impl Settings {
             data,
             cluster: require(&layers, &CLUSTER, selector)?.value,
             layers: Arc::new(layers),
-        })
+        };
+        settings.check_exposure(listen)?;
+        Ok(settings)
+    }
+
+    pub(crate) fn tls_mode(&self) -> TlsMode {
+        let default = if self.find(&TLS_DIR).is_some() { TlsMode::Required } else { TlsMode::Off };
+        self.find(&TLS_MODE).unwrap_or(default)
+    }
+
+    pub(crate) fn serves_https(&self) -> bool {
+        self.get(&HTTP_TLS) || self.http.is_some_and(|http| !http.ip().is_loopback())
+    }
+
+    /// Checks that other machines reach the node only by TLS. `listen` is the peer address.
+    pub(crate) fn check_exposure(&self, listen: Option<SocketAddr>) -> Result {
+        if self.tls_mode() != TlsMode::Required {
+            check_loopback("peer", listen)?;
+        }
+        if self.find(&TLS_DIR).is_none() {
+            check_loopback("HTTP", self.http)?;
+            if self.tls_mode() != TlsMode::Off
+                || self.serves_https()
+                || self.find(&ACCESS).is_some()
+            {
+                return Err(config_error(
+                    "tls.mode, http_tls and access need certificates; run `tls init`, set --tls-dir",
+                ));
+            }
+        }
+        match self.address.as_ref().and_then(|it| it.parse::<SocketAddr>().ok()) {
+            Some(address) if address.ip().is_unspecified() => Err(config_error(format!(
+                "peers cannot reach this node at {address}; set --advertise HOST:PORT"
+            ))),
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Returns the founders of the cluster with their addresses. If none are set, this node is the
@@ -276,8 +315,9 @@ fn check_loopback(what: &str, address: Option<SocketAddr>) -> Result {
         return Ok(());
     };
     let message = format!(
-        "the {what} address {address} can be reached from other machines, but there is no TLS yet, \
-         so anyone could read and change all data; use a 127.0.0.1 address"
+        "the {what} address {address} can be reached from other machines, but requires no TLS yet, \
+         so anyone could read and change all data; run `tls init` and set --tls-dir, with \
+         `tls.mode` unset or required, or use a 127.0.0.1 address"
     );
     Err(Error::new(Code::NotLoopback, message))
 }

@@ -12,6 +12,7 @@ use crate::{
     DecisionProtocol, Placement, Protocol,
     client::encoding::COMMAND_BYTES_MAX,
     suggest::{did_you_mean, listed},
+    tls::{NODE_NAME_DEFAULT, NodeNames, TlsMode},
     transaction::HeuristicDecision,
     transport::FRAME_BYTES_MAX,
 };
@@ -62,6 +63,25 @@ settings! {
     /// The directory for the node's data. A relative path starts at the working directory of the
     /// process.
     DATA: PathBuf = Key::node("data").required().check(not_empty);
+
+    /// The directory with this node's certificate `tls.crt`, its key `tls.key`, and the trusted
+    /// authorities `ca.crt`. Changed files are used within seconds.
+    TLS_DIR: PathBuf = Key::node("tls.dir").check(not_empty);
+
+    /// Whether the peer port uses TLS: off, optional or required. Default: required with `tls.dir`,
+    /// and off without. Only required allows an address beyond loopback.
+    TLS_MODE: TlsMode = Key::node("tls.mode").check(choice::<TlsMode>);
+
+    /// The DNS name by which a certificate names its node. It need not resolve.
+    TLS_NODE_NAME: String = Key::node("tls.node_name").default(NODE_NAME_DEFAULT).check(node_name);
+
+    /// Whether HTTP needs TLS and a token or client certificate on loopback, too. On other
+    /// addresses it always does.
+    HTTP_TLS: bool = Key::node("http_tls").default("false");
+
+    /// The file with the roles of client certificates and tokens. Default: `access.toml` in
+    /// `tls.dir`, if it exists.
+    ACCESS: PathBuf = Key::node("access").check(not_empty);
 
     /// The directory with `public.json` and this node's secret key, from `keys generate`. pbft
     /// needs it. A node with keys accepts only the listed nodes as peers, so all nodes of a cluster
@@ -212,6 +232,10 @@ settings! {
     /// are kept in addition.
     SNAPSHOT_KEEP: u64 = Key::group("snapshot.keep").default("2").check(above_zero);
 
+    /// The interval at which replicas compare digests of their states, or 0s for never. Each
+    /// comparison copies and encodes the state. All members should use the same value.
+    DIGEST_EVERY: Duration = Key::group("digest_every").default("300s");
+
     /// Whether the group's state has a thread of its own. A state that is large to copy or slow to
     /// apply then delays only its own callers.
     OWN_THREAD: bool = Key::group("own_thread").default("false");
@@ -232,6 +256,9 @@ settings! {
     /// The HTTP address of the node that commands such as `status` and `call` use. Default: `http`
     /// in the configuration, or that of the first node that has one there, then 127.0.0.1:4701.
     ADDR: Address = Key::tool("addr");
+
+    /// The file with the token that commands such as `status` send instead of a certificate.
+    TOKEN_FILE: PathBuf = Key::tool("token_file");
 }
 
 fn node_id(value: &Value) -> Result<(), String> {
@@ -239,6 +266,10 @@ fn node_id(value: &Value) -> Result<(), String> {
         Value::Count(0) => Err("0 is not a node id; ids start at 1".to_owned()),
         _ => Ok(()),
     }
+}
+
+fn node_name(value: &Value) -> Result<(), String> {
+    NodeNames::parse(&value.to_string()).map(drop)
 }
 
 fn not_empty(value: &Value) -> Result<(), String> {

@@ -13,6 +13,7 @@
 pub(crate) mod backlog;
 #[cfg(feature = "mutants")]
 pub(crate) mod faulty;
+pub(crate) mod files;
 pub(crate) mod multi_paxos;
 pub(crate) mod pbft;
 pub(crate) mod placement;

@@ -7,10 +7,13 @@
 //! tickets and the channels to callers.
 
 mod apply;
+mod backup;
 mod byzantine;
 mod caught_up;
 mod context;
 mod decoded_commands;
+mod digests;
+mod handlers;
 mod inbox;
 mod locks;
 mod reads;
@@ -21,28 +24,31 @@ mod signed_replies;
 mod snapshots;
 mod stamping;
 
-pub(crate) use inbox::{Inbox, Wake};
+pub(crate) use backup::{CopyAt, StateCopy};
+pub(crate) use digests::{DigestFn, PeerDigest};
+pub(crate) use inbox::Inbox;
 pub(crate) use locks::{ReportTransactions, TransactionReport};
 pub(crate) use releases::{PeerReachable, PeerRelease};
 pub(crate) use shutdown::{NotifyWhenIdle, Resign};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use actix::{Actor, AsyncContext, Context, Handler};
+use actix::{AsyncContext, Context};
 use bytes::Bytes;
 use consensus_core::{
-    Index, NodeId, Outcome, Read, StateMachine, Submission, SubmitError, Ticket, Time, WallTime,
+    Index, NodeId, Read, StateMachine, Submission, SubmitError, Ticket, Time, WallTime,
     client::{Admin, Answered, Ask, Attempted, Client, ClientEffect, Failure, Request, Response},
     codec::Encode,
     pbft::Replies,
     releases::{Release, Releases},
-    replica::{self, Rejection, Versions},
+    replica::{self, Versions},
     table::Table,
 };
 use tokio::sync::oneshot;
 
 use caught_up::CaughtUp;
 use decoded_commands::DecodedCommands;
+use digests::Digests;
 use locks::Transactions;
 pub(crate) use requester::Origin;
 use requester::{FIRST_OTHER_TICKET, Requester, own_attempt};
@@ -52,29 +58,25 @@ pub(crate) use snapshots::{SnapshotServices, TakeSnapshot};
 use stamping::Stamps;
 
 use crate::{
-    abort::AbortOnPanic,
     client::{
         call::{Answer, check_token, lacks_leader},
-        encoding::COMMAND_BYTES_MAX,
         pending_call::PendingCall,
     },
     error::Error,
     group::{backlog::Backlog, role::Decision},
-    transport::{Item, Kind},
+    trace::{Parent, Spans},
+    transport::{Feature, Item, Kind},
 };
 
 mod messages;
 
 pub(crate) use context::{ByzantineContext, ProtocolHandle, ReplicaContext};
 use messages::Flush;
-pub(crate) use messages::{Decisions, FollowerProgress, Requests, Responses, Tick};
+pub(crate) use messages::{Decisions, FollowerProgress, Requests, Responses, Tick, TraceContext};
 
 /// The maximum number of waiting commands and reads from callers on all nodes. A node can exceed it
 /// only if it repeats requests too often, or ignores its own window, which is smaller.
 const REQUESTS_MAX: usize = 1 << 15;
-
-/// The maximum size of a peer's request: a command and its envelope, whose parts are limited.
-const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1_024;
 
 /// The actor that holds a group's state on this node.
 ///
@@ -114,6 +116,10 @@ pub struct Replica<S: StateMachine> {
     has_warned: bool,
     caught_up: CaughtUp,
     stamps: Stamps,
+    digests: Digests<S>,
+    spans: Spans,
+    /// The commands that wait until the pause for a backup has ended.
+    paused: Vec<(Ticket, Bytes)>,
     signed_replies: SignedReplies,
     outbox: Outbox,
     is_flush_scheduled: bool,
@@ -139,7 +145,11 @@ impl<S: StateMachine> Unpin for Replica<S> {}
 
 impl<S: StateMachine> Replica<S> {
     /// Creates the replica before its first command, or one whose state is being restored.
-    pub(crate) fn new(context: ReplicaContext, is_restoring: bool) -> Self {
+    pub(crate) fn new(
+        context: ReplicaContext,
+        is_restoring: bool,
+        digest: Option<DigestFn<S>>,
+    ) -> Self {
         let own = Release::of::<S>(replica::Program::of::<S>());
         let faulty_max =
             context.byzantine.as_ref().map_or(0, |it| it.signer.verifier().keyring().faulty_max());
@@ -151,6 +161,9 @@ impl<S: StateMachine> Replica<S> {
                 .numbering_from(context.first_attempt)
                 .reading_from(node),
             transactions: Transactions::new(&context),
+            digests: Digests::new(&context, digest),
+            spans: Spans::new(node, &context.name),
+            paused: Vec::new(),
             context,
             new_calls: Vec::new(),
             ticket: Ticket(FIRST_OTHER_TICKET),
@@ -178,7 +191,11 @@ impl<S: StateMachine> Replica<S> {
     /// Starts a call that arrived in the actor's mailbox.
     pub(crate) fn call(&mut self, ask: Ask, answer: Caller, ctx: &mut Context<Self>) {
         let (now, wall) = self.read_clocks();
-        self.start_call(PendingCall { ask, after: None, deadline: None, answer }, now, wall);
+        self.start_call(
+            PendingCall { ask, after: None, deadline: None, answer, parent: Parent::default() },
+            now,
+            wall,
+        );
         // Other messages that wait in the mailbox go into the same batch.
         if !self.is_flush_scheduled {
             self.is_flush_scheduled = true;
@@ -188,15 +205,19 @@ impl<S: StateMachine> Replica<S> {
 
     /// Starts a call. Its answer is sent by the deadline.
     fn start_call(&mut self, call: PendingCall, now: Time, wall: WallTime) {
-        let PendingCall { ask, after, deadline, answer } = call;
+        let PendingCall { ask, after, deadline, answer, parent } = call;
         let checked = check_token(after, self.context.group, &self.context.name);
         if let Err(error) = checked.and_then(|()| self.check_call(&ask)) {
             answer.send(Err(error)).ok();
             return;
         }
         let deadline = now + deadline.unwrap_or(self.context.deadline);
-        if let Err((error, answer)) = self.client.call(ask, answer, wall, deadline) {
-            answer.send(Err(Error::of_call(&error, &self.context.name))).ok();
+        let parent = parent.named_after(&ask);
+        match self.client.call(ask, answer, wall, deadline) {
+            Ok(call) => self.spans.on_call(call, parent),
+            Err((error, answer)) => {
+                answer.send(Err(Error::of_call(&error, &self.context.name))).ok();
+            }
         }
     }
 
@@ -225,6 +246,9 @@ impl<S: StateMachine> Replica<S> {
     /// Passes a request to the protocol, under its ticket.
     fn send_to_protocol(&mut self, ticket: Ticket, request: Request) {
         match request {
+            Request::Propose(command) if self.must_pause(&command) => {
+                self.paused.push((ticket, command))
+            }
             Request::Propose(command) => match self.check_entry(&command) {
                 Ok(read) => self.submit(Submission { ticket, command }, read),
                 Err(failure) => self.answer(self.context.clock.now(), ticket, Err(failure)),
@@ -246,6 +270,12 @@ impl<S: StateMachine> Replica<S> {
     /// Sends the result to the requester. `now` is the time when the result arrived.
     fn answer(&mut self, now: Time, ticket: Ticket, result: Result<Answered, Failure>) {
         self.transactions.queue.on_finished(ticket);
+        self.spans.on_answer(ticket);
+        let failure = result.as_ref().err().filter(|_| self.query(ticket).is_none());
+        if let Some(metrics) = &mut self.context.metrics {
+            metrics.on_answer(now, ticket, result.is_ok());
+            failure.inspect(|failure| metrics.count_failure(failure));
+        }
         if let Some(attempt) = own_attempt(ticket) {
             return self.client.answered(now, attempt, result, &mut self.outbox.effects);
         }
@@ -276,7 +306,22 @@ impl<S: StateMachine> Replica<S> {
         self.outbox.items.entry(to).or_default().push(item);
     }
 
+    /// Sends an item to the other members that know its kind, ahead of what is collected.
+    fn broadcast(&self, feature: Feature, kind: Kind, bytes: Bytes) {
+        let ReplicaContext { node, group, group_status, features, links, .. } = &self.context;
+        for peer in group_status.membership().members() {
+            if peer != *node && features.has(peer, feature) == Some(true) {
+                links.send(peer, vec![Item { group: *group, kind, bytes: bytes.clone() }]);
+            }
+        }
+    }
+
     fn execute(&mut self, effect: ClientEffect<Caller>) {
+        if let ClientEffect::Request { call, request, .. } = &effect
+            && let Some(context) = self.spans.on_request(*call, request)
+        {
+            self.broadcast(Feature::Traces, Kind::Trace, context);
+        }
         match effect {
             ClientEffect::Request { to, attempt, request, .. } if to == self.context.node => {
                 assert!(attempt.0 < FIRST_OTHER_TICKET, "attempts are numbered from below 2^62");
@@ -287,7 +332,8 @@ impl<S: StateMachine> Replica<S> {
             ClientEffect::Request { to, attempt, request, .. } => {
                 self.post(to, Kind::Request, &Attempted { attempt, request });
             }
-            ClientEffect::Finish { caller, result, .. } => {
+            ClientEffect::Finish { call, caller, result } => {
+                self.spans.on_finish(call, result.as_ref().err());
                 let ReplicaContext { group, name, .. } = &self.context;
                 let cause = lacks_leader(&result).then(|| self.missing_leader_reason()).flatten();
                 let answer = match cause {
@@ -326,8 +372,10 @@ impl<S: StateMachine> Replica<S> {
         if !self.outbox.admins.is_empty() {
             self.context.protocol.admin(std::mem::take(&mut self.outbox.admins));
         }
-        let is_waiting =
-            self.review_at.is_some() || self.is_catching_up() || self.has_transactions();
+        let is_waiting = self.review_at.is_some()
+            || self.is_catching_up()
+            || self.has_transactions()
+            || !self.paused.is_empty();
         self.context.group_status.set_calls(!self.client.is_idle() || is_waiting);
         for (to, items) in std::mem::take(&mut self.outbox.items) {
             self.context.links.send(to, items);
@@ -335,119 +383,5 @@ impl<S: StateMachine> Replica<S> {
         if self.client.is_quiet() {
             self.notify_idle();
         }
-    }
-}
-
-impl<S: StateMachine> Actor for Replica<S> {
-    type Context = Context<Self>;
-
-    fn started(&mut self, _: &mut Self::Context) {
-        self.report_release();
-        self.flush();
-    }
-
-    fn stopped(&mut self, _: &mut Self::Context) {
-        // In the order of the calls, because the order in a hash table would differ between runs.
-        for caller in self.client.drain() {
-            caller.send(Err(Error::stopping(Outcome::Unknown))).ok();
-        }
-    }
-}
-
-impl<S: StateMachine> Handler<Wake<S>> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, wake: Wake<S>, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        let mut calls = std::mem::take(&mut self.new_calls);
-        wake.take_calls(&mut calls);
-        let (now, wall) = self.read_clocks();
-        calls.drain(..).for_each(|call| self.start_call(call, now, wall));
-        self.new_calls = calls;
-        self.flush();
-    }
-}
-
-impl<S: StateMachine> Handler<FollowerProgress> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, FollowerProgress(answer): FollowerProgress, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        self.context.protocol.request_follower_progress(answer);
-    }
-}
-
-impl<S: StateMachine> Handler<Decisions> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, Decisions(decisions): Decisions, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        let working = !self.backlog.is_empty() && !self.is_restoring;
-        self.look_ahead(&decisions);
-        self.backlog.extend(decisions);
-        self.report_behind();
-        if !working {
-            self.process_backlog(ctx);
-        }
-    }
-}
-
-impl<S: StateMachine> Handler<Requests> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, Requests(from, requests): Requests, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        self.read_clocks();
-        if let (Origin::ExternalClient(client), Some(_)) = (&from, &self.context.byzantine) {
-            return requests
-                .into_iter()
-                .for_each(|request| self.on_signed_request(client, request));
-        }
-        for Attempted { attempt, request } in requests {
-            if request.size() > REQUEST_BYTES_MAX {
-                let result = Err(Failure::Rejected(Rejection::Malformed));
-                self.respond(&from, Response { attempt, result });
-                continue;
-            }
-            self.forward_request(Requester::Remote(from.clone(), attempt), request);
-        }
-        self.flush();
-    }
-}
-
-impl<S: StateMachine> Handler<Responses> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, Responses(responses): Responses, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        let now = self.context.clock.now();
-        for Response { attempt, result } in responses {
-            self.client.answered(now, attempt, result, &mut self.outbox.effects);
-        }
-        self.flush();
-    }
-}
-
-impl<S: StateMachine> Handler<Tick> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, _: Tick, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        self.client.tick(self.context.clock.now(), &mut self.outbox.effects);
-        self.drop_abandoned_reads();
-        self.tend_transactions(ctx);
-        self.review_releases();
-        self.check_caught_up();
-        self.flush();
-    }
-}
-
-impl<S: StateMachine> Handler<Flush> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, _: Flush, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        self.is_flush_scheduled = false;
-        self.flush();
     }
 }

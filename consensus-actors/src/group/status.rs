@@ -11,8 +11,8 @@ use std::{
 };
 
 use consensus_core::{
-    Index, Membership, NodeId, Status, Time, WallTime, pbft::Verifier, replica::Versions,
-    snapshot::Manifest,
+    Index, Membership, NodeId, Status, Time, WallTime, divergence::Verdict, pbft::Verifier,
+    replica::Versions, snapshot::Manifest,
 };
 use tokio::sync::broadcast;
 
@@ -41,6 +41,7 @@ pub(crate) struct GroupStatus {
     voter_time: Mutex<(Time, WallTime)>,
     transactions: Mutex<TransactionStatus>,
     byzantine: Mutex<Option<ByzantineStatus>>,
+    comparison: Mutex<Option<(Index, Verdict)>>,
 }
 
 /// The state of a group whose replicas do not trust each other.
@@ -74,6 +75,8 @@ pub(crate) struct ReleaseStatus {
     pub(crate) members: BTreeMap<NodeId, Option<Versions>>,
     /// Why this node applies no more entries of the group, if that is so.
     pub(crate) stopped: Option<String>,
+    /// The other members that have reported the same.
+    pub(crate) stopped_on: Vec<NodeId>,
 }
 
 impl GroupStatus {
@@ -87,6 +90,7 @@ impl GroupStatus {
             program: 1,
             members: BTreeMap::new(),
             stopped: None,
+            stopped_on: Vec::new(),
         });
         let caught_up = AtomicBool::new(false);
         let voter_time = Mutex::new((clock.now(), WallTime::default()));
@@ -103,6 +107,7 @@ impl GroupStatus {
             voter_time,
             transactions,
             byzantine: Mutex::default(),
+            comparison: Mutex::default(),
         }
     }
 
@@ -118,6 +123,17 @@ impl GroupStatus {
 
     pub(crate) fn byzantine(&self) -> Option<ByzantineStatus> {
         lock(&self.byzantine).clone()
+    }
+
+    /// Stores the result of a comparison of states. Returns whether the verdict has changed.
+    pub(crate) fn set_comparison(&self, index: Index, verdict: Verdict) -> bool {
+        lock(&self.comparison)
+            .replace((index, verdict.clone()))
+            .is_none_or(|(_, old)| old != verdict)
+    }
+
+    pub(crate) fn comparison(&self) -> Option<(Index, Verdict)> {
+        lock(&self.comparison).clone()
     }
 
     pub(crate) fn set_status(&self, status: Status) {
@@ -213,6 +229,10 @@ impl SnapshotListener for GroupStatus {
     }
 
     fn is_readable_on(&self, node: NodeId) -> bool {
+        // A leader that has diverged may still be asked for its snapshot.
+        if matches!(self.comparison(), Some((_, Verdict::Diverged(_)))) {
+            return false;
+        }
         let ReleaseStatus { versions, members, .. } = &*lock(&self.release);
         match members.get(&node) {
             Some(Some(known)) => versions.and(*known) == *versions,

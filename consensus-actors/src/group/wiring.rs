@@ -19,8 +19,8 @@ use crate::{
     clock::{NodeClock, TickReceiver},
     group::{
         replica::{
-            Decisions, Origin, PeerReachable, PeerRelease, ProtocolHandle, Replica, Requests,
-            Responses, Tick,
+            Decisions, Origin, PeerDigest, PeerReachable, PeerRelease, ProtocolHandle, Replica,
+            Requests, Responses, Tick, TraceContext,
         },
         role::{Decision, EffectSink, Hosted, HostedLog},
         role_slot::{InputSink, RoleSlot},
@@ -186,6 +186,12 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
                     let mut bytes = item.bytes;
                     self.replica.do_send(PeerRelease(from, Release::decode(&mut bytes)?));
                 }
+                Kind::Digest => {
+                    let report = rmp_serde::from_slice(&item.bytes)
+                        .map_err(|_| DecodeError::Invalid("digest"))?;
+                    self.replica.do_send(PeerDigest(from, report));
+                }
+                Kind::Trace => self.replica.do_send(TraceContext(item.bytes)),
                 Kind::ClusterInfo | Kind::Report => {
                     return Err(DecodeError::Invalid("item of a peer"));
                 }

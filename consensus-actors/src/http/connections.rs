@@ -1,6 +1,6 @@
 //! The limit on HTTP connections from clients. The process needs to open files of its own, too.
 
-use std::{any::Any, sync::Arc};
+use std::sync::Arc;
 
 use actix_web::{
     Error as WebError,
@@ -17,11 +17,24 @@ use crate::error::{Code, Error};
 /// connection ends.
 struct ConnectionPermit(Option<OwnedSemaphorePermit>);
 
-/// Gives each connection a permit, as long as there are any.
-pub(super) fn assign_permits(permits: usize) -> impl Fn(&dyn Any, &mut Extensions) + Send + Sync {
-    let permits = Arc::new(Semaphore::new(permits));
-    move |_, extensions| {
-        extensions.insert(ConnectionPermit(Arc::clone(&permits).try_acquire_owned().ok()));
+/// The permits for connections.
+pub(super) struct HttpConnections {
+    permits: Arc<Semaphore>,
+    limit: usize,
+}
+
+impl HttpConnections {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { permits: Arc::new(Semaphore::new(limit)), limit }
+    }
+
+    /// Gives a connection a permit, as long as there are any.
+    pub(super) fn assign(&self, extensions: &mut Extensions) {
+        extensions.insert(ConnectionPermit(Arc::clone(&self.permits).try_acquire_owned().ok()));
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.limit - self.permits.available_permits()
     }
 }
 

@@ -1,35 +1,6 @@
 //! The node's HTTP interface: commands, queries, status, health.
 //!
-//! ```text
-//! POST /v1/groups/{group}/commands/{name}   {"by":1}       -> {"reply":1}
-//! GET  /v1/groups/{group}/queries/{name}?key=a             -> {"reply":"1"}
-//! POST /v1/groups/{family}/keys/{key}/commands/{name}      the same for a state of a family
-//! GET  /v1/groups/{family}/keys/{key}/queries/{name}
-//! POST /v1/transactions                     {"calls":[..]} -> {"replies":[..]}
-//! GET  /v1/transactions                                    lists the unfinished transactions
-//! GET  /v1/transactions/{id}                               shows one
-//! POST /v1/transactions/{id}/{order}?reason=..             resolve or forget
-//! POST /v1/groups/{group}/transfer          {"to":2}       -> {"leader":2}
-//! POST /v1/groups/{group}/pass-over?index=12               skips an entry that cannot be read
-//! POST /v1/groups/{group}/snapshots                        takes a snapshot on this node
-//! GET  /v1/groups/{group}/snapshots                        lists the snapshots on this node
-//! GET  /v1/groups/{group}                                  lists the commands and queries
-//! GET  /v1/groups                                          lists the groups
-//! GET  /v1/status                                          state of the node and its groups
-//! GET  /v1/config                                          settings in use, with their sources
-//! GET  /v1/members                                         lists the members and their addresses
-//! POST /v1/members                          {"id":4,"address":"..","as":"voter"}
-//! POST /v1/members/{id}/promote                            makes a learner a voter
-//! POST /v1/members/{id}/demote                             makes a voter a learner
-//! POST /v1/members/{id}/replace             {"id":4,"address":".."}
-//! DELETE /v1/members/{id}                                  removes a member
-//! PUT  /v1/decisions/{name}                 16             -> {"value":16}
-//! GET  /v1/decisions/{name}                                -> {"value":16}
-//! GET  /v1/sagas/{group}                                   lists the sagas in progress
-//! GET  /v1/sagas/{group}/{id}                              shows a saga
-//! POST /v1/sagas/{group}/{id}/{order}?reason=..            cancel, retry, skip or abandon
-//! GET  /livez, /readyz                                     health checks
-//! ```
+//! `routes.rs` lists the routes, each with the role that it needs.
 //!
 //! Any node answers, whether it leads or not. A command without a body takes its arguments from the
 //! URL.
@@ -43,15 +14,20 @@
 //!   queries that have arguments with these names.
 
 mod admin;
+mod auth;
+mod backup;
 mod changes;
 mod connections;
 mod decisions;
 mod encoding;
 mod members;
+mod metrics;
+mod openapi;
 mod origin;
 mod problem;
 mod reading;
 mod request_gate;
+mod routes;
 mod sagas;
 mod snapshots;
 mod status;
@@ -85,72 +61,94 @@ pub(crate) fn serve(
     connections: usize,
     node: Arc<Shared>,
 ) -> std::io::Result<Server> {
+    let tls = node.security.tls.clone().filter(|_| node.settings().serves_https());
     let hosts = Arc::new(origin::Hosts(node.http_hosts()));
+    let permits = web::Data::new(connections::HttpConnections::new(connections));
+    let counted = permits.clone();
     let app = move || {
-        let promote = changes::change_member(|node| MembershipRequest::Promote { node });
-        let demote = changes::change_member(|node| MembershipRequest::Demote { node });
-        let remove = changes::change_member(|node| MembershipRequest::Remove { node });
         App::new()
             .app_data(Arc::clone(&hosts))
+            .app_data(counted.clone())
             .app_data(web::Data::from(Arc::clone(&node)))
             .app_data(web::PayloadConfig::new(BODY_BYTES_MAX))
+            .wrap(from_fn(crate::trace::trace_request))
             .wrap(from_fn(encoding::refuse_invalid_utf8))
             .wrap(from_fn(request_gate::count_requests))
+            .wrap(from_fn(auth::check_role))
             .wrap(from_fn(origin::refuse_foreign))
             .wrap(from_fn(connections::refuse_without_permit))
-            .service(page("/livez", get().to(status::livez)))
-            .service(page("/readyz", get().to(status::readyz)))
-            .service(page("/v1/status", get().to(status::status)))
-            .service(page("/v1/config", get().to(status::config)))
-            .service(
-                web::resource("/v1/members")
-                    .route(get().to(members::members))
-                    .route(web::post().to(changes::add))
-                    .default_service(web::to(wrong_method)),
-            )
-            .service(page("/v1/members/{id}", web::delete().to(remove)))
-            .service(page("/v1/members/{id}/promote", web::post().to(promote)))
-            .service(page("/v1/members/{id}/demote", web::post().to(demote)))
-            .service(page("/v1/members/{id}/replace", web::post().to(changes::replace)))
-            .service(
-                web::resource("/v1/decisions/{name}")
-                    .route(get().to(decisions::decided))
-                    .route(web::put().to(decisions::decide))
-                    .default_service(web::to(wrong_method)),
-            )
-            .service(page("/v1/sagas/{group}", get().to(sagas::list)))
-            .service(page("/v1/sagas/{group}/{id}", get().to(sagas::show)))
-            .service(page("/v1/sagas/{group}/{id}/{order}", web::post().to(sagas::order)))
-            .service(page("/v1/groups", get().to(status::groups)))
-            .service(page("/v1/groups/{group}", get().to(status::group)))
-            .service(page("/v1/groups/{group}/commands/{name}", web::post().to(command)))
-            .service(page("/v1/groups/{group}/queries/{name}", get().to(query)))
-            .service(page(
-                "/v1/groups/{group}/keys/{key}/commands/{name}",
-                web::post().to(command_for_key),
-            ))
-            .service(page("/v1/groups/{group}/keys/{key}/queries/{name}", get().to(query_for_key)))
-            .service(
-                web::resource("/v1/transactions")
-                    .route(get().to(transactions::list))
-                    .route(web::post().to(transactions::run))
-                    .default_service(web::to(wrong_method)),
-            )
-            .service(page("/v1/transactions/{id}", get().to(transactions::show)))
-            .service(page("/v1/transactions/{id}/{order}", web::post().to(transactions::order)))
-            .service(page("/v1/groups/{group}/transfer", web::post().to(admin::transfer)))
-            .service(page("/v1/groups/{group}/pass-over", web::post().to(admin::pass_over)))
-            .service(
-                page("/v1/groups/{group}/snapshots", get().to(snapshots::list))
-                    .route(web::post().to(snapshots::take)),
-            )
+            .configure(add_routes)
             .default_service(web::to(unknown_path))
     };
     let server = HttpServer::new(app).workers(1).disable_signals().shutdown_timeout(2);
     // Some more connections are accepted, so that their requests can be refused with a message.
     let server = server.max_connections(connections + connections / 8 + 1);
-    let server = server.on_connect(connections::assign_permits(connections));
-    Ok(server.listen(listener)?.run())
+    let config = tls.as_ref().map(|tls| tls.server_config(false));
+
+    let server = server.on_connect(move |connection, extensions| {
+        permits.assign(extensions);
+        auth::note_certificate(tls.as_ref(), connection, extensions);
+    });
+    Ok(match config {
+        Some(config) => server.listen_rustls_0_23(listener, config)?.run(),
+        None => server.listen(listener)?.run(),
+    })
+}
+
+fn add_routes(config: &mut web::ServiceConfig) {
+    let promote = changes::change_member(|node| MembershipRequest::Promote { node });
+    let demote = changes::change_member(|node| MembershipRequest::Demote { node });
+    let remove = changes::change_member(|node| MembershipRequest::Remove { node });
+    config
+        .service(page("/livez", get().to(status::livez)))
+        .service(page("/readyz", get().to(status::readyz)))
+        .service(page("/metrics", get().to(metrics::metrics)))
+        .service(page("/openapi.json", get().to(openapi::openapi)))
+        .service(page("/v1/backup", web::post().to(backup::backup)))
+        .service(page("/v1/status", get().to(status::status)))
+        .service(page("/v1/config", get().to(status::config)))
+        .service(
+            web::resource("/v1/members")
+                .route(get().to(members::members))
+                .route(web::post().to(changes::add))
+                .default_service(web::to(wrong_method)),
+        )
+        .service(page("/v1/members/{id}", web::delete().to(remove)))
+        .service(page("/v1/members/{id}/promote", web::post().to(promote)))
+        .service(page("/v1/members/{id}/demote", web::post().to(demote)))
+        .service(page("/v1/members/{id}/replace", web::post().to(changes::replace)))
+        .service(
+            web::resource("/v1/decisions/{name}")
+                .route(get().to(decisions::decided))
+                .route(web::put().to(decisions::decide))
+                .default_service(web::to(wrong_method)),
+        )
+        .service(page("/v1/sagas/{group}", get().to(sagas::list)))
+        .service(page("/v1/sagas/{group}/{id}", get().to(sagas::show)))
+        .service(page("/v1/sagas/{group}/{id}/{order}", web::post().to(sagas::order)))
+        .service(page("/v1/groups", get().to(status::groups)))
+        .service(page("/v1/groups/{group}", get().to(status::group)))
+        .service(page("/v1/groups/{group}/commands/{name}", web::post().to(command)))
+        .service(page("/v1/groups/{group}/queries/{name}", get().to(query)))
+        .service(page(
+            "/v1/groups/{group}/keys/{key}/commands/{name}",
+            web::post().to(command_for_key),
+        ))
+        .service(page("/v1/groups/{group}/keys/{key}/queries/{name}", get().to(query_for_key)))
+        .service(
+            web::resource("/v1/transactions")
+                .route(get().to(transactions::list))
+                .route(web::post().to(transactions::run))
+                .default_service(web::to(wrong_method)),
+        )
+        .service(page("/v1/transactions/{id}", get().to(transactions::show)))
+        .service(page("/v1/transactions/{id}/{order}", web::post().to(transactions::order)))
+        .service(page("/v1/groups/{group}/transfer", web::post().to(admin::transfer)))
+        .service(page("/v1/groups/{group}/pass-over", web::post().to(admin::pass_over)))
+        .service(
+            page("/v1/groups/{group}/snapshots", get().to(snapshots::list))
+                .route(web::post().to(snapshots::take)),
+        );
 }
 
 /// Routes GET requests, and HEAD requests, which some load balancers send.
@@ -192,6 +190,7 @@ async fn call_command(
     request: &HttpRequest,
     body: Body,
 ) -> Result<HttpResponse> {
+    node.authorize(&auth::principal(request), group, (name, true))?;
     let group = node.group_of(group, state)?;
     node.check_membership()?;
     let body = read_body(body)?;
@@ -237,6 +236,7 @@ async fn call_query(
     (group, state, name): (&str, Option<&str>, &str),
     request: &HttpRequest,
 ) -> Result<HttpResponse> {
+    node.authorize(&auth::principal(request), group, (name, false))?;
     let group = node.group_of(group, state)?;
     node.check_membership()?;
     let mut arguments = url_arguments(request)?;
@@ -304,24 +304,15 @@ fn deadline(request: &HttpRequest) -> Result<Option<Duration>> {
 
 async fn wrong_method(request: HttpRequest) -> HttpResponse {
     let path = request.path();
-    let ends_with = |ends: &[&str]| ends.iter().any(|end| path.ends_with(end));
-    let writes =
-        path.contains("/commands/") || ends_with(&["/transfer", "/promote", "/demote", "/replace"]);
-    let (right, allowed) = match path.strip_prefix("/v1/members") {
-        _ if writes => ("POST", "POST"),
-        _ if path.starts_with("/v1/sagas/") && path.split('/').count() > 5 => ("POST", "POST"),
-        _ if path == "/v1/transactions" => ("GET or POST", "GET, HEAD, POST"),
-        _ if path.starts_with("/v1/transactions/") && path.split('/').count() > 4 => {
-            ("POST", "POST")
-        }
-        _ if path.starts_with("/v1/decisions/") => ("GET or PUT", "GET, HEAD, PUT"),
-        Some("") => ("GET or POST", "GET, HEAD, POST"),
-        Some(_) => ("DELETE", "DELETE"),
-        None => ("GET", "GET, HEAD"),
-    };
+    let pattern = request.match_pattern().unwrap_or_default();
+    let methods: Vec<&str> =
+        routes::ROUTES.iter().filter(|it| it.path == pattern).map(|it| it.method).collect();
+    let (right, allowed) = (methods.join(" or "), methods.join(", ").replace("GET", "GET, HEAD"));
     let message = format!("{path} does not accept {}; use {right}", request.method());
     let mut response = Error::new(Code::WrongMethod, message).error_response();
-    response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+    response
+        .headers_mut()
+        .insert(ALLOW, HeaderValue::try_from(allowed).expect("methods are ASCII"));
     response
 }
 

@@ -1,6 +1,6 @@
 //! Refuses requests that a foreign web page makes a browser send.
 //!
-//! A node listens on loopback only. But a browser on the same machine can reach it, and any web
+//! Plain HTTP is for loopback only. But a browser on the same machine can reach it, and any web
 //! page can make the browser send requests. Such a request has an `Origin` of another machine. If
 //! the page's host name resolves to this machine, the request has a `Host` of another machine.
 
@@ -25,7 +25,9 @@ pub(super) async fn refuse_foreign<B: MessageBody>(
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, WebError> {
     for header in [ORIGIN, HOST] {
-        if !is_local(&request, &header) {
+        // With TLS, a browser has checked the host. It may still send a certificate for any page.
+        let is_checked = header == HOST && request.app_config().secure();
+        if !is_checked && !is_local(&request, &header) {
             let message = format!(
                 "the header {header} names another machine; a node answers programs on its own \
                  machine, not web pages from elsewhere: call it as 127.0.0.1 or localhost, or, behind \

@@ -19,7 +19,8 @@ impl ResponseError for Error {
             Code::ForeignToken | Code::InvalidArgument | Code::MalformedBody | Code::InvalidKey => {
                 StatusCode::BAD_REQUEST
             }
-            Code::ForeignOrigin => StatusCode::FORBIDDEN,
+            Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Code::ForeignOrigin | Code::Forbidden => StatusCode::FORBIDDEN,
             Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Code::KeyReused => StatusCode::UNPROCESSABLE_ENTITY,
             Code::AlreadyAnswered | Code::NoLeases | Code::TransferUnderWay | Code::NotYet => {
@@ -36,7 +37,7 @@ impl ResponseError for Error {
             | Code::BadChange
             | Code::CannotJoin => StatusCode::CONFLICT,
             Code::NotAVoter => StatusCode::UNPROCESSABLE_ENTITY,
-            Code::NoSuccessor | Code::TransferAborted | Code::GroupStopped => {
+            Code::Backup | Code::NoSuccessor | Code::TransferAborted | Code::GroupStopped => {
                 StatusCode::SERVICE_UNAVAILABLE
             }
             Code::Busy | Code::TooManyClients => StatusCode::TOO_MANY_REQUESTS,
@@ -78,6 +79,9 @@ impl ResponseError for Error {
         let mut response = HttpResponse::build(status);
         if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
             response.insert_header(("Retry-After", "1"));
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            response.insert_header(("WWW-Authenticate", "Bearer"));
         }
         let mut problem = json!({
             "type": "about:blank",

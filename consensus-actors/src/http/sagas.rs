@@ -1,6 +1,6 @@
 //! `/v1/sagas/{group}`: shows sagas, and accepts operators' requests about them.
 
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -59,11 +59,16 @@ pub(super) async fn order(
     node: web::Data<Shared>,
     path: web::Path<(String, String, String)>,
     arguments: Parameters<OrderArguments>,
+    request: HttpRequest,
 ) -> Result<HttpResponse> {
     let (group, id, order) = path.into_inner();
     let (sagas, id) = (node.sagas(&group)?, json::read_id(&id)?);
     let wanted = "?reason=WHY, and &step=NAME to skip one";
     let OrderArguments { reason, step } = read_parameters(arguments, wanted)?;
+    let reason = match super::auth::principal(&request).name {
+        Some(caller) if !reason.trim().is_empty() => format!("{caller}: {reason}"),
+        Some(_) | None => reason,
+    };
     match (&*order, step) {
         ("cancel", None) => sagas.cancel(id, &reason).await?,
         ("retry", None) => sagas.retry(id, &reason).await?,

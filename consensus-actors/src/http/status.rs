@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 
 use actix_web::{HttpResponse, web};
-use consensus_core::{NodeId, replica::Versions};
+use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions};
 use serde_json::{Value, json};
 
 use super::changes;
 use crate::{
+    config::Choice,
     error::Result,
     group::status::ByzantineStatus,
     node::{Group, Shared},
+    sync::lock,
     transport::{REMOVED, Standing, external_client::CLIENTS_MAX},
 };
 
@@ -82,6 +84,12 @@ pub(super) async fn status(node: web::Data<Shared>) -> HttpResponse {
         "version": env!("CARGO_PKG_VERSION"),
         "stopping": node.request_gate.is_closed(),
         "clients": { "connected": node.client_limit.count(), "max": CLIENTS_MAX },
+        "disk_full": node.records.is_disk_full(),
+        "tls": node.security.tls.as_ref().map(|tls| json!({
+            "mode": tls.mode.name(),
+            "days_left": tls.days_left(),
+            "reload_error": lock(&node.security.reload_error).as_ref().map(|it| it.message()),
+        })),
         "groups": groups,
         "participants": node.transactions.in_doubt().into_iter().map(|(name, in_doubt)| {
             json!({ "name": name, "in_doubt": in_doubt })
@@ -120,6 +128,9 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
             "waiting_for_locks": transactions.waiting,
         },
         "stopped": release.stopped,
+        "stopped_on": release.stopped_on,
+        "comparison": group.comparison().map(describe_comparison),
+        "sagas": group.keeps_sagas(),
         "version": release.versions.program,
         "program_version": release.program,
         "versions": versions,
@@ -129,6 +140,15 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
         described["pbft"] = describe_byzantine(&status);
     }
     described
+}
+
+fn describe_comparison((index, verdict): (Index, Verdict)) -> Value {
+    let (result, fields) = match verdict {
+        Verdict::Agrees => ("agrees", Vec::new()),
+        Verdict::Disputed(fields) => ("disputed", fields),
+        Verdict::Diverged(fields) => ("diverged", fields),
+    };
+    json!({ "index": index.0, "result": result, "fields": fields })
 }
 
 fn describe_byzantine(ByzantineStatus { verifier, evidence }: &ByzantineStatus) -> Value {

@@ -73,7 +73,11 @@ pub(super) async fn run(
             false => Arguments::Text(it.texts.into_iter().collect()),
         };
         let named = NamedCall { state, name: &it.call, arguments };
-        let call = node.group_of(&it.group, state).and_then(|group| group.planned(named));
+        let call = node.group_of(&it.group, state).and_then(|group| {
+            let is_command = group.interface().queries.iter().all(|query| query.name != it.call);
+            node.authorize(&super::auth::principal(&request), &it.group, (&it.call, is_command))?;
+            group.planned(named)
+        });
         planned.push(call.map_err(|error| error.with_prefix(&format!("call {}: ", position + 1)))?);
     }
     let key = header(&request, "Idempotency-Key", Code::InvalidKey)?;

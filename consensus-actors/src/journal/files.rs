@@ -105,7 +105,16 @@ pub(crate) fn sync_directory(directory: &Path) -> io::Result<()> {
     descriptors::open(|| File::open(directory))?.sync_all()
 }
 
-fn disk_error(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> DiskError {
+pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in descriptors::open(|| fs::read_dir(directory))? {
+        let name = entry?.file_name().into_string().ok();
+        names.extend(name.filter(|name| name != spare::NAME));
+    }
+    Ok(names)
+}
+
+pub(crate) fn disk_error(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> DiskError {
     let file = file.to_owned();
     move |error| match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskError::Full,
@@ -115,17 +124,10 @@ fn disk_error(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> Dis
 
 impl Disk for FileDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {
-        let list = || -> io::Result<Vec<String>> {
-            // Listed files must still exist after the next crash.
-            sync_directory(&self.directory)?;
-            let mut names = Vec::new();
-            for entry in descriptors::open(|| fs::read_dir(&self.directory))? {
-                let name = entry?.file_name().into_string().ok();
-                names.extend(name.filter(|name| name != spare::NAME));
-            }
-            Ok(names)
-        };
-        list().map_err(disk_error(Operation::List, "."))
+        // Listed files must still exist after the next crash.
+        sync_directory(&self.directory)
+            .and_then(|()| list_files(&self.directory))
+            .map_err(disk_error(Operation::List, "."))
     }
 
     fn read(&mut self, name: &str) -> Result<Bytes, DiskError> {

@@ -23,6 +23,12 @@ pub(crate) enum Records {
 }
 
 impl Records {
+    pub(crate) fn record_syncs_in(&self, durations: Option<metrics::Histogram>) {
+        if let Self::Durable { shared, .. } = self {
+            shared.writer().sync_durations = durations;
+        }
+    }
+
     /// Registers the receiver of notifications about a group's records.
     pub(crate) fn register(&self, group: GroupId, durability: Arc<dyn Durability>) {
         if let Self::Durable { journal, .. } = self {

@@ -37,6 +37,7 @@ pub(crate) struct Writer {
     on_fatal_error: OnFatalError,
     /// The duration of the last sync. `None` before the first sync.
     last_sync: Option<Duration>,
+    pub(super) sync_durations: Option<metrics::Histogram>,
     durable: Arc<AtomicU64>,
 }
 
@@ -44,7 +45,13 @@ impl SharedJournal {
     pub(super) fn new(journal: Journal<NodeDisk>, on_fatal_error: OnFatalError) -> Self {
         let durable = Arc::new(AtomicU64::new(journal.durable_batches()));
         let counted = Arc::clone(&durable);
-        let writer = Writer { journal, on_fatal_error, last_sync: None, durable: counted };
+        let writer = Writer {
+            journal,
+            on_fatal_error,
+            last_sync: None,
+            sync_durations: None,
+            durable: counted,
+        };
         let writer = Mutex::new(writer);
         Self { writer, unsettled: AtomicUsize::new(0), durable, is_full: AtomicBool::new(false) }
     }
@@ -113,9 +120,13 @@ impl Writer {
     /// # Errors
     /// Those of [`Journal::commit`]. The node then ends, unless the disk is full.
     pub(super) fn commit(&mut self) -> Result<(), JournalError> {
-        let began = Instant::now();
+        let (began, has_records) = (Instant::now(), self.journal.staged() > 0);
         let committed = self.journal.commit();
-        self.last_sync = Some(began.elapsed());
+        let took = began.elapsed();
+        self.last_sync = Some(took);
+        if has_records && let Some(durations) = &self.sync_durations {
+            durations.record(took);
+        }
         self.durable.store(self.journal.durable_batches(), Ordering::Release);
         self.report_error(committed)
     }

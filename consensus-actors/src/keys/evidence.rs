@@ -13,9 +13,10 @@ use consensus_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::files::{file_error, read_text};
 use crate::{
+    durable_file::read_text,
     durable_file::{create_durably, replace_file},
+    error::Error,
     error::Result,
 };
 
@@ -49,8 +50,9 @@ impl EvidenceFile {
     pub(crate) fn read(path: &Path) -> Result<Self> {
         let text =
             read_text(path, "nodes write evidence into `evidence` in their data directories")?;
-        serde_json::from_str(&text)
-            .map_err(|error| file_error(path, format!("{error}; this is not a file of evidence")))
+        serde_json::from_str(&text).map_err(|error| {
+            Error::of_file(path, format!("{error}; this is not a file of evidence"))
+        })
     }
 
     /// Writes the file into a node's data directory.

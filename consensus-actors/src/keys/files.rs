@@ -3,7 +3,6 @@
 
 use std::{
     collections::BTreeMap,
-    fmt::Display,
     fs::{self, OpenOptions},
     io::Write,
     os::unix::fs::{OpenOptionsExt, PermissionsExt},
@@ -17,8 +16,9 @@ use consensus_core::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    durable_file::read_text,
     durable_file::{create_durably, replace_file},
-    error::{Code, Error, Result},
+    error::{Error, Result},
 };
 
 /// The file with the public keys.
@@ -34,25 +34,15 @@ struct PublicKeys {
     clients: BTreeMap<String, String>,
 }
 
-pub(super) fn file_error(path: &Path, reason: impl Display) -> Error {
-    Error::new(Code::Config, format!("{}: {reason}", path.display()))
-}
-
-/// Reads a file without the byte order mark and the white space that editors add.
-pub(super) fn read_text(path: &Path, advice: &str) -> Result<String> {
-    let text =
-        fs::read_to_string(path).map_err(|error| file_error(path, format!("{error}; {advice}")))?;
-    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
-}
-
 fn key_bytes(text: &str) -> Option<[u8; 32]> {
     hex::decode(text).ok()?.try_into().ok()
 }
 
 fn read_public(path: &Path) -> Result<PublicKeys> {
     let text = read_text(path, "copy it from another node, or run `keys generate DIR`")?;
-    serde_json::from_str(&text)
-        .map_err(|error| file_error(path, format!("{error}; this is not a list of public keys")))
+    serde_json::from_str(&text).map_err(|error| {
+        Error::of_file(path, format!("{error}; this is not a list of public keys"))
+    })
 }
 
 /// Reads the public keys in a directory.
@@ -62,16 +52,16 @@ pub(crate) fn read_keyring(directory: &Path) -> Result<Keyring> {
     let key = |owner: String, text: &str| {
         let key = key_bytes(text).and_then(|bytes| PublicKey::from_bytes(&bytes));
         key.ok_or_else(|| {
-            file_error(&path, format!("{owner} has no valid key; copy its 64 digits again"))
+            Error::of_file(&path, format!("{owner} has no valid key; copy its 64 digits again"))
         })
     };
     let nodes = nodes.iter().map(|(id, text)| {
-        let node = NodeId::new(*id).ok_or_else(|| file_error(&path, "node ids start at 1"))?;
+        let node = NodeId::new(*id).ok_or_else(|| Error::of_file(&path, "node ids start at 1"))?;
         Ok((node, key(format!("node {id}"), text)?))
     });
     let clients = clients.iter().map(|(name, text)| key(format!("client {name:?}"), text));
     Keyring::new(epoch, nodes.collect::<Result<_>>()?, &clients.collect::<Result<Vec<_>>>()?)
-        .map_err(|error| file_error(&path, error))
+        .map_err(|error| Error::of_file(&path, error))
 }
 
 /// Reads a secret key. No error shows the file's content.
@@ -79,13 +69,13 @@ pub(crate) fn read_secret(path: &Path) -> Result<SecretKey> {
     let text = read_text(path, "copy the key from where `keys generate` has written it")?;
     let mode = fs::metadata(path)?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
-        return Err(file_error(
+        return Err(Error::of_file(
             path,
             format!("other users have access to this key (mode {mode:o}); run `chmod 600` on it"),
         ));
     }
     let bytes = key_bytes(&text)
-        .ok_or_else(|| file_error(path, "this is not a key from `keys generate`"))?;
+        .ok_or_else(|| Error::of_file(path, "this is not a key from `keys generate`"))?;
     Ok(SecretKey::from_bytes(&bytes))
 }
 
@@ -99,8 +89,8 @@ pub(super) fn node_file(directory: &Path, node: u64) -> PathBuf {
 /// and adds their public keys to `public.json` there.
 ///
 /// # Errors
-/// [`Code::Config`] if an id or a name is invalid or has a key already; then nothing is written.
-/// Also if a file cannot be written.
+/// [`Code::Config`](crate::Code::Config) if an id or a name is invalid or has a key already;
+/// then nothing is written. Also if a file cannot be written.
 pub fn generate_keys(
     directory: impl AsRef<Path>,
     nodes: impl IntoIterator<Item = u64>,
@@ -115,7 +105,7 @@ pub fn generate_keys(
     let mut secrets = Vec::new();
     let mut draw = |file: PathBuf, is_listed: bool| {
         if is_listed || file.exists() {
-            return Err(file_error(
+            return Err(Error::of_file(
                 &file,
                 "this key was generated before; use it, or choose another directory",
             ));
@@ -127,7 +117,7 @@ pub fn generate_keys(
     };
     for node in nodes {
         if node == 0 || public.nodes.len() >= REPLICAS_MAX {
-            return Err(file_error(
+            return Err(Error::of_file(
                 &path,
                 format!("there may be {REPLICAS_MAX} nodes, with ids from 1"),
             ));
@@ -142,13 +132,13 @@ pub fn generate_keys(
                 "cannot add {name:?}: there may be {CLIENTS_MAX} clients, each named by up to 64 \
                  letters, digits, '-' and '_'"
             );
-            return Err(file_error(&path, reason));
+            return Err(Error::of_file(&path, reason));
         }
         let key =
             draw(directory.join(format!("client-{name}.key")), public.clients.contains_key(*name))?;
         public.clients.insert((*name).to_owned(), key);
     }
-    write_keys(directory, &secrets, &public).map_err(|error| file_error(directory, error))?;
+    write_keys(directory, &secrets, &public).map_err(|error| Error::of_file(directory, error))?;
     Ok(secrets.into_iter().map(|(file, _)| file).collect())
 }
 

@@ -13,8 +13,8 @@ use consensus_core::{
     pbft::{Keyring, SecretKey, Signer, Verifier},
 };
 
-use self::files::{PUBLIC_FILE, file_error, node_file, read_keyring, read_secret};
-use crate::error::Result;
+use self::files::{PUBLIC_FILE, node_file, read_keyring, read_secret};
+use crate::error::{Error, Result};
 
 /// The fewest nodes among which one may lie.
 pub(crate) const NODES_MIN: u64 = 4;
@@ -35,7 +35,7 @@ impl Keys {
         let file = node_file(directory, node.number());
         let keys = Self::read(directory, &file)?;
         if keys.keyring.replica(node) != Some(&keys.secret.public()) {
-            return Err(file_error(
+            return Err(Error::of_file(
                 &file,
                 format!(
                     "{PUBLIC_FILE} does not list this key for {node}; use the files of one cluster"
@@ -50,7 +50,7 @@ impl Keys {
         let keys = Self::read(&file.parent().map(PathBuf::from).unwrap_or_default(), file)?;
         let id = keys.secret.public().id();
         if keys.keyring.client(id).is_none() || keys.keyring.is_replica(id) {
-            return Err(file_error(
+            return Err(Error::of_file(
                 file,
                 format!(
                     "{PUBLIC_FILE} does not list this key as a client's; run \

@@ -12,11 +12,14 @@ use std::{
 };
 
 use self::changes::Program;
+pub use self::json_schema::Schemas;
+pub(crate) use self::shape::state_schema;
 use crate::replicated::{Commands, Replicated};
 
 mod changes;
 mod file;
 mod format;
+mod json_schema;
 mod parts;
 mod shape;
 #[cfg(test)]

@@ -162,6 +162,7 @@ impl<'de> VariantAccess<'de> for Variant<'_> {
     type Error = Refusal;
 
     fn unit_variant(mut self) -> Result<(), Refusal> {
+        self.traces.unit_variants.insert((self.id.name, self.name));
         self.learn(Format::Plain("nothing"));
         Ok(())
     }

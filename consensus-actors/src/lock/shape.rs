@@ -61,6 +61,18 @@ pub(super) fn describe<S: StateMachine>(
     shape.lines
 }
 
+/// Returns a hash of the version of `S` and of the types in its state.
+pub(crate) fn state_schema<S: StateMachine>() -> u64 {
+    let mut shape = Shape::default();
+    let state = trace::<S>(&mut shape.traces);
+    let state = shape.text(&state);
+    shape.add_types();
+    twox_hash::XxHash3_64::oneshot_with_seed(
+        S::VERSION.into(),
+        format!("{state}{:?}", shape.lines).as_bytes(),
+    )
+}
+
 #[derive(Default)]
 struct Shape {
     traces: TypeTraces,
@@ -79,7 +91,7 @@ impl Shape {
             let optional = S::optional_arguments(name);
             match format {
                 Format::Type(id) if self.traces.structs.contains_key(&id) => {
-                    for (argument, format, _) in self.fields(id) {
+                    for (argument, format, _) in self.traces.fields(id) {
                         let optional = if optional.contains(&argument) { OPTIONAL } else { "" };
                         let key = Key::Argument(escape(name), escape(argument));
                         let text = self.text(&format) + optional;
@@ -123,24 +135,13 @@ impl Shape {
                     let text = if has_flattened { UNTRACED } else { "nothing" };
                     self.lines.insert(Key::Type(label.clone()), text.to_owned());
                 }
-                for (name, format, is_optional) in self.fields(id) {
+                for (name, format, is_optional) in self.traces.fields(id) {
                     let optional = if is_optional { OPTIONAL } else { "" };
                     let text = self.text(&format) + optional;
                     self.lines.insert(Key::Field(label.clone(), escape(name)), text);
                 }
             }
         }
-    }
-
-    /// Returns the fields of a struct, and whether they may be missing.
-    fn fields(&self, id: Id) -> Vec<(&'static str, Format, bool)> {
-        let Some(fields) = self.traces.structs.get(&id) else { return Vec::new() };
-        let names = fields.listed.iter().filter(|name| !fields.aliases.contains(*name));
-        let field = |name: &&'static str| {
-            let format = fields.formats.get(name).cloned().unwrap_or_default();
-            (*name, format, fields.may_be_missing(name))
-        };
-        names.map(field).collect()
     }
 
     /// Returns a format as text, and gives labels to the types in it.

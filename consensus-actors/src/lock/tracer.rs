@@ -363,7 +363,6 @@ impl<'de> Deserializer<'de> for Tracer<'_> {
     }
 
     fn is_human_readable(&self) -> bool {
-        // Logs and snapshots have an encoding that is not human-readable.
-        false
+        self.traces.is_human_readable
     }
 }

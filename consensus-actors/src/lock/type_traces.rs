@@ -17,6 +17,10 @@ const ATTEMPTS_MAX: usize = 60;
 pub(super) struct TypeTraces {
     pub(super) structs: BTreeMap<Id, Fields>,
     pub(super) enums: BTreeMap<Id, Variants>,
+    /// The variants without content, by type. They are encoded as their names.
+    pub(super) unit_variants: BTreeSet<(&'static str, &'static str)>,
+    /// Whether the formats are those in JSON. Logs and snapshots are not human-readable.
+    pub(super) is_human_readable: bool,
     /// Newtype structs that contain themselves, with their formats.
     pub(super) aliases: BTreeMap<Id, Format>,
     /// The formats of the contents of options, lists and maps, by type.
@@ -124,6 +128,17 @@ impl TypeTraces {
         self.is_probing = is_probing;
         self.left_empty.clear();
         self.enums.values_mut().for_each(|variants| variants.untried = variants.listed.to_vec());
+    }
+
+    /// Returns the fields of a struct, and whether they may be missing.
+    pub(super) fn fields(&self, id: Id) -> Vec<(&'static str, Format, bool)> {
+        let Some(fields) = self.structs.get(&id) else { return Vec::new() };
+        let names = fields.listed.iter().filter(|name| !fields.aliases.contains(*name));
+        let field = |name: &&'static str| {
+            let format = fields.formats.get(name).cloned().unwrap_or_default();
+            (*name, format, fields.may_be_missing(name))
+        };
+        names.map(field).collect()
     }
 
     /// Starts the next root value.

@@ -153,6 +153,7 @@ fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
             // These nodes have no disks, and send no greetings.
             let disks = Disks::new(Greeting { process: Process(0), began: 0 }, BTreeMap::new());
             let identity = Identity {
+                seed_id: Default::default(),
                 cluster: settings.cluster.as_str().into(),
                 node,
                 incarnation: u128::from(node.number()),
@@ -187,6 +188,9 @@ fn node_deps(
         Ok(Box::new(disk) as _)
     });
     NodeDeps {
+        security: Arc::default(),
+        seed: None,
+        data: None,
         tick: tick_period(settings.get(&crate::config::table::HEARTBEAT)),
         founders: ids.iter().map(|id| (*id, String::new())).collect(),
         join: Vec::new(),

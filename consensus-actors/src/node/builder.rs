@@ -13,11 +13,13 @@ use crate::{
         table::{
             ADVERTISE, CLUSTER, DATA, DEADLINE, DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT,
             HTTP, ID, JOIN, KEYS, LEASE, LISTEN, PLACEMENT, PRIORITY, PROTOCOL, SHUTDOWN_GRACE,
+            TLS_DIR, TLS_MODE,
         },
     },
     decisions::DecisionProtocol,
     error::{Error, Result},
     group::protocols::Protocol,
+    tls::TlsMode,
 };
 
 /// Configures a [`Node`]. Every value has a default, and the defaults give a single node on
@@ -103,6 +105,18 @@ impl NodeBuilder {
     #[must_use]
     pub fn keys(self, directory: impl Into<PathBuf>) -> Self {
         self.set(&KEYS, directory.into())
+    }
+
+    /// Sets the directory with `ca.crt`, `tls.crt` and `tls.key`. Peers and clients then need TLS.
+    #[must_use]
+    pub fn tls(self, directory: impl Into<PathBuf>) -> Self {
+        self.set(&TLS_DIR, directory.into())
+    }
+
+    /// Sets whether the peer port uses TLS, while a cluster changes to it node by node.
+    #[must_use]
+    pub fn tls_mode(self, mode: TlsMode) -> Self {
+        self.set(&TLS_MODE, mode)
     }
 
     /// Listens to peers on this address. Default: the address that [`NodeBuilder::peer`] gives for

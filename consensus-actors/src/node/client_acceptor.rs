@@ -4,18 +4,22 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use consensus_core::{
-    Interface, Operation,
+    Interface, Operation, SubmitError,
+    client::{Attempted, ClusterInfo, Failure, Response},
     pbft::{Keyring, PublicKey},
 };
+use tokio::sync::broadcast;
 
 use super::Shared;
 use crate::{
+    access::Principal,
     error::Code,
     suggest::listed,
+    tls::{PeerCertificate, Tls},
     transport::{
         Standing,
         client_handshake::{Greeting, Ground, Refusal},
-        external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit},
+        external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit, ExternalClient},
     },
 };
 
@@ -24,7 +28,18 @@ impl ClientAcceptor for Shared {
         &self.client_limit
     }
 
-    fn accept(&self, greeting: &Greeting) -> Result<Arc<dyn ClientEndpoint>, Refusal> {
+    fn tls(&self) -> Option<&Tls> {
+        self.security.tls.as_ref()
+    }
+
+    fn accept(
+        self: Arc<Self>,
+        greeting: &Greeting,
+        certificate: Option<&PeerCertificate>,
+    ) -> Result<Arc<dyn ClientEndpoint>, Refusal> {
+        if let Some(Err(error)) = certificate.map(|it| self.authenticate(it)) {
+            return Err(Refusal { ground: Ground::Forbidden, reason: error.message().to_owned() });
+        }
         if let Standing::OldDisk(reason) = self.identity.peer_table.standing() {
             return Err(Refusal { ground: Ground::Stopping, reason });
         }
@@ -43,8 +58,49 @@ impl ClientAcceptor for Shared {
         let accepted = group.interface().accepted(|operation| group.optional_arguments(operation));
         match find_mismatch(greeting, group.machine(), group.interface(), &accepted) {
             Some(reason) => Err(Refusal { ground: Ground::OtherType, reason }),
-            None => Ok(group),
+            None => Ok(Arc::new(AuthorizedEndpoint {
+                node: self,
+                name: greeting.group.clone(),
+                group,
+                certificate: certificate.cloned(),
+            })),
         }
+    }
+}
+
+/// Passes on the requests that a client may make. Its role may change while it is connected.
+struct AuthorizedEndpoint {
+    node: Arc<Shared>,
+    name: String,
+    group: Arc<dyn ClientEndpoint>,
+    certificate: Option<PeerCertificate>,
+}
+
+impl ClientEndpoint for AuthorizedEndpoint {
+    fn handle_requests(&self, client: ExternalClient, mut requests: Vec<Attempted>) {
+        let principal =
+            self.certificate.as_ref().map_or(Ok(Principal::LOCAL), |it| self.node.authenticate(it));
+        requests.retain(|Attempted { attempt, request }| {
+            let is_allowed = principal
+                .as_ref()
+                .is_ok_and(|it| self.node.authorize_request(it, &self.name, request).is_ok());
+            if !is_allowed {
+                client.answer(Response {
+                    attempt: *attempt,
+                    result: Err(Failure::Refused(SubmitError::Forbidden)),
+                });
+            }
+            is_allowed
+        });
+        self.group.handle_requests(client, requests);
+    }
+
+    fn cluster_info(&self) -> ClusterInfo {
+        self.group.cluster_info()
+    }
+
+    fn follow(&self) -> broadcast::Receiver<()> {
+        self.group.follow()
     }
 }
 

@@ -165,6 +165,9 @@ impl Shared {
         value: Option<Bytes>,
         deadline: Option<Duration>,
     ) -> Result<Option<Bytes>> {
+        if let Some(restored) = self.seed.as_ref().and_then(|seed| seed.decisions.get(&*name)) {
+            return Ok(Some(restored.clone()));
+        }
         let Some(waiters) = &self.decision_waiters else {
             let message = format!(
                 "node {} cannot make decisions, because it joined its cluster later; call one of \
@@ -248,6 +251,7 @@ impl NodeActor {
         let (process, durable) = self.recover::<Decisions<R>>(config, "decisions", group)?;
         let slot = Arc::new(RoleSlot::empty());
         let waiters = Arc::new(DecisionWaiters::new(&slot));
+        waiters.add_names(process.names().map(|(name, _)| name));
         self.records.register(group, Arc::clone(&slot) as _);
         let sink = Box::new(DecisionEffectSink {
             records: self.records.clone(),

@@ -17,10 +17,11 @@ use std::{
 use consensus_core::NodeId;
 
 use super::{
-    identity_file::{IdentityFile, JournalState},
+    identity_file::{IdentityFile, JournalState, SavedPeer},
     missing_journal,
 };
 use crate::{
+    backup::seed::Seed,
     config::Settings,
     durable_file::{create_durably, replace_file},
     error::{Code, Error, Result},
@@ -53,7 +54,7 @@ impl Directory {
     /// # Errors
     /// [`Code::DirectoryInUse`], [`Code::OtherCluster`], [`Code::OtherNode`], [`Code::Disk`], and
     /// [`Code::Config`] for other founders than it was made for.
-    pub(super) fn open(settings: &Settings) -> Result<Self> {
+    pub(super) fn open(settings: &Settings, seed: Option<&Seed>) -> Result<Self> {
         let path = &settings.data;
         let failed = |error: io::Error| {
             let message = format!("cannot use the data directory {}: {error}", path.display());
@@ -75,6 +76,7 @@ impl Directory {
         }
 
         let found = IdentityFile::read(path)?;
+        check_seed(seed, found.as_ref(), settings)?;
         if let Some(identity_file) = &found {
             check_settings(path, identity_file, settings)?;
             // The journal directory is made before the file.
@@ -95,6 +97,7 @@ impl Directory {
                 refuse_orphaned_journal(path)?;
                 let mut identity_file =
                     IdentityFile::new(&settings.cluster, settings.id, incarnation);
+                seed.inspect(|seed| identity_file.set_seed(seed.id));
                 if settings.join.is_empty() {
                     identity_file.founders = settings.founders();
                 }
@@ -137,11 +140,6 @@ impl Directory {
         self.shared.clone()
     }
 
-    /// Returns where snapshots lie, in a directory for each group.
-    pub(super) fn snapshots(&self) -> PathBuf {
-        self.shared.path.join("snapshots")
-    }
-
     /// Returns where the journal lies.
     pub(super) fn journal(&self) -> PathBuf {
         self.shared.path.join("journal")
@@ -157,6 +155,17 @@ impl IdentityStore {
     /// Makes durable that there is a journal from now on.
     pub(super) fn begin_journal(&self) -> io::Result<()> {
         self.change(|identity_file| identity_file.journal = Some(JournalState::Begun))
+    }
+
+    /// Stores the seed of the cluster that the node joins, unless it has been in one before.
+    pub(super) fn adopt_seed(&self, id: u64) -> bool {
+        let stored = self.change(|file| {
+            let has_met = file.peers.values().any(SavedPeer::has_been_met);
+            if file.founders.is_empty() && file.journal == Some(JournalState::NotYet) && !has_met {
+                file.set_seed(id);
+            }
+        });
+        stored.is_ok() && lock(&self.identity_file).seed == Some(id)
     }
 
     fn change(&self, change: impl FnOnce(&mut IdentityFile)) -> io::Result<()> {
@@ -184,6 +193,27 @@ impl Store for Directory {
     fn require_newer_release(&mut self) -> io::Result<()> {
         self.shared.change(IdentityFile::require_newer_release)
     }
+}
+
+/// Checks that a founder has the seed with which it first started, and no other node has one.
+fn check_seed(seed: Option<&Seed>, found: Option<&IdentityFile>, settings: &Settings) -> Result {
+    let expected = found.map(|file| file.seed.filter(|_| !file.founders.is_empty()));
+    let reason = match seed {
+        None if expected.flatten().is_some() => {
+            "its directory `seed` is missing; copy it again".to_owned()
+        }
+        Some(seed) if expected.is_some_and(|id| id != Some(seed.id)) => {
+            "a seed was copied into it after the node's first start; use a new directory".to_owned()
+        }
+        Some(_) if !settings.join.is_empty() => {
+            "it is for a founder; a node that joins needs an empty one".to_owned()
+        }
+        Some(Seed { cluster, .. }) if *cluster != settings.cluster => {
+            format!("it was restored for cluster {cluster:?}; set --cluster to that")
+        }
+        Some(_) | None => return Ok(()),
+    };
+    Err(Error::of_file(&settings.data, reason))
 }
 
 /// Checks that a directory is that of the node that is to use it.

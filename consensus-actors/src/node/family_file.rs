@@ -18,7 +18,7 @@ use crate::{
 /// The maximum number of groups of a family. Each has a leader, a log, and timers.
 const GROUPS_MAX: u64 = 1_024;
 
-const FILE: &str = "families.json";
+pub(crate) const FILE: &str = "families.json";
 
 impl Shared {
     /// Returns the number of groups of a family. Stores it when this node hosts the family for the
@@ -92,7 +92,7 @@ impl Shared {
     }
 }
 
-fn read_all(data: &Path) -> io::Result<BTreeMap<String, u64>> {
+pub(crate) fn read_all(data: &Path) -> io::Result<BTreeMap<String, u64>> {
     match fs::read(data.join(FILE)) {
         Ok(bytes) => Ok(serde_json::from_slice(&bytes)?),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeMap::new()),

@@ -6,8 +6,10 @@ use consensus_core::{
     CommitToken, Index, Interface, NodeId, Operation, Outcome, ReadLevel, StateMachine, Status,
     client::{Admin, Ask, Attempted, ClusterInfo},
     codec::Encode,
+    divergence::Verdict,
     replica::GroupCommand,
     snapshot::{Manifest, Saved},
+    transaction::TransactionQuery,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -23,11 +25,12 @@ use crate::{
     error::{Code, Error, Result},
     group::{
         replica::{
-            FollowerProgress, NotifyWhenIdle, Origin, ReportTransactions, Requests, Resign,
-            TakeSnapshot, TransactionReport,
+            CopyAt, FollowerProgress, NotifyWhenIdle, Origin, ReportTransactions, Requests, Resign,
+            StateCopy, TakeSnapshot, TransactionReport,
         },
         status::{ByzantineStatus, GroupStatus, ReleaseStatus, TransactionStatus},
     },
+    lock::Schemas,
     replicated::Replicated,
     suggest::{did_you_mean, listed},
     transaction::PlannedCall,
@@ -108,6 +111,9 @@ pub(crate) trait Group: ClientEndpoint {
     /// Returns the stable name of the state machine.
     fn machine(&self) -> &'static str;
 
+    /// Returns whether the group keeps the logs of sagas.
+    fn keeps_sagas(&self) -> bool;
+
     /// Returns the group's commands and queries.
     fn interface(&self) -> Interface;
 
@@ -119,6 +125,18 @@ pub(crate) trait Group: ClientEndpoint {
 
     /// Takes a snapshot of the state that this node has applied, and returns which snapshot it is.
     fn take_snapshot(&self) -> SnapshotResult;
+
+    /// Returns an applied index that includes all that was committed before the call.
+    fn read_index(&self) -> Pin<Box<dyn Future<Output = Result<Index>>>>;
+
+    /// Copies the state, if this node's replica is at `index`.
+    fn copy_at(&self, index: Index) -> oneshot::Receiver<StateCopy>;
+
+    /// Returns the result of the last comparison of states.
+    fn comparison(&self) -> Option<(Index, Verdict)>;
+
+    /// Adds the types of the arguments and replies.
+    fn add_schemas(&self, arguments: &mut Schemas, replies: &mut Schemas);
 
     /// Returns the group's snapshots on this node, oldest first.
     fn snapshots(&self) -> Vec<Manifest>;
@@ -276,6 +294,10 @@ impl<S: Replicated> Group for HostedGroup<S> {
         S::NAME
     }
 
+    fn keeps_sagas(&self) -> bool {
+        S::KEEPS_SAGAS
+    }
+
     fn interface(&self) -> Interface {
         <S as StateMachine>::INTERFACE
     }
@@ -305,6 +327,33 @@ impl<S: Replicated> Group for HostedGroup<S> {
             client.addr().send(TakeSnapshot(waiter)).await.map_err(|_| stopping())?;
             saved.await.map_err(|_| stopping())?
         })
+    }
+
+    fn read_index(&self) -> Pin<Box<dyn Future<Output = Result<Index>>>> {
+        // Every group answers this query, and no lock delays it.
+        let query = TransactionQuery::IsUnchanged { since: Index::ZERO, queries: Vec::new() };
+        let call: Call<()> = self
+            .client
+            .start(Ok(Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable }));
+        Box::pin(async {
+            Ok(call.encoded_answer().await?.token.ok_or_else(Error::without_token)?.index())
+        })
+    }
+
+    fn copy_at(&self, index: Index) -> oneshot::Receiver<StateCopy> {
+        let (answer, copied) = oneshot::channel();
+        self.client.addr().do_send(CopyAt(index, answer));
+        copied
+    }
+
+    fn comparison(&self) -> Option<(Index, Verdict)> {
+        self.group_status.comparison()
+    }
+
+    fn add_schemas(&self, arguments: &mut Schemas, replies: &mut Schemas) {
+        arguments.add_arguments::<S::Command>(true);
+        arguments.add_arguments::<S::Query>(false);
+        S::add_reply_schemas(replies);
     }
 
     fn snapshots(&self) -> Vec<Manifest> {

@@ -1,13 +1,13 @@
 //! Hosts groups: starts their replicas and roles.
 
 use std::{
-    collections::BTreeMap, future::IntoFuture, io, marker::PhantomData, pin::Pin, sync::Arc,
-    time::Duration,
+    collections::BTreeMap, future::IntoFuture, io, marker::PhantomData, path::PathBuf, pin::Pin,
+    sync::Arc, time::Duration,
 };
 
 use actix::{Actor, Addr, ArbiterHandle, Context, Handler, Message};
 use consensus_core::{
-    GroupId, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
+    GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
     pbft::ByzantineConfig,
 };
 
@@ -20,6 +20,7 @@ use crate::{
     Placement, Protocol,
     abort::AbortOnPanic,
     archive::{Archive, Workers},
+    backup::{pause::WritePause, seed::Seed},
     clock::{Clock, NodeClock},
     config::{
         Layers, Setting, Settings, Typed,
@@ -35,6 +36,7 @@ use crate::{
     group::protocols::with_protocol,
     journal::Records,
     keys::Keys,
+    recorder::Metrics,
     replicated::Replicated,
     transaction::{TransactionServices, atomic_commit::RoleRequests},
     transport::{Dispatch, FailureDetector, Features, Links, Network, PeerTable, Reports},
@@ -159,6 +161,10 @@ pub(crate) struct NodeActor {
     pub(super) settings: Settings,
     pub(super) founders: BTreeMap<NodeId, String>,
     pub(super) keys: Option<Keys>,
+    pub(super) seed: Option<Arc<Seed>>,
+    pub(super) data: Option<PathBuf>,
+    pub(super) write_pause: Arc<WritePause>,
+    pub(super) metrics: Metrics,
     pub(super) peer_table: PeerTable,
     pub(super) recovered: Recovered,
     pub(super) records: Records,
@@ -232,6 +238,7 @@ impl<S: Replicated> Handler<Host<S>> for NodeActor {
         let settings = self.settings.group(&name);
         let placement = settings.get(&PLACEMENT);
         with_protocol!(settings.get(&PROTOCOL), P => {
+            self.begin_at_seed::<P>(&mut config).map_err(invalid)?;
             let config = P::configure(&config).map_err(|error| invalid(error.to_string()))?;
             P::start_group::<S>(self, config, placement, (name, group), host.arbiter)
         })
@@ -252,7 +259,7 @@ impl Handler<Shutdown> for NodeActor {
 impl NodeActor {
     /// Returns the configuration of this node's part of a group.
     fn log_config(&mut self, name: &str, group: GroupId) -> Result<LogConfig> {
-        let mut config = LogConfig::new(self.settings.id, group, self.first_membership());
+        let mut config = LogConfig::new(self.settings.id, group, first_membership(&self.founders));
         config.reads_from = self.draw()? >> 1;
         let settings = self.settings.group(name);
         config.election_timeout = settings.get(&ELECTION_TIMEOUT);
@@ -303,15 +310,37 @@ impl NodeActor {
         })
     }
 
-    /// Returns the first membership of a group: the founders, or no members on a node that joins
-    /// them.
-    fn first_membership(&self) -> Membership {
-        let Some(founders) = Members::new(self.founders.keys().copied()) else {
-            return Membership::default();
-        };
-        let reached = self.founders.iter().filter(|(_, address)| !address.is_empty());
-        reached.fold(founders.into(), |membership: Membership, (node, address)| {
-            membership.with_contact(*node, address)
-        })
+    /// Lets the log of a restored group begin at its seed.
+    fn begin_at_seed<P: LogProtocol>(&mut self, config: &mut LogConfig) -> Result<(), String> {
+        let Some(seed) = &self.seed else { return Ok(()) };
+        if P::BYZANTINE
+            && let Some((keys, old)) = self.keys.as_ref().zip(seed.key_epoch)
+            && keys.keyring.epoch() <= old
+        {
+            return Err(format!(
+                "the signatures of the old cluster would count here; set \"epoch\" in public.json \
+                 above {old} on all nodes and clients"
+            ));
+        }
+        if seed.groups.contains(&config.group) {
+            config.restored_index = Index(seed.first_index);
+            seed.prepend_records::<P>(
+                config.membership.clone(),
+                self.recovered.records.entry(config.group).or_default(),
+            );
+        }
+        Ok(())
     }
+}
+
+/// Returns the first membership of a group: the founders, or no members on a node that joins
+/// them.
+pub(crate) fn first_membership(addresses: &BTreeMap<NodeId, String>) -> Membership {
+    let Some(founders) = Members::new(addresses.keys().copied()) else {
+        return Membership::default();
+    };
+    let reached = addresses.iter().filter(|(_, address)| !address.is_empty());
+    reached.fold(founders.into(), |membership: Membership, (node, address)| {
+        membership.with_contact(*node, address)
+    })
 }

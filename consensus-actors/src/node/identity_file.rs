@@ -18,18 +18,21 @@ const FORMAT: u32 = 2;
 /// does not know: the node was removed for good, or its groups follow later rules.
 const NOT_FOR_FIRST_RELEASE: u32 = 3;
 
+/// The format in a restored cluster. Earlier releases would take the node for one of the old one.
+const SEEDED: u32 = 4;
+
 /// The content of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct IdentityFile {
+pub(crate) struct IdentityFile {
     format: u32,
-    pub(super) cluster: String,
-    pub(super) node: NodeId,
+    pub(crate) cluster: String,
+    pub(crate) node: NodeId,
     /// Drawn when the directory was made. So an emptied disk gives the node another incarnation.
     #[serde(with = "hex")]
-    pub(super) incarnation: u128,
+    pub(crate) incarnation: u128,
     /// The nodes that founded the cluster, this one included, with their addresses at that time.
     /// Empty if this node joined later.
-    pub(super) founders: BTreeMap<NodeId, String>,
+    pub(crate) founders: BTreeMap<NodeId, String>,
     /// The nodes to ask for the cluster's nodes, until this one is a member.
     pub(super) join: Vec<String>,
     /// The address at which this node listens to its peers, if it does.
@@ -43,6 +46,9 @@ pub(super) struct IdentityFile {
     /// Why the node may not take part again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     retired: Option<String>,
+    /// The id of the seed from which the cluster was founded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) seed: Option<u64>,
 }
 
 /// Whether the journal was begun.
@@ -79,17 +85,31 @@ impl IdentityFile {
             peers: BTreeMap::new(),
             journal: Some(JournalState::NotYet),
             retired: None,
+            seed: None,
         }
     }
 
     /// Records why the node may not take part again.
     pub(super) fn retire(&mut self, reason: &str) {
-        (self.format, self.retired) = (NOT_FOR_FIRST_RELEASE, Some(reason.to_owned()));
+        self.require_newer_release();
+        self.retired = Some(reason.to_owned());
     }
 
     /// Records that the node cannot go back to the first release.
     pub(super) fn require_newer_release(&mut self) {
-        self.format = NOT_FOR_FIRST_RELEASE;
+        self.format = self.format.max(NOT_FOR_FIRST_RELEASE);
+    }
+
+    pub(super) fn set_seed(&mut self, id: u64) {
+        (self.format, self.seed) = (SEEDED, Some(id));
+    }
+
+    /// Returns false if the two nodes are known to be of different clusters.
+    pub(crate) fn is_of_cluster_of(&self, other: &Self) -> bool {
+        let known = self.peer_table().get(&other.node).and_then(|peer| peer.incarnation);
+        let known = if self.node == other.node { Some(self.incarnation) } else { known };
+        (&self.cluster, self.seed) == (&other.cluster, other.seed)
+            && known.is_none_or(|known| known == other.incarnation)
     }
 
     /// Returns why the node may not take part again, if a peer has said so.
@@ -101,7 +121,7 @@ impl IdentityFile {
     ///
     /// # Errors
     /// [`Code::Disk`] when it cannot be read, is damaged, or is of another format.
-    pub(super) fn read(directory: &Path) -> Result<Option<Self>> {
+    pub(crate) fn read(directory: &Path) -> Result<Option<Self>> {
         let file = directory.join("identity.json");
         let bytes = match fs::read(&file) {
             Ok(bytes) => bytes,
@@ -129,11 +149,11 @@ impl IdentityFile {
         }
         let Format { format } = serde_json::from_slice(&bytes).map_err(|e| damaged(&e))?;
         let identity_file = match format {
-            FORMAT | NOT_FOR_FIRST_RELEASE => serde_json::from_slice(&bytes),
+            FORMAT..=SEEDED => serde_json::from_slice(&bytes),
             _ => {
                 let message = format!(
                     "the data directory {} is of format {format}, and this build reads formats \
-                     {FORMAT} to {NOT_FOR_FIRST_RELEASE}; use the release that wrote it",
+                     {FORMAT} to {SEEDED}; use the release that wrote it",
                     directory.display()
                 );
                 return Err(Error::new(Code::Disk, message));
@@ -239,14 +259,14 @@ mod tests {
     #[test]
     fn other_formats_are_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        for format in [FORMAT - 1, NOT_FOR_FIRST_RELEASE + 1] {
+        for format in [FORMAT - 1, SEEDED + 1] {
             let text = format!(r#"{{"format": {format}, "cluster": "c", "node": 2}}"#);
             fs::write(directory.path().join("identity.json"), text).expect("the file is written");
             let refused = IdentityFile::read(directory.path()).expect_err("another format");
             assert_eq!(refused.code(), Code::Disk);
             let text = refused.to_string();
             assert!(text.contains(&format!("is of format {format}")), "{text}");
-            assert!(text.contains("reads formats 2 to 3; use the release that wrote it"), "{text}");
+            assert!(text.contains("reads formats 2 to 4; use the release that wrote it"), "{text}");
         }
     }
 }

@@ -58,7 +58,7 @@ use consensus_core::{
     NodeId,
     encoding::STATE_STACK_BYTES,
     identity::{Greeting, Process},
-    journal::{self, Journal, JournalError, JournalId, Recovered},
+    journal::Recovered,
 };
 use tokio::{sync::oneshot, task::JoinHandle};
 
@@ -66,30 +66,34 @@ use super::{
     Node, Shared,
     directory::Directory,
     host::{Draw, NodeActor},
-    identity_file::{IdentityFile, JournalState},
-    missing_journal,
+    identity_file::IdentityFile,
+    open_journal::open_journal,
     peer_disk_file::PeerDiskFile,
+    security::Security,
     shutdown,
 };
 use crate::{
     abort::AbortOnPanic,
     archive::{Archive, SnapshotDisk, SnapshotDisks, Workers},
+    backup::{peers::BackupPeers, seed::Seed},
     clock::{self, Clock, NodeClock, NodeTimeSource, TimeSource},
     config::{
         Settings,
-        table::{ELECTION_TIMEOUT, HEARTBEAT, JOURNAL_SEGMENT, KEYS},
+        table::{ELECTION_TIMEOUT, HEARTBEAT, KEYS},
     },
     descriptors,
     durable_file::create_durably,
     error::{Code, Error, Result},
+    group::files::snapshot_directory,
     http,
-    journal::{FileDisk, JournalActor, NodeDisk, Records, end_process},
+    journal::{FileDisk, JournalActor, Records, end_process},
     keys::Keys,
+    recorder::Metrics,
     sync::lock,
     transaction::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
     transport::{
         self, Clearance, Disks, FailureDetector, Features, Identity, Incoming, Links, Network,
-        PeerAuth, PeerTable, Reports, Tcp, check_previous_address, discover_peers,
+        PeerAuth, PeerTable, Reports, SeedId, check_previous_address, discover_peers,
         external_client::{ClientAcceptor, ConnectionLimit},
     },
 };
@@ -110,12 +114,16 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
     // Ports are bound first, so that a port in use is reported before the disk is touched.
     let saved = IdentityFile::read(&settings.data)?
         .and_then(|identity_file| identity_file.listen?.parse().ok());
+    settings.check_exposure(settings.listen.or(saved))?;
+    let security = Arc::new(Security::open(&settings)?);
     let peer_port = settings.listen.or(saved).map(|address| bind(address, "peer")).transpose()?;
     let http_port = settings.http.map(|address| bind(address, "HTTP")).transpose()?;
     let http_address = http_port.as_ref().and_then(|port| port.local_addr().ok());
 
     let keys = settings.find(&KEYS).map(|keys| Keys::of_node(&keys, settings.id)).transpose()?;
-    let directory = Directory::open(&settings)?;
+    let seed = Seed::open(&settings.data)?.map(Arc::new);
+    let directory = Directory::open(&settings, seed.as_deref())?;
+    std::fs::remove_dir_all(settings.data.join(super::backup::SCRATCH)).ok();
     let identity_file = directory.identity_file();
     let (journal, recovered) = open_journal(&directory, &settings)?;
     if let Some(cut) = &recovered.cut {
@@ -127,7 +135,7 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
     }
     let journal = JournalActor::new(journal, Box::new(end_process));
     let time = NodeClock::start(time_source);
-    let snapshots = snapshot_disks(directory.snapshots());
+    let snapshots = snapshot_disks(settings.data.clone());
     let previous_address = directory.previous_address();
     let peer_disk_file = PeerDiskFile::open(&directory.peer_disk_file())?;
     let disks = disks(&journal.durable(), &peer_disk_file)?;
@@ -147,6 +155,7 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
             let workers: Workers = Arc::new(run_on_new_thread);
             let archive = Archive::new(snapshots, Arc::clone(&workers)).launch(&archive_thread);
             let deps = NodeDeps {
+                data: Some(settings.data.clone()),
                 tick: tick_period(settings.get(&HEARTBEAT)),
                 settings,
                 founders: identity_file.founders,
@@ -157,7 +166,9 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
                 archive,
                 workers,
                 time,
-                network: Arc::new(Tcp),
+                network: transport::tls_stream::network(security.tls.as_ref()),
+                security,
+                seed,
                 links: Links::default(),
                 draw: Box::new(|| getrandom::u64().map_err(io::Error::other)),
                 http: http_address,
@@ -205,6 +216,7 @@ fn build_identity(
     keys: Option<Keys>,
 ) -> Identity {
     let (identity_file, patience) = (directory.identity_file(), settings.get(&ELECTION_TIMEOUT));
+    let store = directory.identity_store();
     let peer_table = PeerTable::new(
         identity_file.node,
         !identity_file.founders.is_empty(),
@@ -218,6 +230,7 @@ fn build_identity(
     }
     Identity {
         cluster: settings.cluster.as_str().into(),
+        seed_id: SeedId::new(identity_file.seed, Arc::new(move |id| store.adopt_seed(id))),
         node: identity_file.node,
         incarnation: identity_file.incarnation,
         address: identity_file.address.as_deref().map(Arc::from),
@@ -230,10 +243,10 @@ fn build_identity(
     }
 }
 
-/// Returns a function that opens the snapshots of a group in `directory`.
-fn snapshot_disks(directory: PathBuf) -> SnapshotDisks {
+/// Returns a function that opens the snapshots of a group.
+fn snapshot_disks(data: PathBuf) -> SnapshotDisks {
     Arc::new(move |group| {
-        let path = directory.join(format!("{:016x}", group.0));
+        let path = snapshot_directory(&data, group);
         create_durably(&path)?;
         Ok(Box::new(FileDisk::new(path)) as SnapshotDisk)
     })
@@ -276,6 +289,10 @@ pub(crate) struct NodeDeps {
     pub(crate) time: NodeClock,
     pub(crate) tick: Duration,
     pub(crate) network: Arc<dyn Network>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) seed: Option<Arc<Seed>>,
+    /// The data directory, unless the node runs in memory.
+    pub(crate) data: Option<PathBuf>,
     pub(crate) links: Links,
     pub(crate) draw: Draw,
     pub(crate) http: Option<SocketAddr>,
@@ -291,19 +308,13 @@ pub(crate) fn assemble(
     let NodeDeps { archive, workers, time, tick, network, links, draw, http, .. } = deps;
     let (id, cluster) = (settings.id, Arc::clone(&identity.cluster));
     let dispatch = identity.failure_detector.dispatch();
-    links.sync(&network, &identity);
-    let link_updates = links.clone().follow(Arc::clone(&network), identity.clone());
-    let discovery = discover_peers(Arc::clone(&network), identity.clone(), join);
-    let clearance_wait = identity.clearance.clone().wait(identity.peer_table.clone());
-    let mut tasks = vec![
-        actix_rt::spawn(link_updates),
-        actix_rt::spawn(discovery),
-        actix_rt::spawn(clearance_wait),
-    ];
+    let mut tasks = connect_to_peers(&links, &network, &identity, join);
     let clock = Clock::launch(time.clone(), tick);
     clock.do_send(clock::Register(Arc::new(identity.failure_detector.clone())));
     let transactions = Arc::new(TransactionServices::default());
-    Coordinator::launch(&transactions);
+    let (write_pause, metrics) = (Arc::default(), Metrics::new(http.is_some()));
+    records.record_syncs_in(metrics.fsync());
+    Coordinator::launch(&transactions, Arc::clone(&write_pause));
     let mut actor = NodeActor {
         settings: settings.clone(),
         founders,
@@ -326,18 +337,22 @@ pub(crate) fn assemble(
         decision_waiters: None,
         transactions: Arc::clone(&transactions),
         commit_roles: Vec::new(),
+        seed: deps.seed.clone(),
+        write_pause,
+        metrics: metrics.clone(),
+        data: deps.data,
     };
     let decision_waiters = actor.start_decisions()?;
     actor.start_atomic_commit()?;
-    let peers = (actor.links.clone(), actor.features.clone(), actor.failure_detector.clone());
-    let first_number = getrandom::u64().map_err(io::Error::other)? >> 1;
-    let peer_requests =
-        PeerRequests::launch((id, actor.time.clone()), &transactions, peers, first_number);
-    dispatch.add(peer_requests_address(), peer_requests);
+    let backup_peers = serve_peer_requests(&actor, &identity)?;
     let shared = Arc::new(Shared {
         id,
         cluster,
         identity: identity.clone(),
+        security: deps.security,
+        seed: deps.seed,
+        backup_peers,
+        metrics,
         request_gate: Arc::default(),
         network,
         http,
@@ -361,6 +376,42 @@ pub(crate) fn assemble(
         |incoming| actix_rt::spawn(transport::listen(incoming, identity, dispatch, acceptor));
     tasks.extend(incoming.map(listen));
     Ok((shared, tasks))
+}
+
+/// Starts the links, and the tasks that keep them up to date.
+fn connect_to_peers(
+    links: &Links,
+    network: &Arc<dyn Network>,
+    identity: &Identity,
+    join: Vec<String>,
+) -> Vec<JoinHandle<()>> {
+    links.sync(network, identity);
+    let link_updates = links.clone().follow(Arc::clone(network), identity.clone());
+    let discovery = discover_peers(Arc::clone(network), identity.clone(), join);
+    let clearance_wait = identity.clearance.clone().wait(identity.peer_table.clone());
+    vec![actix_rt::spawn(link_updates), actix_rt::spawn(discovery), actix_rt::spawn(clearance_wait)]
+}
+
+/// Starts to answer the peers' requests about transactions and backups.
+fn serve_peer_requests(actor: &NodeActor, identity: &Identity) -> Result<Arc<BackupPeers>> {
+    let NodeActor { dispatch, transactions, write_pause, decision_waiters, .. } = actor;
+    let peers = (actor.links.clone(), actor.features.clone(), actor.failure_detector.clone());
+    let first_number = getrandom::u64().map_err(io::Error::other)? >> 1;
+    let peer_requests = PeerRequests::launch(
+        (identity.node, actor.time.clone()),
+        transactions,
+        peers,
+        first_number,
+    );
+    dispatch.add(peer_requests_address(), peer_requests);
+    let backup_peers = Arc::new(BackupPeers::new(
+        identity.clone(),
+        actor.links.clone(),
+        Arc::clone(write_pause),
+        decision_waiters.clone(),
+    ));
+    dispatch.add(BackupPeers::address(), Arc::new(Arc::downgrade(&backup_peers)));
+    Ok(backup_peers)
 }
 
 /// Runs the node's thread until the node ends. Returns whether the journal has written everything
@@ -397,6 +448,8 @@ async fn run(
             return true;
         }
     };
+    tasks.push(actix_rt::spawn(Arc::clone(&shared.security).watch()));
+    tasks.push(actix_rt::spawn(shared.metrics.clone().run_upkeep()));
     let disks = shared.identity.reports.disks().clone();
     tasks.push(actix_rt::spawn(peer_disk_file.store_changes(disks)));
     if let Some(previous_address) = previous_address {
@@ -435,54 +488,4 @@ fn bind(address: SocketAddr, what: &str) -> Result<TcpListener> {
             format!("cannot listen on {what} address {address}: {error}; {hint}"),
         )
     })
-}
-
-fn journal_config(settings: &Settings) -> journal::Config {
-    let segment = usize::try_from(settings.get(&JOURNAL_SEGMENT).0).unwrap_or(usize::MAX);
-    let config = journal::Config::builder().segment_bytes(segment).build();
-    config.expect("the setting's check is the journal's own")
-}
-
-/// Opens the node's journal. It is an error if the journal existed before and is missing.
-fn open_journal(
-    directory: &Directory,
-    settings: &Settings,
-) -> Result<(Journal<NodeDisk>, Recovered)> {
-    let (identity_file, identity_store) = (directory.identity_file(), directory.identity_store());
-    let config = journal_config(settings);
-    let files = FileDisk::new(directory.journal()).with_spare(config.segment_bytes() as u64);
-    // Recorded before the first batch. If the node crashes in between, there is a file without a
-    // batch.
-    let begin = identity_store.clone();
-    let files = files.with_on_first_rename(Box::new(move || begin.begin_journal()));
-    let opened =
-        Journal::open(Box::new(files) as NodeDisk, JournalId(identity_file.incarnation), config);
-    let opened = opened.map_err(|error| match &error {
-        JournalError::Shortened { file } => missing_journal::create_error(
-            &identity_file,
-            settings,
-            &format!("{file} is empty or shorter than it was"),
-        ),
-        _ => journal_error(&error, settings),
-    })?;
-    let has_begun = identity_file.journal == Some(JournalState::Begun);
-    match opened.0.stats().segments {
-        0 if has_begun => {
-            Err(missing_journal::create_error(&identity_file, settings, "it has no files"))
-        }
-        0 => Ok(opened),
-        _ => {
-            identity_store.begin_journal()?;
-            Ok(opened)
-        }
-    }
-}
-
-fn journal_error(error: &JournalError, settings: &Settings) -> Error {
-    let code = match error {
-        JournalError::Full => Code::StorageFull,
-        JournalError::Failed { .. } => Code::Disk,
-        _ => Code::JournalCorrupt,
-    };
-    Error::new(code, format!("the journal in {}: {error}", settings.data.display()))
 }

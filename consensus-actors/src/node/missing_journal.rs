@@ -13,7 +13,7 @@ use crate::{
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Tells whether a directory is empty, apart from the files of its file system.
-pub(super) fn is_empty(directory: &Path) -> io::Result<bool> {
+pub(crate) fn is_empty(directory: &Path) -> io::Result<bool> {
     for entry in fs::read_dir(directory)? {
         if entry?.file_name() != LOST_AND_FOUND {
             return Ok(false);

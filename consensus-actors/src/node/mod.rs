@@ -1,6 +1,8 @@
 //! A node: the actors of one process, their journal, their links, and their ports.
 
 mod atomic_commit;
+mod authorization;
+mod backup;
 pub(crate) mod builder;
 mod client_acceptor;
 mod deciding;
@@ -14,7 +16,10 @@ mod identity_file;
 pub(crate) mod launch;
 mod membership_request;
 mod missing_journal;
+mod open_journal;
 mod peer_disk_file;
+pub(crate) mod security;
+mod seeding;
 mod shutdown;
 mod start_group;
 
@@ -38,15 +43,18 @@ use tokio::{
 pub use builder::NodeBuilder;
 pub(crate) use deciding::check_decision_name;
 pub use deciding::{Decided, Deciding};
+pub(crate) use family_file::{FILE as FAMILIES_FILE, read_all as read_families};
 pub(crate) use group::{Arguments, Group, NamedCall, Replied};
 pub use host::Hosting;
-pub(crate) use host::NodeActor;
-pub(crate) use identity_file::has_joined;
+pub(crate) use host::{NodeActor, first_membership};
+pub(crate) use identity_file::{IdentityFile, has_joined};
 pub(crate) use membership_request::{Effect, MemberRole, MembershipRequest};
+pub(crate) use missing_journal::is_empty as is_empty_directory;
 pub(crate) use shutdown::{RequestGate, RunningRequest};
 pub(crate) use start_group::{GroupName, StartGroup, Started};
 
 use crate::{
+    backup::{peers::BackupPeers, seed::Seed},
     config::{
         Layers, Settings,
         table::{DEADLINE, HTTP_HOSTS, PROTOCOL, SHUTDOWN_GRACE},
@@ -58,6 +66,7 @@ use crate::{
         sharding::{group_name, group_of},
     },
     journal::Records,
+    recorder::{Metrics, install_metrics_recorder},
     replicated::Replicated,
     saga::Sagas,
     sync::lock,
@@ -80,6 +89,10 @@ pub(crate) struct Shared {
     pub(crate) id: NodeId,
     pub(crate) cluster: Arc<str>,
     pub(crate) identity: Identity,
+    pub(crate) security: Arc<security::Security>,
+    seed: Option<Arc<Seed>>,
+    backup_peers: Arc<BackupPeers>,
+    pub(crate) metrics: Metrics,
     pub(crate) request_gate: Arc<RequestGate>,
     pub(crate) network: Arc<dyn Network>,
     pub(crate) http: Option<SocketAddr>,
@@ -162,6 +175,9 @@ impl Node {
     pub async fn run(self) -> Result {
         self.shared.all_hosted.store(true, Ordering::Release);
         self.shared.warn_of_unhosted();
+        if self.shared.http.is_some() {
+            install_metrics_recorder();
+        }
         let mut signals = Signals::listen()?;
         signals.next().await;
         tokio::select! {
@@ -247,6 +263,11 @@ impl Shared {
         lock(&self.groups)
     }
 
+    /// Returns whether more groups may be hosted soon.
+    fn is_starting(&self) -> bool {
+        !self.all_hosted.load(Ordering::Acquire) && self.started.elapsed() <= STARTING_PERIOD
+    }
+
     /// Adds hosted sagas.
     pub(crate) fn add_sagas(&self, group: &str, sagas: &Sagas) {
         lock(&self.sagas).insert(group.to_owned(), sagas.clone());
@@ -281,6 +302,11 @@ impl Shared {
     pub(crate) fn http_hosts(&self) -> Vec<String> {
         let hosts = lock(&self.settings).find(&HTTP_HOSTS).unwrap_or_default();
         hosts.split(',').map(|host| host.trim().to_lowercase()).collect()
+    }
+
+    /// Returns the settings in use.
+    pub(crate) fn settings(&self) -> Settings {
+        lock(&self.settings).clone()
     }
 
     /// Returns the protocol that replicates a group.
@@ -365,7 +391,7 @@ impl Shared {
             let known = crate::suggest::listed(names.clone());
             let meant = crate::suggest::did_you_mean(name, names);
             let node = self.id.number();
-            if self.all_hosted.load(Ordering::Acquire) || self.started.elapsed() > STARTING_PERIOD {
+            if !self.is_starting() {
                 let message =
                     format!("node {node} hosts no group {name:?}{meant}; it hosts {known}");
                 return Error::new(Code::UnknownGroup, message);

@@ -10,10 +10,14 @@ use consensus_core::{
     codec::Decode,
     multi_paxos::{self, MultiPaxos},
     pbft::Signer,
+    replica::Replica as CoreReplica,
     snapshot::Cut,
 };
 
-use super::host::{NodeActor, RunningGroup};
+use super::{
+    host::{NodeActor, RunningGroup},
+    seeding,
+};
 use crate::group::{
     split_roles::{RecoveredParts, SplitRoles},
     wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
@@ -23,18 +27,21 @@ use crate::{
     client::Client,
     clock,
     config::table::{
-        DEADLINE, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER, HEURISTIC_DECISION,
+        DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER, HEURISTIC_DECISION,
         IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, VERSION_MAX,
     },
     error::{Code, Error, Result},
     group::{
+        files,
         placement::{Part, Placement},
-        replica::{ByzantineContext, ProtocolHandle, Replica, ReplicaContext, SnapshotServices},
+        replica::{
+            ByzantineContext, DigestFn, ProtocolHandle, Replica, ReplicaContext, SnapshotServices,
+        },
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         status::GroupStatus,
     },
-    journal::Records,
+    lock::state_schema,
     replicated::Replicated,
     transaction::HostedGroupInfo,
     transport::{Arena, GroupReceiver},
@@ -65,6 +72,12 @@ pub(crate) trait StartGroup: HostedLog {
 /// Returns the highest version of the program that the group may be raised to.
 fn version_max(set: Option<u64>) -> u32 {
     set.map_or(u32::MAX, |version| u32::try_from(version).unwrap_or(u32::MAX))
+}
+
+/// Returns `None` for a state that takes no part in comparisons, so that it is not copied.
+fn digest_function<S: Replicated>() -> Option<DigestFn<S>> {
+    std::panic::catch_unwind(|| S::default().state_digest()).ok()??;
+    Some(|state| Some((state_schema::<S>(), state.state_digest()?)))
 }
 
 /// Returns the error for a group whose records in the journal are damaged.
@@ -192,9 +205,29 @@ impl NodeActor {
 
     fn byzantine_context(&self, signer: Signer, status: &GroupStatus) -> ByzantineContext {
         status.set_verifier(signer.verifier().clone());
-        let is_durable = !matches!(self.records, Records::Volatile);
-        let data = is_durable.then(|| self.settings.data.clone());
-        ByzantineContext { signer, cluster: self.settings.cluster.clone(), data }
+        ByzantineContext { signer, cluster: self.settings.cluster.clone() }
+    }
+
+    /// Prepares the files of a group. Returns its first state, if the host must provide it.
+    fn prepare_files<S: Replicated>(
+        &self,
+        name: &str,
+        group: GroupId,
+        cut: Option<&Cut>,
+    ) -> Result<Option<CoreReplica<S>>> {
+        let Some(data) = &self.data else { return Ok(None) };
+        // A node must start on a full disk, and the name is only for `recover` to show.
+        files::add_name(data, name).ok();
+        let Some(seed) = self.seed.as_ref().filter(|seed| seed.groups.contains(&group)) else {
+            return Ok(None);
+        };
+        seeding::first_state(seed, data, group, cut).map_err(|error| {
+            let file = seed.file_of(group);
+            Error::new(
+                Code::Backup,
+                format!("{name:?} cannot be restored from {}: {error}", file.display()),
+            )
+        })
     }
 
     /// Starts a group's replica, and then its roles with `start`. Connects them to the links, the
@@ -206,6 +239,7 @@ impl NodeActor {
         (arbiter, cut, signer): (Option<ArbiterHandle>, Option<Cut>, Option<Signer>),
         start: impl FnOnce(Channels, StatusPublisher, Labels),
     ) -> Result<Started<S>> {
+        let first_state = self.prepare_files::<S>(&name, group, cut.as_ref())?;
         let first_attempt = Attempt(self.draw()? >> 2);
         let group_status = Arc::new(GroupStatus::new(self.time.clone()));
         let label: Arc<str> = name.as_str().into();
@@ -244,11 +278,19 @@ impl NodeActor {
             transactions: Arc::clone(&self.transactions),
             heuristic: settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER)),
             is_apart: arbiter.is_some(),
+            data: self.data.clone(),
+            write_pause: Arc::clone(&self.write_pause),
+            digest_every: settings.get(&DIGEST_EVERY),
+            metrics: self.metrics.of_group(&name),
             byzantine: signer.map(|signer| self.byzantine_context(signer, &group_status)),
         };
         let (hosted_name, deadline) = (Arc::clone(&label), settings.get(&DEADLINE));
         let (keep, restoring) = (settings.get(&SNAPSHOT_KEEP), cut.is_some());
-        let replica = Replica::<S>::new(context, restoring);
+        let mut replica = Replica::<S>::new(context, restoring, digest_function());
+        if let Some(state) = first_state {
+            group_status.set_applied(state.applied());
+            replica.replica = state;
+        }
         let replica = match arbiter {
             Some(arbiter) => Replica::start_in_arbiter(&arbiter, move |_| replica),
             None => replica.start(),

@@ -37,6 +37,7 @@ mod faults;
 mod handover;
 mod history;
 mod leases;
+mod link_order;
 mod network;
 mod pipe;
 mod random;

@@ -196,6 +196,7 @@ impl TestNetwork {
         let stream = |read, write| Stream {
             read: Box::new(ReadHalf(half(read))),
             write: Box::new(WriteHalf(half(write))),
+            secured: None,
         };
         if let Some(port) = inner.ports.get_mut(&node) {
             port.waiting.push_back((stream(there, back), address(from.node)));

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Index, NodeId, Outcome, Read, Submission, Ticket, WallTime,
     client::{Admin, Attempt, Attempted, Patience, Request},
-    codec::{DecodeError, Encode},
+    codec::Encode,
     identity,
     journal::MemoryDisk,
     replica::{Body, Envelope, Replica as Restored},
@@ -27,7 +27,6 @@ use tokio::{
 
 use super::{
     chronicle::{Chronicle, Commands, Note, Queries, Standing},
-    network::{NodeRun, TestNetwork, address},
     paused,
     random::Random,
     world::{RunningNode, World},
@@ -36,7 +35,7 @@ use crate::{
     Client, Code, Result,
     archive::{Archive, SnapshotDisk, SnapshotDisks, Workers},
     client::encoding::COMMAND_BYTES_MAX,
-    clock::{MachineTimeSource, NodeClock, TimeSource},
+    clock::{NodeClock, TimeSource},
     group::{
         replica::{
             Decisions, Origin, ProtocolHandle, Replica, ReplicaContext, Requests, SnapshotServices,
@@ -46,13 +45,7 @@ use crate::{
     },
     memory::NoStore,
     sync::lock,
-    transport::{
-        Clearance, Disks, Dispatch, FailureDetector, Features, GroupReceiver, Identity, Item,
-        ItemsWaiting, Kind, Link, Links, NoNetwork, Peer, PeerTable, Queue, Reports,
-        client_handshake::{Greeting, Ground, Refusal},
-        external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit},
-        listen,
-    },
+    transport::{Disks, FailureDetector, Features, Links, NoNetwork, PeerTable, Reports},
 };
 
 /// Starts a cluster of three nodes and waits for a leader. Returns the cluster, the leader and a
@@ -281,13 +274,17 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<Chronicl
         snapshot_services: SnapshotServices { archive, workers },
         version_max: u32::MAX,
         byzantine: None,
+        data: None,
+        digest_every: Duration::ZERO,
+        metrics: None,
+        write_pause: Arc::default(),
         keys_max: usize::MAX,
         heartbeat: Duration::from_secs(9),
         transactions: Arc::default(),
         heuristic: None,
         is_apart: false,
     };
-    Replica::<Chronicle>::new(context, false).start()
+    Replica::<Chronicle>::new(context, false, None).start()
 }
 
 /// Returns an entry that adds `name`, with `padding` bytes of padding.
@@ -395,102 +392,7 @@ fn backlog_of_a_replica_is_bounded() {
 }
 
 /// Returns the disks of a node that knows nothing about the disks of others.
-fn disks() -> Disks {
+pub(super) fn disks() -> Disks {
     let own = identity::Greeting { process: identity::Process(1), began: 0 };
     Disks::new(own, BTreeMap::new())
-}
-
-fn identity(node: u64, peer: u64) -> Identity {
-    let [node, peer] = [node, peer].map(|number| NodeId::new(number).expect("positive"));
-    let peers = BTreeMap::from([(peer, Peer::default())]);
-    let peer_table = PeerTable::new(node, true, peers, Box::new(NoStore));
-    let failure_detector = FailureDetector::new(Duration::from_secs(5));
-    let reports =
-        Reports::new(NodeClock::start(Arc::new(MachineTimeSource)), Arc::default(), disks());
-    Identity {
-        auth: None,
-        cluster: "paused".into(),
-        node,
-        incarnation: 1,
-        address: None,
-        peer_table,
-        failure_detector,
-        features: Features::default(),
-        reports,
-        clearance: Clearance::new(Duration::from_secs(5)),
-    }
-}
-
-/// Collects the numbers in received items.
-#[derive(Default)]
-struct ReceivedNumbers(Mutex<Vec<u64>>);
-
-impl GroupReceiver for ReceivedNumbers {
-    fn deliver(&self, _: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let numbers = items.iter().map(|item| {
-            u64::from_le_bytes(item.bytes.as_ref().try_into().expect("an item is a number"))
-        });
-        lock(&self.0).extend(numbers);
-        Ok(())
-    }
-
-    fn set_presence(&self, _: NodeId, _: bool) {}
-}
-
-/// Accepts no external clients.
-#[derive(Default)]
-struct NoClients(ConnectionLimit);
-
-impl ClientAcceptor for NoClients {
-    fn client_limit(&self) -> &ConnectionLimit {
-        &self.0
-    }
-
-    fn accept(&self, _: &Greeting) -> Result<Arc<dyn ClientEndpoint>, Refusal> {
-        Err(Refusal { ground: Ground::Stopping, reason: "this port is for peers".to_owned() })
-    }
-}
-
-// Goal: a link neither repeats nor reorders items, and loses only items of a lost connection.
-// Method: numbered items over a network that cuts connections and holds frames. The last items are
-// sent without faults.
-#[test]
-fn link_keeps_the_order() {
-    const EACH: u64 = 2_000;
-    paused(async {
-        let mut random = Random::new(1);
-        let network = TestNetwork::new(random.fork());
-        let [from, to] = [1, 2].map(|node| NodeRun { node, generation: 1 });
-        let (dispatch, numbers) = (Dispatch::default(), Arc::new(ReceivedNumbers::default()));
-        dispatch.add(GroupId(1), Arc::clone(&numbers) as Arc<dyn GroupReceiver>);
-        let listening = spawn_local(listen(
-            network.listen(to),
-            identity(2, 1),
-            dispatch,
-            Arc::<NoClients>::default(),
-        ));
-        let peer = NodeId::new(2).expect("positive");
-        let (to, queue) = ((peer, address(2).to_string()), Arc::<Queue>::default());
-        let link = Link::launch(network.of(from), identity(1, 2), to, Arc::clone(&queue));
-        for number in 1..=2 * EACH {
-            let bytes = Bytes::copy_from_slice(&number.to_le_bytes());
-            if queue.push(vec![Item { group: GroupId(1), kind: Kind::Message, bytes }]) {
-                link.do_send(ItemsWaiting);
-            }
-            if random.chance(300) {
-                sleep(Duration::from_millis(random.between(0, 30))).await;
-            }
-            if number < EACH && random.chance(20) {
-                network.cut(1, 2);
-            }
-            if number == EACH {
-                sleep(Duration::from_secs(5)).await;
-            }
-        }
-        sleep(Duration::from_secs(5)).await;
-        let numbers = std::mem::take(&mut *lock(&numbers.0));
-        assert!(numbers.is_sorted_by(|one, next| one < next), "items were repeated or reordered");
-        assert!(numbers.ends_with(&(EACH + 1..=2 * EACH).collect::<Vec<_>>()), "items were lost");
-        listening.abort();
-    });
 }

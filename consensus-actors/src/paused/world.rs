@@ -396,6 +396,7 @@ impl World {
         });
         let identity = Identity {
             auth: None,
+            seed_id: Default::default(),
             cluster: "paused".into(),
             node,
             incarnation: incarnation(number),
@@ -412,6 +413,9 @@ impl World {
             Arc::new(|_| Ok(Box::new(MemoryDisk::new()) as SnapshotDisk));
         let workers: Workers = Arc::new(|job| job());
         NodeDeps {
+            security: Arc::default(),
+            seed: None,
+            data: None,
             founders: settings.founders(),
             join: Vec::new(),
             settings,

@@ -65,15 +65,15 @@ use bytes::Bytes;
 use consensus_core::{
     Time,
     saga::{
-        Age, Call, CoordinatorId, Effect, Entry, Epoch, Event, Graph, Order, Outcome, Place,
-        Reason, Record, Request, Saga, SagaId, Seq, State, UnderWay, Verdict,
+        Age, Call, CoordinatorId, Effect, Entry, Epoch, Event, Order, Outcome, Place, Record,
+        Request, Saga, SagaId, Seq, UnderWay,
     },
 };
 
 use super::{
     cx::{Common, SagaCx},
     definition::{Definitions, Registered},
-    listed::text,
+    notes::{ending_of, restored_note, stuck_note},
     store::{Claimed, Ending, Fact, News, Note, OperatorCommand, ReadPosition},
     unknown::Reasons,
 };
@@ -102,6 +102,8 @@ struct Held {
     parent: Option<SagaId>,
     /// Whether it has ended, and is kept because its parent may still be undone.
     is_kept_for_parent: bool,
+    /// The log of a saga from before a restore, until an operator gives an order.
+    restored_log: Option<Vec<Entry>>,
 }
 
 /// The data that an executor starts with: its claim, and all logs with their places, as they were
@@ -114,6 +116,7 @@ pub(super) struct Claim {
 pub(super) struct ExecutorState {
     coordinator: CoordinatorId,
     pub(super) epoch: Epoch,
+    restored: Epoch,
     definitions: Arc<Definitions>,
     common: Arc<Common>,
     held: BTreeMap<SagaId, Held>,
@@ -139,13 +142,14 @@ pub(super) struct ExecutorState {
 impl ExecutorState {
     /// Starts an executor from its claim.
     pub(super) fn new(
-        Claim { claimed: Claimed { coordinator, epoch, begun }, logs }: Claim,
+        Claim { claimed: Claimed { coordinator, epoch, begun, restored }, logs }: Claim,
         (definitions, common): (Arc<Definitions>, Arc<Common>),
         now: Time,
     ) -> Self {
         let mut executor = Self {
             coordinator,
             epoch,
+            restored,
             definitions,
             common,
             held: BTreeMap::new(),
@@ -201,9 +205,24 @@ impl ExecutorState {
         // executor is always removed or replaced.
         let note = Some(Note::default());
         let (due, unknown, is_kept_for_parent) = (None, Reasons::new(), false);
-        let held = Held { saga, registered, place, due, note, unknown, parent, is_kept_for_parent };
+        let restored_log = self.is_restored(log).then(|| log.to_vec());
+        let held = Held {
+            restored_log,
+            saga,
+            registered,
+            place,
+            due,
+            note,
+            unknown,
+            parent,
+            is_kept_for_parent,
+        };
         self.held.insert(id, held);
         out
+    }
+
+    fn is_restored(&self, log: &[Entry]) -> bool {
+        log.last().is_some_and(|last| last.epoch < self.restored)
     }
 
     fn resume_planner(
@@ -229,7 +248,10 @@ impl ExecutorState {
             .check(input)
             .map_err(|error| saga_note(error.message().to_owned()))?;
         let (graph, mut out) = (Arc::clone(registered.graph()), Vec::new());
-        let saga = Saga::resume((id, graph), self.epoch, log, now, &mut out);
+        let saga = match self.is_restored(log) {
+            true => Saga::load((id, graph), self.epoch, log, now),
+            false => Saga::resume((id, graph), self.epoch, log, now, &mut out),
+        };
         let saga = saga.map_err(|error| saga_note(error.to_string()))?;
         Ok((saga, registered.clone(), out))
     }
@@ -268,7 +290,16 @@ impl ExecutorState {
         };
         let mut out = Vec::new();
         let ordered = held.saga.order(now, order.clone(), reason, &mut out);
-        ordered.map_err(|error| error.to_string())?;
+        match (ordered, &held.restored_log) {
+            // No step has failed, so there is only the restore to get over.
+            (Err(_), Some(log)) if *order == Order::Retry(None) => {
+                let of = (*saga, Arc::clone(held.registered.graph()));
+                held.saga = Saga::resume(of, self.epoch, log, now, &mut out)
+                    .map_err(|error| error.to_string())?;
+            }
+            (ordered, _) => ordered.map_err(|error| error.to_string())?,
+        }
+        held.restored_log = None;
         held.is_kept_for_parent = false;
         self.handle_effects(*saga, out);
         Ok(())
@@ -388,9 +419,10 @@ impl ExecutorState {
             let ending = ending_of(&held.saga, &verdict, &held.unknown);
             return self.end(id, ending);
         }
-        held.due = held.saga.due();
+        let waits = held.restored_log.is_some();
+        held.due = held.saga.due().filter(|_| !waits);
         self.timers.extend(held.due.map(|due| (due, id)));
-        let note = stuck_note(&held.saga, &held.unknown);
+        let note = waits.then(restored_note).or_else(|| stuck_note(&held.saga, &held.unknown));
         if note != held.note {
             held.note.clone_from(&note);
             self.queued.push_back(Fact::Stuck(id, note));
@@ -443,56 +475,4 @@ impl Attempt {
         let cx = SagaCx { request, attempt, outputs: outputs.collect(), common };
         Self { registered: registered.clone(), input: state.input.clone(), cx, call }
     }
-}
-
-/// Returns why a saga does not continue by itself; `None` if it does.
-pub(super) fn stuck_note(saga: &Saga, unknown: &Reasons) -> Option<Note> {
-    let (state, graph) = (saga.state(), saga.graph());
-    if let Some(step) = state.stuck(graph).first() {
-        let step = *step;
-        let cause = match &state.step(step).cause {
-            Some(cause) if !cause.is_empty() => text(cause),
-            _ => unknown_outcome(unknown.get(&step)),
-        };
-        let step = graph.step(step).map(|step| step.name.clone());
-        return Some(Note { step, cause, is_unknown: false });
-    }
-    state.is_quarantined().then(|| {
-        let cause = "it made no progress although many executors resumed it; one of its steps may \
-                     be what makes them crash";
-        Note { cause: cause.to_owned(), ..Note::default() }
-    })
-}
-
-pub(super) fn ending_of(saga: &Saga, verdict: &Verdict, unknown: &Reasons) -> Ending {
-    let (state, graph) = (saga.state(), saga.graph());
-    match verdict {
-        Verdict::Completed => {
-            let last = graph.steps().next_back().expect("a saga has at least one step").0;
-            Ending::Completed(state.step(last).output.clone().unwrap_or_default())
-        }
-        Verdict::Compensated(reason) => compensated(state, graph, reason, unknown),
-        Verdict::Abandoned => Ending::Abandoned,
-    }
-}
-
-/// Returns the cause for a step with an unknown outcome, with the reason if that is known.
-fn unknown_outcome(reason: Option<&String>) -> String {
-    let cause = "its outcome is still unknown after all attempts";
-    reason.map_or_else(|| cause.to_owned(), |reason| format!("{cause}: {reason}"))
-}
-
-fn compensated(state: &State, graph: &Graph, reason: &Reason, unknown: &Reasons) -> Ending {
-    let name = |step| graph.step(step).map(|step| step.name.clone());
-    let (failed, cause) = match reason {
-        Reason::Rejected(step) => {
-            let cause = state.step(*step).cause.as_ref().map(text);
-            (name(*step), cause.unwrap_or_default())
-        }
-        Reason::Unresolved(step) => (name(*step), unknown_outcome(unknown.get(step))),
-        Reason::Deadline => (None, "it was not decided before its deadline".to_owned()),
-        Reason::Cancelled => (None, "it was cancelled".to_owned()),
-        Reason::Revoked => (None, "its parent saga is being undone".to_owned()),
-    };
-    Ending::Compensated { failed, cause }
 }

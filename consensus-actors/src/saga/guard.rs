@@ -6,7 +6,11 @@ use consensus_core::saga::{Admission, Answer, Barrier, Op, Request};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::outcome::{Outcome, Undo};
-use crate::{client, deterministic::Deterministic, error::Error};
+use crate::{
+    client,
+    deterministic::{Deterministic, SeenTypes},
+    error::Error,
+};
 
 /// The reply of a guarded state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,9 +168,23 @@ pub(super) fn replayed<T: DeserializeOwned>(op: Op, answer: Answer) -> Guarded<T
 /// The encoded unit value.
 const NIL: u8 = 0xc0;
 
-impl Deterministic for Guard {}
-impl Deterministic for Request {}
-impl<T: Deterministic> Deterministic for Guarded<T> {}
+impl Deterministic for Guard {
+    fn may_differ(_: &mut SeenTypes) -> bool {
+        false
+    }
+}
+
+impl Deterministic for Request {
+    fn may_differ(_: &mut SeenTypes) -> bool {
+        false
+    }
+}
+
+impl<T: Deterministic> Deterministic for Guarded<T> {
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        T::may_differ(seen)
+    }
+}
 
 /// A refused request has an unknown outcome, so it is sent again. An executor that was replaced
 /// gets no result from this, and the current executor gets the answer in the end.

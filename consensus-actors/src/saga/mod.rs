@@ -105,6 +105,7 @@ mod lock_keys;
 #[doc(hidden)]
 pub mod macro_support;
 mod nested;
+mod notes;
 mod outcome;
 #[cfg(feature = "postgres")]
 pub mod postgres;

@@ -9,7 +9,10 @@ use consensus_core::{
     GroupId, Outcome,
     transaction::{FORGET_MAX, TransactionCommand, TransactionId},
 };
-use tokio::{sync::oneshot, time::Instant};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
 
 use super::{
     atomic_commit::{self, CommitProtocol},
@@ -19,6 +22,7 @@ use super::{
 };
 use crate::{
     abort::AbortOnPanic,
+    backup::pause::WritePause,
     error::{Code, Error, Result},
 };
 
@@ -31,6 +35,7 @@ const FORGET_AFTER: Duration = Duration::from_millis(100);
 /// Runs the transactions that begin on a node.
 pub(crate) struct Coordinator {
     services: Arc<TransactionServices>,
+    write_pause: Arc<WritePause>,
     /// Transactions whose homes can forget the decision.
     finished: BTreeMap<GroupId, Vec<TransactionId>>,
 }
@@ -79,8 +84,9 @@ impl Message for Forget {
 
 impl Coordinator {
     /// Starts the coordinator of a node on this thread.
-    pub(crate) fn launch(services: &Arc<TransactionServices>) {
-        let coordinator = Self { services: Arc::clone(services), finished: BTreeMap::new() };
+    pub(crate) fn launch(services: &Arc<TransactionServices>, write_pause: Arc<WritePause>) {
+        let coordinator =
+            Self { services: Arc::clone(services), write_pause, finished: BTreeMap::new() };
         services.set_coordinator(coordinator.start());
     }
 }
@@ -94,10 +100,10 @@ impl Handler<Run> for Coordinator {
 
     fn handle(&mut self, run: Run, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("coordinator");
-        let coordinator = ctx.address();
+        let (coordinator, pause) = (ctx.address(), Arc::clone(&self.write_pause));
         let task = async move {
             let Run { plan, timeout, answer } = run;
-            answer.send(repeat(plan, timeout, coordinator).await).ok();
+            answer.send(repeat(plan, timeout, coordinator, &pause).await).ok();
         };
         ctx.spawn(task.into_actor(self));
     }
@@ -157,10 +163,14 @@ async fn repeat(
     plan: Plan,
     timeout: Duration,
     coordinator: actix::Addr<Coordinator>,
+    pause: &WritePause,
 ) -> Result<Vec<Bytes>> {
     let plan = Arc::new(plan);
     let deadline = Instant::now() + timeout;
     for number in 0.. {
+        if pause.is_on() && timeout_at(deadline, pause.wait_for_end()).await.is_err() {
+            return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
+        }
         let locks_reads = number >= OPTIMISTIC_ATTEMPTS;
         let (ended, end) = oneshot::channel();
         let attempt = Attempt::new(

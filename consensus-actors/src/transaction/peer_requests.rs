@@ -280,7 +280,12 @@ impl GroupReceiver for PeerRequests {
                         answer.send(content).ok();
                     }
                 }
-                Kind::Message | Kind::ClusterInfo | Kind::Release | Kind::Report => {
+                Kind::Message
+                | Kind::ClusterInfo
+                | Kind::Release
+                | Kind::Report
+                | Kind::Digest
+                | Kind::Trace => {
                     return Err(DecodeError::Invalid("item of a peer"));
                 }
             }

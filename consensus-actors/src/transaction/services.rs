@@ -30,6 +30,7 @@ use crate::{
     error::{Code, Error, Result},
     group::status::GroupStatus,
     sync::lock,
+    trace::Parent,
 };
 
 /// The name of a group, and the receiver of its calls. The receiver ends with the group's clients.
@@ -179,7 +180,7 @@ pub(super) async fn ask(
     deadline: Option<Duration>,
 ) -> Result<(Answer, consensus_core::Index)> {
     let (answer, answered) = oneshot::channel();
-    sink.accept(PendingCall { ask, after: None, deadline, answer });
+    sink.accept(PendingCall { ask, after: None, deadline, answer, parent: Parent::current() });
     let answer = await_answer(answered).await?;
     let index = answer.token.map(|token| token.index()).unwrap_or_default();
     decode_answer(answer.reply).map(|answer| (answer, index))

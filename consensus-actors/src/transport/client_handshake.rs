@@ -133,13 +133,19 @@ pub(crate) enum Ground {
     Starting,
     Stopping,
     TooManyClients,
+    /// Sent only over TLS, which earlier releases lack.
+    Forbidden,
 }
 
 impl Ground {
     /// Tells whether the same greeting will be refused again.
     pub(crate) fn is_permanent(self) -> bool {
         match self {
-            Self::OtherVersion | Self::OtherCluster | Self::OtherType | Self::UnknownGroup => true,
+            Self::OtherVersion
+            | Self::OtherCluster
+            | Self::OtherType
+            | Self::UnknownGroup
+            | Self::Forbidden => true,
             Self::Starting | Self::Stopping | Self::TooManyClients => false,
         }
     }
@@ -151,6 +157,7 @@ impl Ground {
             Self::OtherCluster => Code::OtherCluster,
             Self::OtherType => Code::OtherType,
             Self::UnknownGroup => Code::UnknownGroup,
+            Self::Forbidden => Code::Forbidden,
             Self::Starting => Code::Starting,
             Self::Stopping => Code::Stopping,
             Self::TooManyClients => Code::TooManyClients,
@@ -177,7 +184,10 @@ pub(crate) async fn call(
     handshake::send(&mut stream.write, greeting).await?;
     let answer = handshake::receive(&mut stream.read, ANSWER_BYTES_MAX).await?;
     Ok(match handshake::parse(&answer)? {
-        Answer::Admitted { cluster, node } => Ok(Host { cluster, node }),
+        Answer::Admitted { cluster, node } => {
+            stream.check_node(node).map_err(io::Error::other)?;
+            Ok(Host { cluster, node })
+        }
         Answer::Refused(refusal) => Err(refusal),
     })
 }

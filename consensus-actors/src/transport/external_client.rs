@@ -38,6 +38,7 @@ use super::{
     network::Stream,
     put_item,
 };
+use crate::tls::{PeerCertificate, Tls};
 
 /// The greatest number of external clients of a node.
 pub(crate) const CLIENTS_MAX: usize = 256;
@@ -97,12 +98,19 @@ pub(crate) trait ClientAcceptor: Send + Sync {
     /// Returns the limit for the number of external clients.
     fn client_limit(&self) -> &ConnectionLimit;
 
+    /// Returns the credentials of the peer port.
+    fn tls(&self) -> Option<&Tls>;
+
     /// Finds the group that a client wants, and checks that it has the type that the client
     /// expects.
     ///
     /// # Errors
     /// [`Refusal`] with the reason.
-    fn accept(&self, greeting: &Greeting) -> Result<Arc<dyn ClientEndpoint>, Refusal>;
+    fn accept(
+        self: Arc<Self>,
+        greeting: &Greeting,
+        certificate: Option<&PeerCertificate>,
+    ) -> Result<Arc<dyn ClientEndpoint>, Refusal>;
 }
 
 /// Serves the external clients of a group.

@@ -21,16 +21,32 @@ pub(crate) enum Feature {
     Releases,
     /// The node accepts requests to its participants in transactions.
     Participants,
+    /// The node pauses for a backup, and lists what it has.
+    Backups,
+    /// The node accepts [`Kind::Digest`](super::Kind) items.
+    Digests,
+    /// The node accepts [`Kind::Trace`](super::Kind) items.
+    Traces,
 }
 
 impl Feature {
-    const ALL: [Self; 3] = [Self::Reports, Self::Releases, Self::Participants];
+    const ALL: [Self; 6] = [
+        Self::Reports,
+        Self::Releases,
+        Self::Participants,
+        Self::Backups,
+        Self::Digests,
+        Self::Traces,
+    ];
 
     fn name(self) -> &'static str {
         match self {
             Self::Reports => "reports",
             Self::Releases => "releases",
             Self::Participants => "participants",
+            Self::Backups => "backups",
+            Self::Digests => "digests",
+            Self::Traces => "traces",
         }
     }
 

@@ -56,6 +56,7 @@ use super::{
     peer_rejection::{Cause, PeerRejection},
     peer_table::{Claim, PeerInfo, PeerTable, Standing},
     reports::Reports,
+    seed_id::{SeedId, unqualified},
 };
 
 /// The version of the layout of frames, items and messages in this build.
@@ -123,6 +124,9 @@ enum Welcome {
         reason: String,
         #[serde(default)]
         cause: Cause,
+        /// The id of the cluster's seed, for a node that wants to join.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        seed: Option<u64>,
     },
 }
 
@@ -155,6 +159,7 @@ impl NodeInfo {
 #[derive(Clone)]
 pub(crate) struct Identity {
     pub(crate) cluster: Arc<str>,
+    pub(crate) seed_id: SeedId,
     pub(crate) node: NodeId,
     pub(crate) incarnation: u128,
     /// The address at which other nodes reach this one. `None` if it does not listen.
@@ -200,7 +205,7 @@ impl Identity {
         Hello {
             magic: MAGIC.to_owned(),
             version: PROTOCOL_VERSION,
-            cluster: self.cluster.to_string(),
+            cluster: self.seed_id.qualify(&self.cluster),
             from: self.node,
             incarnation: self.incarnation,
             to,
@@ -257,7 +262,8 @@ pub(super) async fn send<W>(stream: &mut W, message: &impl Serialize) -> io::Res
 where
     W: AsyncWrite + Unpin,
 {
-    stream.write_all(&frame::of(&encode(message)?)).await
+    stream.write_all(&frame::of(&encode(message)?)).await?;
+    stream.flush().await
 }
 
 pub(super) async fn receive<R>(stream: &mut R, bytes_max: usize) -> io::Result<Bytes>
@@ -279,6 +285,7 @@ pub(super) fn parse<M: for<'de> Deserialize<'de>>(body: &[u8]) -> io::Result<M> 
 /// [`PeerRejection`] within the error if one of the nodes refuses the other, and any error of the
 /// socket.
 pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId) -> io::Result<()> {
+    stream.check_node(peer).map_err(PeerRejection::into_io)?;
     send(&mut stream.write, &identity.greeting(Some(peer), Wish::Link)).await?;
     match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
         Welcome::Accepted { incarnation, mut peers, features, proof } => {
@@ -296,7 +303,7 @@ pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId)
             identity.clearance.record_features(peer, &features);
             Ok(())
         }
-        Welcome::Refused { reason, cause } => {
+        Welcome::Refused { reason, cause, .. } => {
             let cause =
                 identity.auth.as_ref().map_or(cause, |auth| auth.record_refusal(peer, cause));
             Err(PeerRejection::by_peer(cause, reason).into_io())
@@ -312,8 +319,15 @@ pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId)
 pub(super) async fn query_node(stream: &mut Stream, identity: &Identity) -> io::Result<NodeInfo> {
     send(&mut stream.write, &identity.greeting(None, Wish::Look)).await?;
     match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
-        Welcome::Shown(info) => Ok(info),
-        Welcome::Refused { reason, cause } => Err(PeerRejection::by_peer(cause, reason).into_io()),
+        Welcome::Shown(info) => {
+            stream.check_node(info.node).map(|()| info).map_err(PeerRejection::into_io)
+        }
+        Welcome::Refused { reason, cause, seed } => {
+            if seed.is_some_and(|id| identity.seed_id.offer(id)) {
+                return Err(io::Error::other("it is of a restored cluster; this node asks again"));
+            }
+            Err(PeerRejection::by_peer(cause, reason).into_io())
+        }
         Welcome::Accepted { .. } => Err(unexpected_answer()),
     }
 }
@@ -348,9 +362,10 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
     }
     let hello: Hello = parse(&body)?;
     let (peer, wish, named) = (hello.from, hello.wish, hello.features.clone());
-    if let Err(rejection) = check_hello(hello, identity) {
+    let seed = identity.seed_id.get().filter(|_| *hello.cluster == *identity.cluster);
+    if let Err(rejection) = stream.check_node(peer).and_then(|()| check_hello(hello, identity)) {
         let PeerRejection { cause, reason, .. } = rejection.clone();
-        send(&mut stream.write, &Welcome::Refused { reason, cause }).await?;
+        send(&mut stream.write, &Welcome::Refused { reason, cause, seed }).await?;
         return Err(rejection.into_io());
     }
     match wish {
@@ -393,7 +408,14 @@ fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
             hello.from, hello.version
         ));
     }
-    if *hello.cluster != *identity.cluster {
+    if hello.cluster != identity.seed_id.qualify(&identity.cluster) {
+        if unqualified(&hello.cluster) == &*identity.cluster {
+            return reject(format!(
+                "{} and {node} are not of the same restore or recovery of {:?}; stop the nodes of \
+                 the old cluster, and start all founders on copies of one new directory",
+                hello.from, identity.cluster
+            ));
+        }
         return reject(format!(
             "{} belongs to cluster {:?} and {node} to {:?}; check --cluster and --peers",
             hello.from, hello.cluster, identity.cluster

@@ -21,6 +21,7 @@ use super::{
     peer_rejection::{Cause, PeerRejection},
     peer_table::Standing,
     queue::Queue,
+    tls_stream,
 };
 use crate::{abort::AbortOnPanic, runtime};
 
@@ -175,20 +176,33 @@ impl Link {
         self.identity.clearance.record_answer(self.peer, None, peer_table);
         self.identity.failure_detector.record_link(self.peer, true);
         self.queue.open();
-        let Stream { read, write } = stream;
+        let distrusted = tls_stream::distrusted(&stream);
+        let Stream { read, write, .. } = stream;
         self.connection = Connection::Idle(write, Vec::new());
-        self.watch_for_end(read, ctx);
+        self.watch_for_end(read, distrusted, ctx);
         // This first frame shows the peer that the node is running.
         self.write(ctx);
     }
 
     /// Waits for the end of the connection. The peer sends nothing on it.
-    fn watch_for_end(&self, mut read: impl AsyncRead + Unpin + 'static, ctx: &mut Context<Self>) {
+    fn watch_for_end(
+        &self,
+        mut read: impl AsyncRead + Unpin + 'static,
+        distrusted: impl Future<Output = io::Error> + 'static,
+        ctx: &mut Context<Self>,
+    ) {
         let generation = self.generation;
         let end = async move {
             match read.read(&mut [0]).await {
                 Ok(_) => io::Error::new(io::ErrorKind::ConnectionReset, "the peer closed"),
                 Err(error) => error,
+            }
+        };
+        let end = async {
+            tokio::select! {
+                biased;
+                error = end => error,
+                error = distrusted => error,
             }
         };
         ctx.spawn(end.into_actor(self).map(move |end, link, ctx| {
@@ -275,7 +289,11 @@ impl Link {
 
         let generation = self.generation;
         let write = async move {
-            timeout(WRITE_TIMEOUT, stream.write_all(&frame)).await??;
+            let written = async {
+                stream.write_all(&frame).await?;
+                stream.flush().await
+            };
+            timeout(WRITE_TIMEOUT, written).await??;
             io::Result::Ok((stream, frame))
         };
         ctx.spawn(write.into_actor(self).map(move |written, link, ctx| {

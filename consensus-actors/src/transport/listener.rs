@@ -27,6 +27,7 @@ use super::{
     handshake::{self, Caller, Identity},
     network::{Incoming, Stream},
     peer_rejection::PeerRejection,
+    tls_stream,
 };
 use crate::sync::lock;
 
@@ -63,12 +64,12 @@ const LOGGED_REFUSALS_MAX: usize = 64;
 
 impl LoggedRefusals {
     /// Tells whether a refusal was not logged lately, and records that it is logged.
-    fn should_log(&self, rejection: &PeerRejection) -> bool {
+    fn should_log(&self, reason: &str) -> bool {
         let mut logged = lock(&self.0);
         logged.retain(|_, at| at.elapsed() < LOG_AGAIN_AFTER);
-        let should_log = !logged.contains_key(&rejection.reason);
+        let should_log = !logged.contains_key(reason);
         if should_log && logged.len() < LOGGED_REFUSALS_MAX {
-            logged.insert(rejection.reason.clone(), Instant::now());
+            logged.insert(reason.to_owned(), Instant::now());
         }
         should_log
     }
@@ -126,14 +127,23 @@ struct Port {
 
 impl Port {
     /// Serves one connection to its end. Logs why it ended, unless the peer closed it.
-    async fn serve(&self, mut stream: Stream, address: SocketAddr, permit: OwnedSemaphorePermit) {
+    async fn serve(&self, stream: Stream, address: SocketAddr, permit: OwnedSemaphorePermit) {
         let node = self.identity.node;
+        let mut stream = match tls_stream::accept(stream, self.acceptor.tls()).await {
+            Ok(stream) => stream,
+            Err(reason) => {
+                if self.logged_refusals.should_log(&format!("{} {reason}", address.ip())) {
+                    tracing::warn!(%node, %address, %reason, "connection closed: TLS failed");
+                }
+                return;
+            }
+        };
         let caller = match handshake::answer(&mut stream, &self.identity).await {
             Ok(caller) => caller,
             Err(reason) => {
                 // A refused caller tries again and again, so the refusal is not logged each time.
                 if PeerRejection::find(&reason)
-                    .is_none_or(|rejection| self.logged_refusals.should_log(rejection))
+                    .is_none_or(|it| self.logged_refusals.should_log(&it.reason))
                 {
                     tracing::warn!(%node, %address, %reason, "connection closed before the handshake");
                 }
@@ -151,12 +161,14 @@ impl Port {
         let replaced = self.latest.replace(peer);
         // The connection may be from a new process of the peer.
         self.identity.failure_detector.record_disconnect(peer);
+        let distrusted = tls_stream::distrusted(&stream);
         let ended = tokio::select! {
             biased;
             _ = replaced => {
                 tracing::debug!(%node, %peer, "the peer opened another connection");
                 return;
             }
+            error = distrusted => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
             ended = self.read_frames(&mut stream.read, peer) => ended,
         };
         self.identity.failure_detector.record_disconnect(peer);
@@ -198,7 +210,7 @@ impl Port {
         let Identity { cluster, node, .. } = &self.identity;
         let received = client_handshake::read(greeting, *node)?.and_then(|greeting| {
             client_handshake::check_cluster(&greeting, cluster, *node)?;
-            let endpoint = self.acceptor.accept(&greeting)?;
+            let endpoint = Arc::clone(&self.acceptor).accept(&greeting, stream.certificate())?;
             Ok((GroupId::named(&greeting.group), greeting.knows_key_answers(), endpoint))
         });
         match received {
@@ -206,7 +218,13 @@ impl Port {
                 client_handshake::admit(&mut stream, cluster, *node).await?;
                 let client = (group, knows_key_answers);
                 let answers = Arc::clone(&self.answers);
-                ClientConnection::new(stream, client, endpoint, answers).serve().await
+                let distrusted = tls_stream::distrusted(&stream);
+                let connection = ClientConnection::new(stream, client, endpoint, answers);
+                tokio::select! {
+                    biased;
+                    error = distrusted => Err(error),
+                    ended = connection.serve() => ended,
+                }
             }
             Err(refusal) => {
                 tracing::debug!(%node, reason = %refusal.reason, "a client was refused");

@@ -15,8 +15,7 @@
 //! Their requests and the answers use this one connection ([`external_client`]). With an empty
 //! frame, a client asks where the leader is, and so whether the node is running.
 //!
-//! There is no TLS yet, so a node refuses to listen beyond loopback. TLS will wrap the stream in
-//! [`network`], before the handshake.
+//! TLS wraps the stream before the handshake ([`tls_stream`]). Plain TCP is for loopback only.
 //!
 //! If a peer connects again, it has lost its former connection, and the node closes that one. A
 //! machine that lost power could not close it, and it would stay open for good.
@@ -43,6 +42,8 @@ mod peer_table;
 mod probe;
 mod queue;
 mod reports;
+mod seed_id;
+pub(crate) mod tls_stream;
 
 use std::{
     collections::BTreeMap,
@@ -69,13 +70,14 @@ pub(crate) use handshake::{Identity, NodeInfo};
 pub(crate) use link::{ItemsWaiting, Link};
 pub(crate) use links::Links;
 pub(crate) use listener::listen;
-pub(crate) use network::{Incoming, Network, NoNetwork, Tcp};
+pub(crate) use network::{Incoming, Network, NoNetwork};
 pub(crate) use peer_auth::PeerAuth;
 pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store};
 pub(crate) use probe::known_commands;
 #[cfg(test)]
 pub(crate) use queue::Queue;
 pub(crate) use reports::Reports;
+pub(crate) use seed_id::SeedId;
 
 /// The kind of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +94,10 @@ pub(crate) enum Kind {
     Release,
     /// A node's report about itself, for peers with [`Feature::Reports`].
     Report,
+    /// The digest of a state, for peers with [`Feature::Digests`].
+    Digest,
+    /// The trace context of a command, for peers with [`Feature::Traces`].
+    Trace,
 }
 
 impl Kind {
@@ -103,6 +109,8 @@ impl Kind {
             Self::ClusterInfo => 3,
             Self::Release => 4,
             Self::Report => 5,
+            Self::Digest => 6,
+            Self::Trace => 7,
         }
     }
 }
@@ -140,6 +148,8 @@ impl Item {
             3 => Kind::ClusterInfo,
             4 => Kind::Release,
             5 => Kind::Report,
+            6 => Kind::Digest,
+            7 => Kind::Trace,
             tag => return Err(DecodeError::UnknownTag { what: "item", tag }),
         };
         Ok(Self { group, kind, bytes: take_bytes(input)? })

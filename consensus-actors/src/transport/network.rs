@@ -4,18 +4,43 @@ use std::{
     io,
     net::SocketAddr,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
+use consensus_core::NodeId;
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
     net::{TcpListener, TcpStream},
 };
 
+use super::peer_rejection::{Cause, PeerRejection};
+use crate::tls::{PeerCertificate, Tls};
+
 /// A connection. Its two halves are used separately.
 pub(crate) struct Stream {
     pub(crate) read: Box<dyn AsyncRead + Send + Unpin>,
     pub(crate) write: Box<dyn AsyncWrite + Send + Unpin>,
+    /// With TLS: the credentials of this end, and the certificate of the other.
+    pub(crate) secured: Option<Arc<(Tls, PeerCertificate)>>,
+}
+
+impl Stream {
+    pub(super) fn certificate(&self) -> Option<&PeerCertificate> {
+        self.secured.as_deref().map(|(_, certificate)| certificate)
+    }
+
+    /// Checks that the other end is the node that it claims to be, if it has a certificate.
+    pub(super) fn check_node(&self, claimed: NodeId) -> Result<(), PeerRejection> {
+        let Some(other) = self.certificate().filter(|it| it.node != Some(claimed)) else {
+            return Ok(());
+        };
+        let reason = format!(
+            "the certificate of {:?} does not name {claimed}; check --peers and `tls.dir`",
+            other.name()
+        );
+        Err(PeerRejection::new(Cause::Mistaken, reason))
+    }
 }
 
 /// A connection attempt.
@@ -74,5 +99,9 @@ const READ_BYTES: usize = 32 << 10;
 
 fn split(stream: TcpStream) -> Stream {
     let (read, write) = stream.into_split();
-    Stream { read: Box::new(BufReader::with_capacity(READ_BYTES, read)), write: Box::new(write) }
+    Stream {
+        read: Box::new(BufReader::with_capacity(READ_BYTES, read)),
+        write: Box::new(write),
+        secured: None,
+    }
 }

@@ -116,3 +116,14 @@ fn one_kind_of_operation_is_enough() {
     type None = <Constant<u8> as StateMachine>::Command;
     assert!(serde_json::from_value::<None>(json!({"__Phantom": []})).is_err());
 }
+
+#[test]
+fn digest_follows_a_generic_state() {
+    let digest_after = |value: u64| {
+        let mut kv = Kv::<String, u64, 2>::default();
+        apply(&mut kv, json!({"put": {"key": "a", "value": value}}));
+        kv.state_digest().expect("a derived state has a digest")
+    };
+    assert_eq!(digest_after(1), digest_after(1));
+    assert_ne!(digest_after(1), digest_after(2));
+}

@@ -314,6 +314,7 @@ impl<W> Client<W> {
             SubmitError::Transfer(_)
             | SubmitError::NoLeases
             | SubmitError::Unsupported
+            | SubmitError::Forbidden
             | SubmitError::TooManyKeys { .. }
                 if may_end =>
             {
@@ -336,6 +337,7 @@ impl<W> Client<W> {
             | SubmitError::Transfer(_)
             | SubmitError::NoLeases
             | SubmitError::Unsupported
+            | SubmitError::Forbidden
             | SubmitError::Change(_)
             | SubmitError::LeadershipLost => {}
         }

@@ -204,6 +204,7 @@ impl Encode for Response {
             }
             Err(Failure::Refused(SubmitError::NoLeases)) => out.push(36),
             Err(Failure::Refused(SubmitError::Unsupported)) => out.push(38),
+            Err(Failure::Refused(SubmitError::Forbidden)) => out.push(39),
             Err(Failure::Refused(SubmitError::TooStale { age: None })) => out.push(33),
             Err(Failure::Refused(SubmitError::TooStale { age: Some(age) })) => {
                 out.push(34);
@@ -287,6 +288,7 @@ impl Decode for Response {
             34 => refused(SubmitError::TooStale { age: Some(take_duration(input)?) }),
             35 => refused(SubmitError::NoState { leader: NodeId::new(take_u64(input)?) }),
             36 => refused(SubmitError::NoLeases),
+            39 => refused(SubmitError::Forbidden),
             38 => refused(SubmitError::Unsupported),
             37 => refused(SubmitError::TooManyKeys { limit: take_limit(input)? }),
             tag => return Err(DecodeError::UnknownTag { what: "response", tag }),

@@ -8,11 +8,13 @@ use super::{
     invariants::Observer,
     message::{Message, Value},
     record::Record,
+    stored_log,
 };
 use crate::{
     client::Admin,
     colocated_roles::{Addressed, ColocatedRoles, Entry},
-    log_protocol::{LogConfig, LogProtocol},
+    error::RecoverError,
+    log_protocol::{LogConfig, LogProtocol, StoredLog},
     members::NodeId,
     membership::Membership,
     process::{Effect, Input, Status, Ticket, Token},
@@ -120,6 +122,17 @@ impl LogProtocol for ColocatedRoles<Role> {
 
     fn is_at_rest(&self) -> bool {
         false
+    }
+
+    fn first_records(cut: &Cut) -> Vec<Entry<Record>> {
+        stored_log::first_records(cut)
+    }
+
+    fn stored_log(
+        _: Config,
+        records: Vec<(Token, Entry<Record>)>,
+    ) -> Result<StoredLog, RecoverError> {
+        Ok(stored_log::read(records.into_iter().map(|(_, entry)| entry.record)))
     }
 
     fn snapshot(&self) -> Option<Cut> {

@@ -34,6 +34,7 @@ mod message;
 mod mutant;
 mod proposer;
 mod record;
+mod stored_log;
 mod values;
 mod violation;
 mod votes;

@@ -31,11 +31,16 @@ pub(super) const WATERMARK_EVERY: u64 = 16;
 impl ByzantineConfig {
     /// Returns the defaults for a replica of the state machine `S`.
     pub fn new<S: StateMachine>(signer: Signer) -> Self {
+        Self { can_read: can_read::<S>, ..Self::accepting_all(signer) }
+    }
+
+    /// Returns the defaults for a tool that reads a log and votes for nothing.
+    pub fn accepting_all(signer: Signer) -> Self {
         Self {
             signer,
             clock_error_max: Duration::from_secs(10),
             watermark_every: WATERMARK_EVERY,
-            can_read: can_read::<S>,
+            can_read: |_| true,
         }
     }
 }

@@ -241,7 +241,8 @@ impl State {
     /// Continues the execution from the stable checkpoint.
     pub(super) fn reset_to_stable(&mut self) {
         let stable = &self.checkpoints.stable;
-        self.index = stable.checkpoint().map(|it| it.snapshot.index).unwrap_or_default();
+        self.index =
+            stable.checkpoint().map_or(self.config.log.restored_index, |it| it.snapshot.index);
         (self.executed, self.clients) = (stable.sequence(), stable.clients.clone());
     }
 

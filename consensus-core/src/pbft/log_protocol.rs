@@ -3,14 +3,15 @@
 use std::error::Error;
 
 use super::{
-    Control, Pbft, config::Config, describe, faulty_replica::Liar, invariants::Observer,
-    message::Message, record::Record, wire::FIRST_TAG,
+    Control, Pbft, checkpoints::HostState, config::Config, describe, faulty_replica::Liar,
+    invariants::Observer, message::Message, record::Record, state::State, wire::FIRST_TAG,
 };
 use crate::{
     client::Admin,
-    log_protocol::{LogConfig, LogProtocol},
+    error::RecoverError,
+    log_protocol::{LogConfig, LogProtocol, StoredLog},
     members::NodeId,
-    process::{Input, Status, Ticket},
+    process::{Effect, Effects, Input, Status, Ticket, Token},
     read::Read,
     role::{Seated, Step},
     sim::{Fault, Faults, FaultyReplica, Profile},
@@ -103,6 +104,28 @@ impl LogProtocol for Pbft {
 
     fn is_at_rest(&self) -> bool {
         false
+    }
+
+    fn stored_log(
+        config: Config,
+        records: Vec<(Token, Record)>,
+    ) -> Result<StoredLog, RecoverError> {
+        let mut state = State::recover(config, Time::ZERO, records)?;
+        let mut log = StoredLog {
+            after: state.index,
+            snapshot_term: state.executed.0,
+            ..StoredLog::default()
+        };
+        let mut out = Effects::default();
+        state.checkpoints.host_state = HostState::Present;
+        state.execute(&mut out);
+        for effect in out.drain() {
+            if let Effect::Apply(entries) = effect {
+                log.entries.extend(entries.into_iter().map(|entry| entry.command));
+            }
+        }
+        log.unusable = state.decisions.range(state.executed.next()..).count();
+        Ok(log)
     }
 
     fn snapshot(&self) -> Option<Cut> {

@@ -6,14 +6,16 @@ use super::{
     Control, Raft,
     config::Config,
     invariants::{Observer, Violation},
-    message::{AppendResult, Message, Payload},
+    message::{AppendResult, Message, Payload, Term},
     record::Record,
     snapshot_result::SnapshotResult,
+    state::State,
 };
 use crate::{
     client::Admin,
     colocated_roles::Entry as RoleRecord,
-    log_protocol::{LogConfig, LogProtocol},
+    error::RecoverError,
+    log_protocol::{LogConfig, LogProtocol, StoredLog},
     members::NodeId,
     membership::Membership,
     process::{Effect, Input, Status, Ticket, Token},
@@ -70,6 +72,36 @@ impl LogProtocol for Raft {
 
     fn storage_full(full: bool) -> Input<Self> {
         Input::Control(Control::StorageFull(full))
+    }
+
+    fn first_records(cut: &Cut) -> Vec<Record> {
+        vec![
+            Record::Vote { term: Term(cut.term), voted_for: None },
+            Record::Snapshot { cut: cut.clone(), replaces: true },
+        ]
+    }
+
+    fn stored_log(
+        config: Config,
+        records: Vec<(Token, Record)>,
+    ) -> Result<StoredLog, RecoverError> {
+        let state = State::recover(config, Time::ZERO, records)?;
+        let (after, snapshot_term) =
+            state.snapshot().map(|cut| (cut.index, cut.term)).unwrap_or_default();
+        let mut log =
+            StoredLog { after, snapshot_term, term: snapshot_term, ..StoredLog::default() };
+        let stored = state.log.from(after.next());
+        for entry in stored {
+            log.entries.push(match &entry.payload {
+                Payload::Command(command) => Some(command.clone()),
+                Payload::NoOp | Payload::Membership(_) => None,
+                Payload::Stripped => break,
+            });
+            log.term = entry.term.0;
+        }
+        log.is_witness = state.is_witness();
+        log.unusable = stored.len() - log.entries.len();
+        Ok(log)
     }
 
     fn snapshot(&self) -> Option<Cut> {

@@ -52,11 +52,17 @@ pub enum GroupCommand {
 
 impl GroupCommand {
     /// Returns the framework's command in an entry of the log, if the entry has one.
+    #[inline]
     pub fn in_entry(entry: &[u8]) -> Option<Self> {
         let command = EnvelopeRef::read(entry).ok()?.body.command()?;
         if !Self::is_encoded_in(command) {
             return None;
         }
+        Self::decode_copy(command)
+    }
+
+    #[cold]
+    fn decode_copy(command: &[u8]) -> Option<Self> {
         Self::decode_all(Bytes::copy_from_slice(command)).ok()
     }
 

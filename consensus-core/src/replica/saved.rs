@@ -19,6 +19,7 @@ use super::{
     Program, Rejection, Replica, Reply, StopReason, TRANSACTIONS_FROM, Versions,
     group_command::{put_fields, take_fields},
     mutant::Mutant,
+    sessions::Sessions,
 };
 use crate::{
     codec::{
@@ -142,6 +143,15 @@ impl<S: StateMachine> Replica<S> {
         })?;
         replica.update_kept_fields();
         Ok(replica)
+    }
+
+    /// Makes this the first state of a new cluster, whose log begins after `index`. The old cluster
+    /// must not have reached that index. Sessions end, and idempotency keys stay.
+    pub fn begin_new_cluster(&mut self, index: Index) {
+        self.applied = index;
+        self.sessions = Sessions::default();
+        self.passed_over.clear();
+        self.machine.on_new_cluster(index.0);
     }
 
     /// Reads everything before the state; returns the version in which the encoding of the state

@@ -3,7 +3,10 @@
 //! An executor claims an epoch before it appends anything. From then on records of earlier epochs
 //! are refused. So an executor that was replaced, and does not know it, can do no harm.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -42,6 +45,12 @@ pub struct Ledger {
     /// The sagas by their positions. `last` is the position of the newest saga that ever began.
     places: BTreeMap<Place, SagaId>,
     last: Place,
+    /// The epoch at which the ledger was restored into a new cluster; zero if it never was.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    restored: Epoch,
+    /// The sagas that waited for keys at that time, and have no log yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    waiting_at_restore: BTreeSet<SagaId>,
     #[serde(skip)]
     bugs: Bugs<Mutant>,
 }
@@ -65,6 +74,20 @@ impl Ledger {
         self.epoch
     }
 
+    /// Continues in a new cluster, with epochs and places after `first`. Participants may have seen
+    /// lower ones from the old cluster. `waiting` are the sagas that have no log yet.
+    pub fn begin_new_cluster(&mut self, first: u64, waiting: BTreeSet<SagaId>) {
+        self.epoch = self.claim().max(Epoch(first));
+        self.last = self.last.max(Place(first));
+        (self.restored, self.waiting_at_restore) = (self.epoch, waiting);
+    }
+
+    /// Returns the epoch of the last restore. The old cluster may have continued a saga whose log
+    /// ends in an earlier epoch.
+    pub fn restored(&self) -> Epoch {
+        self.restored
+    }
+
     /// Returns the latest epoch.
     pub fn epoch(&self) -> Epoch {
         self.epoch
@@ -84,7 +107,8 @@ impl Ledger {
         let is_new = !self.sagas.contains_key(&saga) || self.bugs.has(Mutant::BegunAnew);
         if is_new {
             let record = Record::Begun { digest, input, parent };
-            let (seq, epoch, spent) = (Seq(1), self.epoch, Duration::ZERO);
+            let epoch = if self.waiting_at_restore.remove(&saga) { Epoch(0) } else { self.epoch };
+            let (seq, spent) = (Seq(1), Duration::ZERO);
             self.log_of(saga).push(Entry { seq, epoch, spent, record });
         }
         is_new

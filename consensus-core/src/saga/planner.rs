@@ -4,6 +4,8 @@
 //! first written as a record, and a request is sent only when the records that it depends on are
 //! durable. So another executor can continue the saga from its log at any point.
 
+mod replay;
+
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -119,22 +121,6 @@ impl Saga {
             has_ended: false,
             bugs,
         }
-    }
-
-    fn replay(&mut self, log: &[Entry]) -> Result<(), Contradiction> {
-        for entry in log {
-            if entry.seq != self.last.next() {
-                return Err(Contradiction {
-                    seq: entry.seq,
-                    reason: "a record before it is missing",
-                });
-            }
-            self.state.apply(&self.graph, entry)?;
-            self.requested.extend(entry.record.attempts());
-            (self.last, self.spent_before) = (entry.seq, entry.spent);
-        }
-        self.durable = self.last;
-        Ok(())
     }
 
     /// Enables a known bug.

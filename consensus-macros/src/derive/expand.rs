@@ -4,7 +4,7 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::{Generics, Type, ext::IdentExt, parse_quote, spanned::Spanned};
 
-use super::{ast::Input, state};
+use super::{ast::Input, state, trust};
 use crate::{crate_path, names, simulate, tokens, warning};
 
 /// Returns the implementation of `Declared`. `#[replicated]` uses it to implement `Replicated`.
@@ -61,9 +61,10 @@ fn deterministic_parameters(
     let (_, types, _) = input.item.generics.split_for_impl();
     let generics = bounded(input, checked, private);
     let (generics, _, clause) = generics.split_for_impl();
+    let field_trust = trust::of_state(input, private);
     Some(quote! {
         #[automatically_derived]
-        impl #generics #private::DeterministicParameters for #ident #types #clause {}
+        impl #generics #private::DeterministicParameters for #ident #types #clause { #field_trust }
     })
 }
 
@@ -72,12 +73,13 @@ pub(crate) fn deterministic(input: &Input<'_>, checked: &[&Type]) -> TokenStream
     let private = crate_path::private(input.options.krate.as_ref());
     let ident = &input.item.ident;
     let checks = checks(input, checked, None, &private);
+    let may_differ = trust::of_type(input, &private);
     let generics = bounded(input, checked, &private);
     let (_, types, _) = input.item.generics.split_for_impl();
     let (generics, _, clause) = generics.split_for_impl();
     quote! {
         #[automatically_derived]
-        impl #generics #private::Deterministic for #ident #types #clause {}
+        impl #generics #private::Deterministic for #ident #types #clause { #may_differ }
         #checks
     }
 }

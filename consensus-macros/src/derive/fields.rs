@@ -16,6 +16,8 @@ use crate::names;
 pub(crate) struct Encoded<'a> {
     /// The names of all fields; empty if they are not known.
     pub(crate) names: Vec<String>,
+    /// The name of each declared field, or `None` if it is not written; empty if not known.
+    pub(crate) by_field: Vec<Option<String>>,
     /// The fields that may be missing. A later version can have added them.
     pub(crate) optional: Vec<Optional<'a>>,
 }
@@ -56,6 +58,7 @@ impl<'a> Encoded<'a> {
         });
         let mut encoded = Self::default();
         for Read { name, optional } in known.into_iter().flatten() {
+            encoded.by_field.push(name.clone());
             encoded.names.extend(name);
             encoded.optional.extend(optional);
         }

@@ -12,6 +12,7 @@ mod attr;
 mod expand;
 mod fields;
 mod state;
+mod trust;
 mod valid;
 mod versions;
 

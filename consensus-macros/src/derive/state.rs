@@ -28,7 +28,8 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
         quote!(const TRUSTED_FIELD: #option<&'static str> = #option::Some(#name);)
     });
     let former = former(versions, private);
-    let Encoded { names, optional } = &input.encoded;
+    let field_trust = super::trust::of_state(input, private);
+    let Encoded { names, optional, .. } = &input.encoded;
     let resets = optional.iter().map(|field| reset_new_field(field, private));
     let since = input.fields.iter().filter_map(|field| since(field, optional));
     let generics = with_defaults(input, optional);
@@ -48,6 +49,8 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             #trusted
 
             #former
+
+            #field_trust
 
             fn field_since(field: &str) -> u32 {
                 match field {

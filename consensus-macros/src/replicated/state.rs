@@ -6,7 +6,7 @@ use syn::{Ident, LitInt, ext::IdentExt};
 
 use super::{
     ast::{Kind, Operation},
-    context::{Context, located},
+    context::{Context, located, role},
     interface, transactions,
 };
 use crate::tokens;
@@ -18,6 +18,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let (generics, types, clause) = context.generics.split_for_impl();
     let (checked, _, checked_clause) = context.deterministic.split_for_impl();
     let declared = declared(context);
+    let (digest, replies) = (digest_method(context), replies_method(context));
     let (since, bodies, defaults) = (since_checks(context), bodies(context), defaults(context));
     quote_spanned! {located(block.ident.span())=>
         #state_machine
@@ -37,6 +38,10 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const SETTINGS: &'static [(&'static str, &'static str)] = #declared::SETTINGS;
             const IS_KEYED: bool = #declared::IS_KEYED;
             const TRUSTED_FIELD: ::core::option::Option<&'static str> = #declared::TRUSTED_FIELD;
+
+            #digest
+
+            #replies
         }
 
         #since
@@ -48,6 +53,35 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
 fn declared(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, .. } = context;
     tokens::at(block.ident.span(), &quote!(<#state as #private::Declared>))
+}
+
+fn digest_method(context: &Context<'_>) -> TokenStream {
+    let private = &context.private;
+    // Only this implementation knows that the type parameters are deterministic.
+    let source = match context.generics.params.is_empty() {
+        true => declared(context),
+        false => quote!(<Self as #private::DeterministicParameters>),
+    };
+    quote! {
+        fn state_digest(&self) -> ::core::option::Option<#private::StateDigest> {
+            #private::digest_without_trust(self, #source::field_trust())
+        }
+    }
+}
+
+/// Returns the method that describes the types of the replies, for OpenAPI.
+fn replies_method(context: &Context<'_>) -> TokenStream {
+    let private = &context.private;
+    let (_, types, _) = context.generics.split_for_impl();
+    let replies = context.block.operations.iter().map(|operation| {
+        let (cfgs, Operation { name, message, kind, .. }) = (operation.cfgs(), operation);
+        let (is_command, role) = (*kind == Kind::Command, role(*kind));
+        quote! {
+            #(#cfgs)*
+            __schemas.add_reply::<<#message #types as #private::#role>::Reply>(#is_command, #name);
+        }
+    });
+    quote!(fn add_reply_schemas(__schemas: &mut #private::Schemas) { #(#replies)* })
 }
 
 fn state_machine(context: &Context<'_>) -> TokenStream {

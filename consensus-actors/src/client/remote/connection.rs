@@ -17,6 +17,7 @@ use crate::{
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The client's connection. There is one at a time.
+#[allow(clippy::large_enum_variant, reason = "a client has one, and it is mostly up")]
 pub(super) enum Connection {
     Down,
     /// The client is connecting to a node and greeting it.
@@ -100,9 +101,12 @@ impl ConnectError {
     /// Returns the error for a node that could not be reached, or whose connection was lost.
     pub(super) fn unreachable(error: &io::Error) -> Self {
         let reason = match error.kind() {
+            _ if error.get_ref().is_some_and(|it| it.is::<rustls::Error>()) => {
+                format!("the node refuses the client's certificate ({error})")
+            }
             io::ErrorKind::TimedOut => "it did not answer in time".to_owned(),
             io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
-                format!("this is not the peer port of a node ({error})")
+                format!("this is not the peer port of a node ({error}), or it needs `.tls(..)`")
             }
             _ => error.to_string(),
         };

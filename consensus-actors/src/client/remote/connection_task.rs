@@ -231,7 +231,12 @@ impl ConnectionTask {
                         self.discovery.told(now, host.node, cluster_info, &mut self.moves);
                     }
                 }
-                Kind::Message | Kind::Request | Kind::Release | Kind::Report => {
+                Kind::Message
+                | Kind::Request
+                | Kind::Release
+                | Kind::Report
+                | Kind::Digest
+                | Kind::Trace => {
                     return Err(DecodeError::Invalid("item"));
                 }
             }

@@ -50,11 +50,13 @@ pub(crate) use self::{config::ClientConfig, connection_task::ConnectionTask};
 use crate::{
     client::{Client, pending_call::CallSender},
     clock::{MachineTimeSource, NodeClock},
+    config::table::{TLS_DIR, TLS_NODE_NAME},
     duration::IntoDuration,
     error::{Code, Error, Result},
     keys::{CLIENT_KEY, Keys},
     replicated::Replicated,
-    transport::{Tcp, client_handshake::Greeting},
+    tls::{NODE_NAME_DEFAULT, NodeNames, Tls},
+    transport::{client_handshake::Greeting, tls_stream},
 };
 
 /// The default time for finding the group.
@@ -73,6 +75,8 @@ pub struct Connecting<S> {
     group: String,
     cluster: Option<String>,
     key_file: Option<PathBuf>,
+    tls_dir: Option<PathBuf>,
+    tls_node_name: Option<String>,
     deadline: Result<Duration>,
     /// Whether the client runs on the caller's runtime instead of a thread of its own.
     on_caller_runtime: bool,
@@ -89,6 +93,8 @@ impl<S: Replicated> Connecting<S> {
             group: group.into(),
             cluster: None,
             key_file: std::env::var_os(CLIENT_KEY).map(PathBuf::from),
+            tls_dir: std::env::var_os(TLS_DIR.key.variable()).map(PathBuf::from),
+            tls_node_name: std::env::var(TLS_NODE_NAME.key.variable()).ok(),
             deadline: Ok(DEFAULT_DEADLINE),
             on_caller_runtime: false,
             state: PhantomData,
@@ -110,6 +116,27 @@ impl<S: Replicated> Connecting<S> {
     pub fn key_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.key_file = Some(path.into());
         self
+    }
+
+    /// Connects by TLS, with `ca.crt`, `tls.crt` and `tls.key` of this directory. They are read for
+    /// each new connection. Default: the directory in `CONSENSUS_TLS__DIR`, or plain TCP.
+    pub fn tls(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.tls_dir = Some(directory.into());
+        self
+    }
+
+    /// Sets the DNS name in the certificates of nodes, as their setting `tls.node_name` does.
+    /// Default: the value of `CONSENSUS_TLS__NODE_NAME`, then `node-{id}`.
+    pub fn tls_node_name(mut self, pattern: impl Into<String>) -> Self {
+        self.tls_node_name = Some(pattern.into());
+        self
+    }
+
+    fn read_certificates(&self) -> Result<Option<Tls>> {
+        let Some(directory) = &self.tls_dir else { return Ok(None) };
+        let names = NodeNames::parse(self.tls_node_name.as_deref().unwrap_or(NODE_NAME_DEFAULT));
+        Tls::open(directory, names.map_err(|reason| Error::new(Code::Config, reason))?, None)
+            .map(Some)
     }
 
     /// Reads the client's keys, if it has any.
@@ -143,6 +170,7 @@ impl<S: Replicated> Connecting<S> {
 
     /// Starts the thread of a client, and waits until it has found its group.
     async fn connect(self) -> Result<Client<S>> {
+        let network = tls_stream::network(self.read_certificates()?.as_ref());
         let (keys, deadline) = (self.read_keys()?, self.deadline?);
         if self.addresses.is_empty() {
             let message = "a client needs the address of at least one node's peer port";
@@ -161,7 +189,7 @@ impl<S: Replicated> Connecting<S> {
             seeds,
             seed,
             greeting,
-            network: Arc::new(Tcp),
+            network,
             clock: NodeClock::start(Arc::new(MachineTimeSource)),
             tick: TICK,
         };

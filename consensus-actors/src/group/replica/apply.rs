@@ -33,7 +33,7 @@ impl<S: StateMachine> Replica<S> {
                     self.held_decisions.push_back(decision);
                 }
                 Decision::Apply(mut decided) => {
-                    let finished = self.apply(&mut decided, until);
+                    let finished = self.apply(&mut decided, until, ctx);
                     self.context.group_status.set_applied(self.replica.applied());
                     self.answer_ready_reads();
                     if self.replica.stopped().is_some() {
@@ -65,6 +65,9 @@ impl<S: StateMachine> Replica<S> {
                 }
                 Decision::Route { leader } => {
                     self.stamps.expire();
+                    if let Some(metrics) = &mut self.context.metrics {
+                        metrics.timed = None;
+                    }
                     self.client.route(leader);
                     if leader != Some(self.context.node) {
                         self.decoded_commands.clear();
@@ -82,7 +85,12 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Applies entries in order. Returns false if the time was over first, or the replica stopped.
-    fn apply(&mut self, decided: &mut std::vec::IntoIter<Decided>, until: Time) -> bool {
+    fn apply(
+        &mut self,
+        decided: &mut std::vec::IntoIter<Decided>,
+        until: Time,
+        ctx: &mut Context<Self>,
+    ) -> bool {
         // The clock is read once for this number of entries.
         const ENTRIES: usize = 64;
         let mut applied = 0;
@@ -92,15 +100,18 @@ impl<S: StateMachine> Replica<S> {
                 return false;
             }
             applied += ENTRIES;
+            let mut succeeded = 0;
             for _ in 0..ENTRIES {
                 let Some(entry) = decided.as_slice().first() else { break };
                 let read = entry.ticket.and_then(|ticket| self.decoded_commands.take(ticket));
-                let reply = self.replica.apply_read(entry, read);
+                let before = self.replica.now();
+                let reply = self.spans.in_apply(entry, || self.replica.apply_read(entry, read));
                 if self.replica.stopped().is_some() {
                     return false;
                 }
                 let Some(entry) = decided.next() else { break };
                 self.backlog.on_apply(&entry);
+                self.digest_if_due(before, ctx);
                 if entry.command.is_none() {
                     // The membership may have changed.
                     self.review_at = Some(began);
@@ -123,10 +134,15 @@ impl<S: StateMachine> Replica<S> {
                     continue;
                 }
                 if let (Some(ticket), Some(reply)) = (entry.ticket, reply) {
+                    succeeded += u64::from(reply.is_ok());
                     let index = Some(entry.index);
                     let answered = reply.map(|reply| Answered { reply, index });
                     self.answer(began, ticket, answered.map_err(Failure::Rejected));
                 }
+            }
+            if let Some(metrics) = &self.context.metrics {
+                metrics.applied.increment(succeeded);
+                metrics.apply.record(self.context.clock.now().since(began));
             }
             self.release_waiting();
             self.warn_if_slow("commands take", began, "to be applied");

@@ -19,6 +19,10 @@ impl<S: StateMachine> Replica<S> {
         if !self.signed_replies.on_request(&self.context, client, &request) {
             return;
         }
+        // The client sends the request again.
+        if self.context.write_pause.is_on() {
+            return;
+        }
         // A refusal would not tell the client that nothing is applied: other replicas may accept.
         match request.body.commands.iter().find_map(|entry| self.check_entry(entry).err()) {
             None => self.context.protocol.submit_signed(request),
@@ -40,14 +44,14 @@ impl<S: StateMachine> Replica<S> {
     /// Logs evidence, shows it in the status, and writes its file. The journal has it, too, so this
     /// is repeated at each start.
     fn report_evidence(&self, evidence: &Evidence) {
-        let Some(ByzantineContext { signer, cluster, data }) = &self.context.byzantine else {
+        let Some(ByzantineContext { signer, cluster }) = &self.context.byzantine else {
             return;
         };
         let (node, group) = (self.context.node, self.context.name.clone());
         tracing::error!(%node, %group, "a replica is faulty: {evidence}");
         let file =
             EvidenceFile::new(cluster, &group, signer.verifier().keyring().epoch(), evidence);
-        let (data, status) = (data.clone(), self.context.group_status.clone());
+        let (data, status) = (self.context.data.clone(), self.context.group_status.clone());
         (self.context.snapshot_services.workers)(Box::new(move || {
             let path = data.map(|data| file.write(&data)).transpose().unwrap_or_else(|error| {
                 tracing::error!(%node, %group, %error, "cannot write the evidence");

@@ -31,16 +31,16 @@ impl<S: StateMachine> Replica<S> {
             self.reset_caught_up();
             return;
         }
-        let now = self.context.clock.now();
+        let now = || self.context.clock.now();
         match self.caught_up {
             CaughtUp::Yes => return,
-            CaughtUp::Asked(_, at) if now < at + self.context.patience.retry_after => return,
+            CaughtUp::Asked(_, at) if now() < at + self.context.patience.retry_after => return,
             // The read was refused or lost.
             CaughtUp::Asked(..) => self.reset_caught_up(),
             CaughtUp::Unknown => {}
         }
         let ticket = self.next_ticket();
-        self.caught_up = CaughtUp::Asked(ticket, now);
+        self.caught_up = CaughtUp::Asked(ticket, self.context.clock.now());
         // This is not a query for the user's state machine. It only matters whether it can be
         // answered.
         self.requests.insert(ticket, (Requester::CatchUp, Some(Bytes::new())));

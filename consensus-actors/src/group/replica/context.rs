@@ -12,8 +12,10 @@ use tokio::sync::oneshot;
 
 use super::snapshots::SnapshotServices;
 use crate::{
+    backup::pause::WritePause,
     clock::NodeClock,
     group::status::GroupStatus,
+    recorder::GroupMetrics,
     transaction::TransactionServices,
     transport::{FailureDetector, Features, Links, Network, PeerTable, Reports},
 };
@@ -73,6 +75,11 @@ pub(crate) struct ReplicaContext {
     pub(crate) heuristic: Option<Heuristic>,
     /// Whether the replica runs on another thread than the node's other actors.
     pub(crate) is_apart: bool,
+    /// The data directory, unless the node runs in memory.
+    pub(crate) data: Option<PathBuf>,
+    pub(crate) write_pause: Arc<WritePause>,
+    pub(crate) digest_every: Duration,
+    pub(crate) metrics: Option<GroupMetrics>,
     pub(crate) byzantine: Option<ByzantineContext>,
 }
 
@@ -80,6 +87,4 @@ pub(crate) struct ReplicaContext {
 pub(crate) struct ByzantineContext {
     pub(crate) signer: Signer,
     pub(crate) cluster: String,
-    /// The data directory, unless the node runs in memory.
-    pub(crate) data: Option<PathBuf>,
 }

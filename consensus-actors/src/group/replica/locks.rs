@@ -22,6 +22,8 @@ pub(super) struct Transactions {
     /// Queries that wait for locks, each with the time since which it does.
     reads: VecDeque<(Ticket, Time)>,
     recovery: Recovery,
+    /// Whether the published status has transactions. It takes another tick to clear it.
+    are_published: bool,
 }
 
 impl Transactions {
@@ -30,7 +32,7 @@ impl Transactions {
             Some(heuristic) => Recovery::default().with_heuristic(context.group, heuristic),
             None => Recovery::default(),
         };
-        Self { queue: LockQueue::default(), reads: VecDeque::new(), recovery }
+        Self { queue: LockQueue::default(), reads: VecDeque::new(), recovery, are_published: false }
     }
 }
 
@@ -68,10 +70,11 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Reports to operators what transactions do.
-    fn publish_transactions(&self) {
+    fn publish_transactions(&mut self) {
         let in_doubt = self.replica.unfinished();
         let in_doubt = in_doubt.filter(|it| matches!(it.waits_for, WaitsFor::Decision { .. }));
         let since: Vec<WallTime> = in_doubt.map(|it| it.since).collect();
+        self.transactions.are_published = since.len() + self.waiting_for_locks() > 0;
         self.context.group_status.set_transactions(TransactionStatus {
             in_doubt: since.len(),
             oldest: since.into_iter().min(),
@@ -84,13 +87,14 @@ impl<S: StateMachine> Replica<S> {
         !self.transactions.queue.is_empty()
             || !self.transactions.reads.is_empty()
             || !self.replica.has_finished_all()
+            || self.transactions.are_published
     }
 
     /// Passes an entry to the protocol. If a transaction has locked what the entry uses, it waits
     /// here, at the leader.
     pub(super) fn submit(&mut self, submission: Submission, read: Option<S::Command>) {
         let bytes = submission.command.len();
-        let now = self.context.clock.now();
+        let now = self.stamps.read_at;
         let leads = self.client.leader() == Some(self.context.node);
         let admission = match leads {
             true => self.transactions.queue.admit(&self.replica, read.as_ref(), submission, now),
@@ -115,6 +119,10 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn propose(&mut self, Submission { ticket, command }: Submission) {
+        if let Some(metrics) = &mut self.context.metrics {
+            metrics.timed.get_or_insert((ticket, self.stamps.read_at));
+        }
+        self.spans.on_propose(ticket, &command);
         let command = Envelope::stamped(command, self.stamps.latest);
         self.outbox.submissions.push(Submission { ticket, command });
     }

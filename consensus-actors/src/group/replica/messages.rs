@@ -25,6 +25,9 @@ pub(crate) struct Responses(pub(crate) Vec<Response>);
 /// A tick of the clock.
 pub(crate) struct Tick;
 
+/// The trace context of a command that a peer has taken.
+pub(crate) struct TraceContext(pub(crate) bytes::Bytes);
+
 /// Sends the collected output. The actor sends this message to itself, so messages that already
 /// wait are handled first.
 pub(super) struct Flush;
@@ -37,4 +40,6 @@ macro_rules! messages {
     };
 }
 
-messages!(Decisions, FollowerProgress, Requests, Responses, Tick, Flush);
+pub(super) use messages;
+
+messages!(TraceContext, Decisions, FollowerProgress, Requests, Responses, Tick, Flush);

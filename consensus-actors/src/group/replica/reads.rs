@@ -12,6 +12,9 @@ use super::{Replica, own_attempt};
 impl<S: StateMachine> Replica<S> {
     /// Answers the reads whose index is applied.
     pub(super) fn answer_ready_reads(&mut self) {
+        if self.digests.divergence.is_some() {
+            return self.refuse_pending_reads();
+        }
         let applied = self.replica.applied();
         while let Some((at, ticket)) = self.pending_reads.first().copied()
             && at <= applied
@@ -37,7 +40,7 @@ impl<S: StateMachine> Replica<S> {
         let (applied, now) = (self.replica.applied(), self.context.clock.now());
         let leader = self.client.leader().filter(|leader| *leader != self.context.node);
         while let Some((at, ticket)) = self.pending_reads.last().copied()
-            && at > applied
+            && (at > applied || self.digests.divergence.is_some())
         {
             self.pending_reads.remove(&(at, ticket));
             let error = match leader {

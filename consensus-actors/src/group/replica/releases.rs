@@ -81,6 +81,11 @@ impl<S: StateMachine> Replica<S> {
             program: S::VERSION,
             members: members.map(of).collect(),
             stopped: self.stop_reason(),
+            stopped_on: self
+                .membership()
+                .members()
+                .filter(|it| self.releases.of(*it).is_some_and(Release::is_stopped))
+                .collect(),
         });
     }
 
@@ -104,12 +109,14 @@ impl<S: StateMachine> Replica<S> {
     /// Returns why this replica has stopped applying entries, if it has.
     pub(crate) fn stop_reason(&self) -> Option<String> {
         let stopped = self.replica.stopped().map(ToString::to_string);
-        stopped.or_else(|| self.restore_error.clone())
+        self.digests.divergence.clone().or(stopped).or_else(|| self.restore_error.clone())
     }
 
     /// Returns whether this replica has stopped applying entries.
     pub(crate) fn is_stopped(&self) -> bool {
-        self.replica.stopped().is_some() || self.restore_error.is_some()
+        self.replica.stopped().is_some()
+            || self.restore_error.is_some()
+            || self.digests.divergence.is_some()
     }
 
     /// Logs and reports that this replica has stopped applying entries, or continues, if that has
@@ -206,8 +213,9 @@ impl<S: StateMachine> Replica<S> {
     /// Does what releases require of the leader, if something has changed or an earlier action had
     /// no effect.
     pub(crate) fn review_releases(&mut self) {
+        let Some(due) = self.review_at else { return };
         let now = self.context.clock.now();
-        if self.review_at.is_none_or(|due| now < due) {
+        if now < due {
             return;
         }
         self.review_at = None;

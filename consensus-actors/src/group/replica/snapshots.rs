@@ -156,6 +156,11 @@ impl<S: StateMachine> Handler<SnapshotEnded> for Replica<S> {
 
     fn handle(&mut self, SnapshotEnded(saved): SnapshotEnded, _: &mut Self::Context) {
         let _guard = AbortOnPanic("replica");
+        if let Some(metrics) = &self.context.metrics {
+            let counter =
+                if saved.is_some() { &metrics.snapshots_taken } else { &metrics.snapshots_failed };
+            counter.increment(1);
+        }
         self.answer_snapshot_waiters(saved.as_ref());
     }
 }
@@ -174,6 +179,9 @@ impl<S: StateMachine> Handler<Restored<S>> for Replica<S> {
                 return self.process_backlog(ctx);
             }
         };
+        if let Some(metrics) = &self.context.metrics {
+            metrics.snapshots_loaded.increment(1);
+        }
         self.restore_error = None;
         self.report_stopped();
         let previous = std::mem::replace(&mut self.replica, restored);

@@ -20,11 +20,18 @@ pub(super) struct Stamps {
     due: Time,
     /// The current timestamp for commands.
     pub(super) latest: WallTime,
+    /// When the clocks were read for it. Commands share this reading.
+    pub(super) read_at: Time,
 }
 
 impl Stamps {
     pub(super) fn new(node: NodeId) -> Self {
-        Self { clocks: VoterClocks::new(node), due: Time::ZERO, latest: WallTime::default() }
+        Self {
+            clocks: VoterClocks::new(node),
+            due: Time::ZERO,
+            read_at: Time::ZERO,
+            latest: WallTime::default(),
+        }
     }
 
     /// Makes sure that the peers' reports are evaluated before the next timestamp. The leader of a
@@ -43,6 +50,7 @@ impl<S: StateMachine> Replica<S> {
             ..
         } = self;
         let now = clock.now();
+        stamps.read_at = now;
         // Peers send reports about as often, and their clock readings are advanced in between.
         let is_due = now >= stamps.due;
         if is_due {

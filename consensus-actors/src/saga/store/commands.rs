@@ -144,6 +144,9 @@ pub(in crate::saga) struct Claimed {
     pub(in crate::saga) epoch: Epoch,
     /// The place of the saga that was started last before the claim.
     pub(in crate::saga) begun: Place,
+    /// The epoch at which the cluster was restored; zero if it never was.
+    #[serde(default, skip_serializing_if = "crate::is_default")]
+    pub(in crate::saga) restored: Epoch,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use consensus_core::{
     Cx, Interface, Operation, StateMachine, WallTime,
+    divergence::StateDigest,
     saga::{
         AppendError, CoordinatorId, Entry, Epoch, Ledger, NestedSagas, Place, SagaId, Seq, Start,
     },
@@ -352,11 +353,22 @@ impl StateMachine for SagaStore {
             Command::Claim(drawn) => {
                 let coordinator = *self.coordinator.get_or_insert(drawn);
                 let (epoch, begun) = (self.ledger.claim(), self.ledger.last());
-                Reply::Claimed(Claimed { coordinator, epoch, begun })
+                Reply::Claimed(Claimed {
+                    coordinator,
+                    epoch,
+                    begun,
+                    restored: self.ledger.restored(),
+                })
             }
             Command::Write { epoch, facts } => Reply::Written(self.write(epoch, facts)),
             Command::Want(wish) => Reply::Wanted(self.add_command(cx.index(), wish)),
         }
+    }
+
+    fn on_new_cluster(&mut self, first: u64) {
+        let waiting = self.covers.keys().copied().filter(|saga| self.families.is_waiting(*saga));
+        self.ledger.begin_new_cluster(first, waiting.collect());
+        self.wishes.clear();
     }
 
     fn keys_kept(&self, now: WallTime) -> usize {
@@ -389,4 +401,9 @@ impl Replicated for SagaStore {
     type Client = Client<Self>;
 
     const NAME: &'static str = "sagas";
+    const KEEPS_SAGAS: bool = true;
+
+    fn state_digest(&self) -> Option<StateDigest> {
+        StateDigest::of(self)
+    }
 }

@@ -31,8 +31,9 @@ use super::{
 use crate::saga::{
     Saga,
     cx::Common,
-    executor::{Attempt, ending_of, stuck_note},
+    executor::Attempt,
     handle::result_of,
+    notes::{ending_of, stuck_note},
     store::Standing,
     unknown::{Reasons, with_reason},
 };

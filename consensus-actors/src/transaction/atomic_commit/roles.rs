@@ -126,9 +126,13 @@ impl<R: CommitRoles> GroupReceiver for RoleInput<R> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         let input = |item: Item| match item.kind {
             Kind::Message => Ok(Input::Receive { from, message: Message::decode_all(item.bytes)? }),
-            Kind::Request | Kind::Response | Kind::ClusterInfo | Kind::Release | Kind::Report => {
-                Err(DecodeError::Invalid("item of a peer"))
-            }
+            Kind::Request
+            | Kind::Response
+            | Kind::ClusterInfo
+            | Kind::Release
+            | Kind::Report
+            | Kind::Digest
+            | Kind::Trace => Err(DecodeError::Invalid("item of a peer")),
         };
         self.0.send(items.into_iter().map(input).collect::<Result<Vec<_>, _>>()?);
         Ok(())

@@ -1,0 +1,75 @@
+//! Finds the operations in the request of a remote client.
+
+use bytes::Bytes;
+use consensus_core::{
+    Interface, Operation,
+    client::Request,
+    codec::Decode,
+    operation_name, pbft,
+    replica::{Body, Envelope},
+};
+
+/// Returns the names of the operations in a request, each with whether it is a command.
+///
+/// Returns `None` if a part is not a declared operation under its own name. Such a request needs
+/// an operator, because replicas also read the framework's commands, aliases and variant numbers.
+pub(crate) fn operations(
+    request: &Request,
+    interface: Interface,
+    is_signed: bool,
+) -> Option<Vec<(&'static str, bool)>> {
+    let (entries, queries) = match request {
+        Request::Propose(signed) if is_signed => {
+            let body = pbft::Request::decode_all(signed.clone()).ok()?.body;
+            (body.commands.clone(), body.queries.clone())
+        }
+        Request::Propose(entry) => (vec![entry.clone()], Vec::new()),
+        Request::Query { query, .. } => (Vec::new(), vec![query.clone()]),
+        Request::Admin(_) => return None,
+    };
+    let find = |known: &[Operation], encoded: &Bytes| {
+        let name = operation_name(encoded)?;
+        known.iter().map(|it| it.name).find(|known| *known == name)
+    };
+    let mut found = Vec::new();
+    for entry in entries {
+        match Envelope::decode_all(entry).ok()?.body {
+            Body::Open => {}
+            Body::InSession { command, .. } | Body::Keyed { command, .. } => {
+                found.push((find(interface.commands, &command)?, true))
+            }
+        }
+    }
+    for query in queries {
+        found.push((find(interface.queries, &query)?, false));
+    }
+    Some(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_core::{Index, WallTime, codec::Encode, replica::GroupCommand};
+
+    use super::*;
+
+    // Goal: a command cannot hide from the application's rule. Method: its other encodings.
+    #[test]
+    fn only_a_declared_name_is_an_operation() {
+        let interface = Interface {
+            commands: &[Operation { name: "add", arguments: &[], doc: "" }],
+            queries: &[],
+        };
+        let find = |command: &[u8]| {
+            let body = Body::Keyed { key: "k".into(), digest: 0, command: command.to_vec().into() };
+            operations(
+                &Request::Propose(Envelope { at: WallTime(0), body }.encoded().into()),
+                interface,
+                false,
+            )
+        };
+        assert_eq!(find(b"\x81\xa3add\x80"), Some(vec![("add", true)]));
+        assert_eq!(find(b"\x81\x00\x80"), None);
+        assert_eq!(find(b"\x81\xa4plus\x80"), None);
+        assert_eq!(find(&GroupCommand::PassOver { index: Index(1) }.encoded()), None);
+    }
+}

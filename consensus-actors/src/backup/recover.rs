@@ -1,0 +1,263 @@
+//! Reads the data directories that are left, and makes a seed from the newest copy of each group.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File, TryLockError},
+    io,
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, Index, LogConfig, LogProtocol, StoredLog, Token, WallTime,
+    codec::Decode,
+    colocated_roles::Entry,
+    decisions::Named,
+    fast_paxos,
+    journal::{self, Journal, JournalId, Recovered},
+    paxos,
+    pbft::ByzantineConfig,
+    replica::Envelope,
+    snapshot::{self, Manifest, Store},
+};
+
+use super::{
+    format::{Header, Part},
+    read_only_disk::ReadOnlyDisk,
+    seed::{FileWriter, Seed, read_parts},
+};
+use crate::{
+    DecisionProtocol, Protocol,
+    group::{files, protocols::with_protocol},
+    keys::Keys,
+    node::{IdentityFile, first_membership, read_families},
+};
+
+/// The data directory of a node that is stopped.
+pub(crate) struct Survivor {
+    pub(crate) path: PathBuf,
+    pub(crate) identity: IdentityFile,
+    pub(crate) groups: BTreeMap<GroupId, io::Result<GroupCopy>>,
+    journal: Recovered,
+    seed: Option<Seed>,
+    keys: Option<Keys>,
+    /// Keeps the node from starting.
+    _lock: Option<File>,
+}
+
+/// What a disk has of a group.
+pub(crate) struct GroupCopy {
+    pub(crate) log: StoredLog,
+    pub(crate) has_diverged: bool,
+    base: Base,
+}
+
+/// The state before a log's first entry.
+enum Base {
+    Empty,
+    Snapshot(PathBuf, Manifest),
+    Seed(PathBuf),
+}
+
+impl Survivor {
+    pub(crate) fn open(path: &Path, keys: Option<&Path>) -> io::Result<Self> {
+        let identity = IdentityFile::read(path).map_err(io::Error::other)?;
+        let identity = identity
+            .ok_or_else(|| io::Error::other("it has no identity.json; name a data directory"))?;
+        let lock = File::open(path.join("lock")).ok();
+        if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
+            return Err(io::Error::other("its node is running; stop it first"));
+        }
+        let opened = Journal::open(
+            ReadOnlyDisk(path.join("journal")),
+            JournalId(identity.incarnation),
+            journal::Config::default(),
+        );
+        let (_, journal) = opened.map_err(io::Error::other)?;
+        let keys = keys
+            .map(|keys| Keys::of_node(keys, identity.node))
+            .transpose()
+            .map_err(io::Error::other)?;
+        let seed = Seed::open(path).map_err(io::Error::other)?;
+        if journal.records.is_empty() {
+            return Err(io::Error::other("its journal is empty; leave this directory out"));
+        }
+
+        let mut groups: BTreeSet<GroupId> = seed.iter().flat_map(|it| it.groups.clone()).collect();
+        groups.extend(files::read_names(path).into_keys());
+        for entry in fs::read_dir(path.join("snapshots"))? {
+            groups.extend(
+                u64::from_str_radix(&entry?.file_name().to_string_lossy(), 16).map(GroupId),
+            );
+        }
+        let mut survivor = Self {
+            path: path.to_owned(),
+            identity,
+            groups: BTreeMap::new(),
+            journal,
+            seed,
+            keys,
+            _lock: lock,
+        };
+        survivor.groups = groups.into_iter().map(|id| (id, survivor.read_group(id))).collect();
+        Ok(survivor)
+    }
+
+    fn records(&self, group: GroupId) -> &[(Token, Bytes)] {
+        self.journal.records.get(&group).map_or(&[], Vec::as_slice)
+    }
+
+    fn read_group(&self, group: GroupId) -> io::Result<GroupCopy> {
+        let first = self.records(group).first();
+        let protocol = Protocol::SUPPORTED.iter().find(|protocol| {
+            first.is_none_or(|(_, record)| with_protocol!(protocol, P => P::has_written(record)))
+        });
+        let protocol = protocol.ok_or_else(|| io::Error::other("its protocol is unknown"))?;
+        let seed = self.seed.as_ref().filter(|seed| seed.groups.contains(&group));
+        let log = with_protocol!(protocol, P => self.read_log::<P>(group, seed))?;
+        if log.is_witness {
+            return Err(io::Error::other("the node is a witness"));
+        }
+        let base = match seed {
+            Some(seed) if log.after.0 == seed.first_index => Base::Seed(seed.file_of(group)),
+            _ if log.after == Index::ZERO => Base::Empty,
+            _ => self.find_snapshot(group, &log)?,
+        };
+        let has_diverged = files::divergence_marker(&self.path, group).exists();
+        Ok(GroupCopy { log, has_diverged, base })
+    }
+
+    fn read_log<P: LogProtocol>(
+        &self,
+        group: GroupId,
+        seed: Option<&Seed>,
+    ) -> io::Result<StoredLog> {
+        let IdentityFile { node, founders, cluster, .. } = &self.identity;
+        let mut config = LogConfig::new(*node, group, first_membership(founders));
+        let mut records = self.records(group).to_vec();
+        if let Some(seed) = seed {
+            seed.prepend_records::<P>(config.membership.clone(), &mut records);
+            config.restored_index = Index(seed.first_index);
+        }
+        if P::BYZANTINE {
+            let keys = self
+                .keys
+                .as_ref()
+                .ok_or_else(|| io::Error::other("it uses pbft; add --keys DIR"))?;
+            config.byzantine = Some(ByzantineConfig::accepting_all(keys.signer(cluster, group)));
+        }
+        P::stored_log(P::configure(&config).map_err(io::Error::other)?, decode(&records)?)
+            .map_err(io::Error::other)
+    }
+
+    fn find_snapshot(&self, group: GroupId, log: &StoredLog) -> io::Result<Base> {
+        let directory = files::snapshot_directory(&self.path, group);
+        let (store, _) =
+            Store::open(ReadOnlyDisk(directory.clone()), group).map_err(io::Error::other)?;
+        let intact = store.manifests().find(|it| {
+            let mut body = snapshot::Reader::new(ReadOnlyDisk(directory.clone()), (*it).clone());
+            (it.cut.index, it.cut.term) == (log.after, log.snapshot_term)
+                && it.has_body()
+                && io::copy(&mut body, &mut io::sink()).is_ok()
+        });
+        let intact =
+            intact.ok_or_else(|| io::Error::other("its snapshot is damaged or missing"))?;
+        Ok(Base::Snapshot(directory, intact.clone()))
+    }
+}
+
+fn decode<R: Decode>(records: &[(Token, Bytes)]) -> io::Result<Vec<(Token, R)>> {
+    records
+        .iter()
+        .map(|(token, bytes)| Ok((*token, R::decode_all(bytes.clone()).map_err(io::Error::other)?)))
+        .collect()
+}
+
+impl GroupCopy {
+    /// Returns the time of the last command.
+    pub(crate) fn time(&self) -> Option<WallTime> {
+        let mut commands = self.log.entries.iter().rev().flatten();
+        commands.find_map(|it| Some(Envelope::decode_all(it.clone()).ok()?.at)).or(
+            match &self.base {
+                Base::Snapshot(_, manifest) => Some(manifest.at),
+                Base::Empty | Base::Seed(_) => None,
+            },
+        )
+    }
+
+    fn write(&self, out: &mut FileWriter<'_>) -> io::Result<()> {
+        match &self.base {
+            Base::Empty => {}
+            Base::Snapshot(directory, manifest) => {
+                out.put_state(snapshot::Reader::new(
+                    ReadOnlyDisk(directory.clone()),
+                    manifest.clone(),
+                ))?;
+            }
+            Base::Seed(file) => {
+                let mut parts = read_parts(file)?;
+                while let Some(part) = parts.next_part()? {
+                    out.put(&part)?;
+                }
+            }
+        }
+        self.log.entries.iter().try_for_each(|entry| out.put(&Part::Entry(entry.clone())))
+    }
+}
+
+/// Returns the best copy of each group, or `None` for a group without a usable one.
+pub(crate) fn choose(survivors: &[Survivor]) -> BTreeMap<GroupId, Option<&GroupCopy>> {
+    let best = |group| {
+        let copies = survivors.iter().filter_map(|it| it.groups.get(group)?.as_ref().ok());
+        copies.max_by_key(|copy| (!copy.has_diverged, copy.log.term, copy.log.last()))
+    };
+    survivors.iter().flat_map(|it| it.groups.keys()).map(|group| (*group, best(group))).collect()
+}
+
+/// Writes the seed of the new cluster into `data`.
+pub(crate) fn recover(survivors: &[Survivor], data: &Path) -> io::Result<()> {
+    let chosen = choose(survivors);
+    let index_max =
+        chosen.values().flatten().map(|copy| copy.log.last().0).max().unwrap_or_default();
+    let mut header = Header { index_max, ..Header::default() };
+    for survivor in survivors {
+        header.cluster.clone_from(&survivor.identity.cluster);
+        header.families.extend(read_families(&survivor.path)?);
+        header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
+    }
+    Seed::create(data, &header, |seed| {
+        seed.decisions = decisions(survivors, DecisionProtocol::Paxos, |record| match record {
+            paxos::Record::Accepted(it) => Some(((false, it.ballot), it.value)),
+            paxos::Record::Chosen(it) => Some(((true, it.ballot), it.value)),
+            paxos::Record::Round(_) | paxos::Record::Promised(_) => None,
+        })?;
+        seed.decisions.extend(decisions(survivors, DecisionProtocol::FastPaxos, |record| {
+            match record {
+                fast_paxos::Record::Voted(it) => Some(((false, it.round), it.value)),
+                fast_paxos::Record::Chosen(it) => Some(((true, it.round), it.value)),
+                fast_paxos::Record::Round(_) | fast_paxos::Record::Promised(_) => None,
+            }
+        })?);
+        seed.decisions
+            .extend(survivors.iter().flat_map(|it| &it.seed).flat_map(|old| old.decisions.clone()));
+        let mut usable = chosen.iter().filter_map(|(group, copy)| Some((*group, (*copy)?)));
+        usable.try_for_each(|(group, copy)| seed.add_group(group, |out| copy.write(out)))
+    })
+}
+
+/// Returns the value of the highest rank for each decision.
+fn decisions<R: Decode, K: Ord>(
+    survivors: &[Survivor],
+    protocol: DecisionProtocol,
+    rank: impl Fn(R) -> Option<(K, Bytes)>,
+) -> io::Result<BTreeMap<String, Bytes>> {
+    let mut ranked = BTreeSet::new();
+    for survivor in survivors {
+        for (_, Named { name, what }) in
+            decode::<Named<Entry<R>>>(survivor.records(protocol.group()))?
+        {
+            ranked.extend(rank(what.record).map(|(rank, value)| (name.to_string(), rank, value)));
+        }
+    }
+    Ok(ranked.into_iter().map(|(name, _, value)| (name, value)).collect())
+}

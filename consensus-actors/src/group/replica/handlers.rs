@@ -1,0 +1,145 @@
+//! The start and the end of the replica's actor, and its most frequent messages.
+
+use actix::{Actor, Context, Handler};
+use consensus_core::{
+    Outcome, StateMachine,
+    client::{Attempted, Failure, Response},
+    replica::Rejection,
+};
+
+use super::{
+    Replica,
+    inbox::Wake,
+    messages::{Decisions, Flush, FollowerProgress, Requests, Responses, Tick, TraceContext},
+    requester::{Origin, Requester},
+};
+use crate::{abort::AbortOnPanic, client::encoding::COMMAND_BYTES_MAX, error::Error};
+
+/// The maximum size of a peer's request: a command and its envelope, whose parts are limited.
+const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1_024;
+
+impl<S: StateMachine> Actor for Replica<S> {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.start_digest_timer(ctx);
+        self.report_stopped();
+        self.report_release();
+        self.flush();
+    }
+
+    fn stopped(&mut self, _: &mut Self::Context) {
+        // In the order of the calls, because the order in a hash table would differ between runs.
+        for caller in self.client.drain() {
+            caller.send(Err(Error::stopping(Outcome::Unknown))).ok();
+        }
+    }
+}
+
+impl<S: StateMachine> Handler<Wake<S>> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, wake: Wake<S>, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        let mut calls = std::mem::take(&mut self.new_calls);
+        wake.take_calls(&mut calls);
+        let (now, wall) = self.read_clocks();
+        calls.drain(..).for_each(|call| self.start_call(call, now, wall));
+        self.new_calls = calls;
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<FollowerProgress> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, FollowerProgress(answer): FollowerProgress, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.context.protocol.request_follower_progress(answer);
+    }
+}
+
+impl<S: StateMachine> Handler<Decisions> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, Decisions(decisions): Decisions, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        let working = !self.backlog.is_empty() && !self.is_restoring;
+        self.look_ahead(&decisions);
+        self.backlog.extend(decisions);
+        self.report_behind();
+        if !working {
+            self.process_backlog(ctx);
+        }
+    }
+}
+
+impl<S: StateMachine> Handler<Requests> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, Requests(from, requests): Requests, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.read_clocks();
+        if let (Origin::ExternalClient(client), Some(_)) = (&from, &self.context.byzantine) {
+            return requests
+                .into_iter()
+                .for_each(|request| self.on_signed_request(client, request));
+        }
+        for Attempted { attempt, request } in requests {
+            if request.size() > REQUEST_BYTES_MAX {
+                let result = Err(Failure::Rejected(Rejection::Malformed));
+                self.respond(&from, Response { attempt, result });
+                continue;
+            }
+            self.forward_request(Requester::Remote(from.clone(), attempt), request);
+        }
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<Responses> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, Responses(responses): Responses, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        let now = self.context.clock.now();
+        for Response { attempt, result } in responses {
+            self.client.answered(now, attempt, result, &mut self.outbox.effects);
+        }
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<Tick> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, _: Tick, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.client.tick(self.context.clock.now(), &mut self.outbox.effects);
+        self.resume_paused();
+        self.drop_abandoned_reads();
+        self.tend_transactions(ctx);
+        self.review_releases();
+        self.check_caught_up();
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<Flush> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, _: Flush, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.is_flush_scheduled = false;
+        self.flush();
+    }
+}
+
+impl<S: StateMachine> Handler<TraceContext> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, TraceContext(message): TraceContext, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("replica");
+        self.spans.on_context(&message);
+    }
+}

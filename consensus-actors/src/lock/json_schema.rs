@@ -1,0 +1,143 @@
+//! The JSON Schemas of arguments and replies, from the formats that the tracer finds.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+
+use super::{
+    format::{Format, Id},
+    tracer::trace,
+    type_traces::TypeTraces,
+};
+
+/// The schemas of the types that are sent in one direction.
+#[derive(Default)]
+pub struct Schemas {
+    traces: TypeTraces,
+    names: BTreeMap<Id, String>,
+    /// The named types, which other schemas refer to.
+    pub(crate) components: Map<String, Value>,
+    /// The schemas that were added last, by whether they are of a command, and by its name.
+    pub(crate) operations: BTreeMap<(bool, &'static str), Value>,
+}
+
+impl Schemas {
+    /// Creates the schemas of arguments. They are read from JSON, whereas replies are converted
+    /// from MessagePack, so one type may have two forms.
+    pub(crate) fn of_arguments() -> Self {
+        let mut schemas = Self::default();
+        schemas.traces.is_human_readable = true;
+        schemas
+    }
+
+    /// Adds the reply of a command or query.
+    pub fn add_reply<T: DeserializeOwned>(&mut self, is_command: bool, name: &'static str) {
+        let format = trace::<T>(&mut self.traces);
+        let schema = self.schema(&format);
+        self.operations.insert((is_command, name), schema);
+    }
+
+    /// Adds the arguments of each variant of an enum of commands or queries.
+    pub(crate) fn add_arguments<T: DeserializeOwned>(&mut self, is_command: bool) {
+        // In a family, the enum follows the key.
+        let id = trace::<T>(&mut self.traces).types().pop();
+        let variants = id.and_then(|id| Some(self.traces.enums.get(&id)?.formats.clone()));
+        for (name, format) in variants.unwrap_or_default() {
+            if let Format::Type(id) = format {
+                let schema = self.define(id);
+                self.operations.insert((is_command, name), schema);
+            }
+        }
+    }
+
+    fn schema(&mut self, format: &Format) -> Value {
+        match format {
+            Format::Unknown | Format::Untraced => json!({}),
+            Format::Plain(name) => self.plain(name),
+            Format::Option(of) => json!({ "anyOf": [self.schema(of), { "type": "null" }] }),
+            Format::List(of) => json!({ "type": "array", "items": self.schema(of) }),
+            Format::Map(_, of) => {
+                json!({ "type": "object", "additionalProperties": self.schema(of) })
+            }
+            Format::Tuple(all) => {
+                let (items, n): (Vec<_>, _) =
+                    (all.iter().map(|of| self.schema(of)).collect(), all.len());
+                json!({ "type": "array", "prefixItems": items, "minItems": n, "maxItems": n })
+            }
+            Format::Type(id) => {
+                json!({ "$ref": format!("#/components/schemas/{}", self.name(*id)) })
+            }
+        }
+    }
+
+    fn plain(&self, name: &str) -> Value {
+        match (name, self.traces.is_human_readable) {
+            ("nothing", _) => json!({ "type": "null" }),
+            ("bool", _) => json!({ "type": "boolean" }),
+            ("text" | "char", _) => json!({ "type": "string" }),
+            ("f32" | "f64", _) => json!({ "type": "number" }),
+            ("bytes", _) | ("i128" | "u128", false) => {
+                json!({ "type": "array", "items": { "type": "integer" } })
+            }
+            _ if name.starts_with('u') => {
+                json!({ "type": "integer", "format": "int64", "minimum": 0 })
+            }
+            _ => json!({ "type": "integer", "format": "int64" }),
+        }
+    }
+
+    /// Returns the name of a type among the components, and defines it there the first time.
+    fn name(&mut self, id: Id) -> String {
+        if let Some(name) = self.names.get(&id) {
+            return name.clone();
+        }
+        let plain = id.to_string().replace(|it: char| !it.is_ascii_alphanumeric(), "");
+        let suffix = if self.traces.is_human_readable { "Input" } else { "Output" };
+        let numbers =
+            std::iter::once(String::new()).chain((2_u64..).map(|number| number.to_string()));
+        let mut names = numbers.map(|number| format!("{plain}{number}{suffix}"));
+        let name = names
+            .find(|name| self.names.values().all(|used| used != name))
+            .expect("the numbers do not end");
+        self.names.insert(id, name.clone());
+        let schema = self.define(id);
+        self.components.insert(name.clone(), schema);
+        name
+    }
+
+    fn define(&mut self, id: Id) -> Value {
+        if let Some(format) = self.traces.aliases.get(&id).cloned() {
+            return self.schema(&format);
+        }
+        if let Some(variants) = self.traces.enums.get(&id).map(|it| it.formats.clone()) {
+            return self.define_enum(id, variants);
+        }
+        let (mut properties, mut required) = (Map::new(), Vec::new());
+        for (name, format, is_optional) in self.traces.fields(id) {
+            properties.insert(name.to_owned(), self.schema(&format));
+            required.extend((!is_optional).then_some(name));
+        }
+        json!({ "type": "object", "properties": properties, "required": required })
+    }
+
+    fn define_enum(&mut self, id: Id, variants: BTreeMap<&str, Format>) -> Value {
+        let (mut names, mut forms) = (Vec::new(), Vec::new());
+        for (name, format) in variants {
+            if id.is_tag() || self.traces.unit_variants.contains(&(id.name, name)) {
+                names.push(name);
+            } else {
+                let properties = json!({ name: self.schema(&format) });
+                forms.push(
+                    json!({ "type": "object", "properties": properties, "required": [name] }),
+                );
+            }
+        }
+        forms.extend((!names.is_empty()).then(|| json!({ "type": "string", "enum": names })));
+        match &forms[..] {
+            [] => json!({}),
+            [only] => only.clone(),
+            _ => json!({ "oneOf": forms }),
+        }
+    }
+}

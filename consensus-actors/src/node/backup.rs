@@ -1,0 +1,239 @@
+//! Copies all groups of a running cluster as they were at one moment.
+//!
+//! The node reads the index of each group linearizably, and then does so again. If no index has
+//! changed, all groups were at these indexes between the two rounds. This check alone makes the cut
+//! correct. The pause of all nodes only lets it succeed under load.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{self, Write},
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use consensus_core::{GroupId, Index, Outcome, decisions::Name, snapshot, transaction::WaitsFor};
+use tokio::time::{Instant, sleep};
+
+use super::{Group, Shared, read_families};
+use crate::{
+    backup::{
+        format::{Header, Part, Writer},
+        pause::INTERVAL_FACTOR,
+        peers::BackupPeers,
+    },
+    error::{Code, Error, Result},
+    group::replica::StateCopy,
+    journal::FileDisk,
+};
+
+/// The directory in which states are encoded and read back before they are sent.
+pub(super) const SCRATCH: &str = "backup.tmp";
+
+/// A transaction that is in doubt for so long will not end within a pause.
+const IN_DOUBT_MAX: Duration = Duration::from_secs(5);
+
+/// How many decisions are read at once.
+const DECISIONS_AT_ONCE: usize = 256;
+
+type Groups = BTreeMap<String, Arc<dyn Group>>;
+
+/// The copies of all groups, in memory.
+pub(crate) struct Backup {
+    header: Header,
+    states: Vec<(String, Index, StateCopy)>,
+    decisions: BTreeMap<String, Bytes>,
+    scratch: PathBuf,
+}
+
+/// Ends the pause, also if the caller of the backup goes away.
+struct ResumeOnDrop<'a>(&'a BackupPeers);
+
+impl Drop for ResumeOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.resume_all();
+    }
+}
+
+fn refusal(message: impl Into<String>) -> Error {
+    Error::new(Code::Backup, message)
+}
+
+impl Shared {
+    pub(crate) async fn backup(self: Arc<Self>, pause_max: Duration) -> Result<Backup> {
+        let limit = self.backup_peers.pause_max();
+        if pause_max > limit {
+            return Err(Error::new(
+                Code::InvalidArgument,
+                format!("a pause may take {limit:?} at most"),
+            ));
+        }
+        self.check_membership()?;
+        if self.is_starting() {
+            return Err(Error::new(
+                Code::Starting,
+                "the node may host more groups soon; try again",
+            ));
+        }
+        let _turn = self.backup_peers.turn.lock().await;
+        let groups = self.groups().clone();
+        groups.iter().try_for_each(|(name, group)| self.check_group(name, &**group))?;
+        let states = self.find_cut(&groups, pause_max).await?;
+        let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+
+        // Decisions never change. They are read after the cut, so no state knows a missing one.
+        let inventory = self.backup_peers.inventory().await;
+        if !inventory.groups.is_subset(&groups.keys().map(|name| GroupId::named(name)).collect()) {
+            return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
+        }
+        let silent = inventory
+            .silent
+            .iter()
+            .map(|peer| format!("{peer} has not listed its groups and decisions"));
+        let mut warnings: Vec<String> = silent.collect();
+        let mut decisions = self.seed.as_ref().map(|it| it.decisions.clone()).unwrap_or_default();
+        if let Err(error) =
+            self.read_decisions(&Vec::from_iter(inventory.decisions), &mut decisions).await
+        {
+            warnings.push(format!("decisions are missing: {error}"));
+        }
+        let data = self.settings().data;
+        let header = Header {
+            cluster: self.cluster.to_string(),
+            time,
+            groups: states.len(),
+            index_max: states.iter().map(|(_, index, _)| index.0).max().unwrap_or_default(),
+            families: read_families(&data)?,
+            key_epoch: self.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
+            warnings,
+        };
+        let scratch =
+            data.join(SCRATCH).join(getrandom::u64().map_err(Error::application)?.to_string());
+        Ok(Backup { header, states, decisions, scratch })
+    }
+
+    fn check_group(&self, name: &str, group: &dyn Group) -> Result {
+        if group.release().stopped.is_some() || group.status().1.membership.is_witness(self.id) {
+            return Err(refusal(format!(
+                "this node has no current state of {name:?}; ask another"
+            )));
+        }
+        if group.transaction_status().1.is_some_and(|age| age > IN_DOUBT_MAX) {
+            return Err(refusal(format!("a transaction is in doubt in {name:?}; see `tx list`")));
+        }
+        Ok(())
+    }
+
+    async fn find_cut(
+        &self,
+        groups: &Groups,
+        pause_max: Duration,
+    ) -> Result<Vec<(String, Index, StateCopy)>> {
+        // Nodes that have just paused refuse to do so again. By the second attempt all accept.
+        for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
+            sleep(delay).await;
+            // If a group has no leader, this fails before any write is delayed.
+            let mut before = read_indexes(groups).await?;
+            let (_resume, end) = (ResumeOnDrop(&self.backup_peers), Instant::now() + pause_max);
+            self.backup_peers.pause_all(pause_max);
+            loop {
+                let after = read_indexes(groups).await?;
+                if before == after
+                    && let Some(states) = copy_states(groups, &after).await
+                {
+                    return Ok(states);
+                }
+                if Instant::now() >= end {
+                    break;
+                }
+                before = after;
+                sleep(Duration::from_millis(5)).await;
+            }
+        }
+        Err(refusal(
+            "groups kept changing, or a transaction stayed in doubt; see `tx list`, update all \
+             nodes, or raise --pause-max",
+        ))
+    }
+
+    async fn read_decisions(
+        self: &Arc<Self>,
+        names: &[Name],
+        decided: &mut BTreeMap<String, Bytes>,
+    ) -> Result {
+        for names in names.chunks(DECISIONS_AT_ONCE) {
+            let values = join_all(names.iter().cloned().map(|name| {
+                let node = Arc::clone(self);
+                async move { node.decide(name, None, None).await }
+            }));
+            decided.extend(
+                names
+                    .iter()
+                    .zip(values.await?)
+                    .filter_map(|(name, value)| Some((name.to_string(), value?))),
+            );
+        }
+        Ok(())
+    }
+}
+
+async fn join_all<T: 'static>(
+    futures: impl Iterator<Item = impl Future<Output = Result<T>> + 'static>,
+) -> Result<Vec<T>> {
+    let mut values = Vec::new();
+    for task in futures.map(actix_rt::spawn).collect::<Vec<_>>() {
+        values.push(task.await.map_err(|_| Error::stopping(Outcome::NotApplied))??);
+    }
+    Ok(values)
+}
+
+async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {
+    join_all(groups.values().map(|group| group.read_index()))
+        .await
+        .map_err(|it| it.with_outcome(Outcome::NotApplied))
+}
+
+/// Returns `None` if a transaction is in doubt, or a group has gone on.
+async fn copy_states(
+    groups: &Groups,
+    indexes: &[Index],
+) -> Option<Vec<(String, Index, StateCopy)>> {
+    for group in groups.values() {
+        let unfinished = group.transactions().await.ok()?.unfinished;
+        if unfinished.iter().any(|it| matches!(it.waits_for, WaitsFor::Decision { .. })) {
+            return None;
+        }
+    }
+    let mut states = Vec::new();
+    for ((name, group), index) in groups.iter().zip(indexes) {
+        states.push((name.clone(), *index, group.copy_at(*index).await.ok()?));
+    }
+    Some(states)
+}
+
+impl Backup {
+    /// Encodes the backup. It blocks, and needs the stack of a snapshot's thread.
+    pub(crate) fn write(self, out: impl Write) -> io::Result<()> {
+        let mut out = Writer::new(out)?;
+        out.put(&Part::Header(self.header))?;
+        for (name, Index(index), save) in self.states {
+            let written = fs::create_dir_all(&self.scratch).and_then(|()| {
+                let mut disk = FileDisk::new(self.scratch.clone());
+                let manifest = save(&mut disk).map_err(io::Error::other)?;
+                out.put(&Part::Group { name: name.clone(), index, bytes: manifest.length })?;
+                out.put_state(snapshot::Reader::new(disk, manifest))
+            });
+            fs::remove_dir_all(&self.scratch).ok();
+            if let Err(error) = written {
+                out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}")))?;
+                return out.finish().and(Err(error));
+            }
+        }
+        self.decisions
+            .into_iter()
+            .try_for_each(|(name, value)| out.put(&Part::Decision(name, value)))?;
+        out.finish()
+    }
+}

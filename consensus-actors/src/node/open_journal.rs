@@ -1,0 +1,60 @@
+//! Opens the journal of a node that starts.
+
+use consensus_core::journal::{self, Journal, JournalError, JournalId, Recovered};
+
+use super::{directory::Directory, identity_file::JournalState, missing_journal};
+use crate::{
+    config::{Settings, table::JOURNAL_SEGMENT},
+    error::{Code, Error, Result},
+    journal::{FileDisk, NodeDisk},
+};
+
+fn journal_config(settings: &Settings) -> journal::Config {
+    let segment = usize::try_from(settings.get(&JOURNAL_SEGMENT).0).unwrap_or(usize::MAX);
+    let config = journal::Config::builder().segment_bytes(segment).build();
+    config.expect("the setting's check is the journal's own")
+}
+
+/// Opens the node's journal. It is an error if the journal existed before and is missing.
+pub(super) fn open_journal(
+    directory: &Directory,
+    settings: &Settings,
+) -> Result<(Journal<NodeDisk>, Recovered)> {
+    let (identity_file, identity_store) = (directory.identity_file(), directory.identity_store());
+    let config = journal_config(settings);
+    let files = FileDisk::new(directory.journal()).with_spare(config.segment_bytes() as u64);
+    // Recorded before the first batch. If the node crashes in between, there is a file without a
+    // batch.
+    let begin = identity_store.clone();
+    let files = files.with_on_first_rename(Box::new(move || begin.begin_journal()));
+    let opened =
+        Journal::open(Box::new(files) as NodeDisk, JournalId(identity_file.incarnation), config);
+    let opened = opened.map_err(|error| match &error {
+        JournalError::Shortened { file } => missing_journal::create_error(
+            &identity_file,
+            settings,
+            &format!("{file} is empty or shorter than it was"),
+        ),
+        _ => journal_error(&error, settings),
+    })?;
+    let has_begun = identity_file.journal == Some(JournalState::Begun);
+    match opened.0.stats().segments {
+        0 if has_begun => {
+            Err(missing_journal::create_error(&identity_file, settings, "it has no files"))
+        }
+        0 => Ok(opened),
+        _ => {
+            identity_store.begin_journal()?;
+            Ok(opened)
+        }
+    }
+}
+
+fn journal_error(error: &JournalError, settings: &Settings) -> Error {
+    let code = match error {
+        JournalError::Full => Code::StorageFull,
+        JournalError::Failed { .. } => Code::Disk,
+        _ => Code::JournalCorrupt,
+    };
+    Error::new(code, format!("the journal in {}: {error}", settings.data.display()))
+}

@@ -1,0 +1,87 @@
+//! A node's certificates and access list, and their reloading.
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
+
+use crate::{
+    access::{
+        Access,
+        list::{ACCESS_FILE, AccessList},
+    },
+    config::{
+        Settings,
+        table::{ACCESS, TLS_DIR, TLS_NODE_NAME},
+    },
+    error::{Error, Result},
+    sync::lock,
+    tls::{NodeNames, RELOAD_EVERY, Tls, WARN_DAYS},
+};
+
+/// How often the warning about an expiring certificate is repeated.
+const WARN_EVERY: Duration = Duration::from_secs(3_600);
+
+pub(super) type Rule = Arc<dyn Fn(&Access<'_>) -> bool + Send + Sync>;
+
+#[derive(Default)]
+pub(crate) struct Security {
+    pub(crate) tls: Option<Tls>,
+    /// The path of the access list, and whether the file must exist.
+    access_file: Option<(PathBuf, bool)>,
+    pub(crate) access_list: Mutex<AccessList>,
+    pub(super) rule: Mutex<Option<Rule>>,
+    /// Why the files on disk are not the ones in use.
+    pub(crate) reload_error: Mutex<Option<Error>>,
+}
+
+impl Security {
+    pub(crate) fn open(settings: &Settings) -> Result<Self> {
+        let Some(directory) = settings.find(&TLS_DIR) else { return Ok(Self::default()) };
+        let names =
+            NodeNames::parse(&settings.get(&TLS_NODE_NAME)).expect("the setting was checked");
+        let mut tls = Tls::open(&directory, names, Some(settings.id))?;
+        tls.mode = settings.tls_mode();
+        let file = settings
+            .find(&ACCESS)
+            .map_or_else(|| (directory.join(ACCESS_FILE), false), |file| (file, true));
+        let security = Self { tls: Some(tls), access_file: Some(file), ..Self::default() };
+        security.reload_access_list()?;
+        Ok(security)
+    }
+
+    fn reload_access_list(&self) -> Result {
+        let file =
+            self.access_file.as_ref().filter(|(path, is_needed)| *is_needed || path.exists());
+        let list = file.map(|(path, _)| AccessList::read(path)).transpose()?;
+        *lock(&self.access_list) = list.unwrap_or_default();
+        Ok(())
+    }
+
+    /// Reloads the files and warns of their expiry, until the task is dropped.
+    pub(super) async fn watch(self: Arc<Self>) {
+        let Some(tls) = &self.tls else { return };
+        let mut warned: Option<Instant> = None;
+        loop {
+            let days = tls.days_left();
+            if days >= WARN_DAYS {
+                warned = None;
+            } else if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                tracing::warn!(
+                    "this node's certificate expires in {days:.1} days; run `tls renew`"
+                );
+                warned = Some(Instant::now());
+            }
+            tokio::time::sleep(RELOAD_EVERY).await;
+            let (this, tls) = (Arc::clone(&self), tls.clone());
+            let reload =
+                move || [tls.reload(), this.reload_access_list()].into_iter().find_map(Result::err);
+            let Ok(error) = tokio::task::spawn_blocking(reload).await else { return };
+            let previous = std::mem::replace(&mut *lock(&self.reload_error), error.clone());
+            if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {
+                tracing::error!(%error, "a changed file is not used; the node keeps the previous one");
+            }
+        }
+    }
+}

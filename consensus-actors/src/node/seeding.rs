@@ -1,0 +1,51 @@
+//! Gives a group of a restored cluster its first state.
+
+use std::{fs, io, path::Path, thread};
+
+use consensus_core::{
+    GroupId, StateMachine,
+    encoding::STATE_STACK_BYTES,
+    replica::Replica,
+    snapshot::{CHUNK_BYTES_MAX, Cut, Draft, Store},
+};
+
+use crate::{
+    backup::seed::Seed, durable_file::create_durably, group::files::snapshot_directory,
+    journal::FileDisk,
+};
+
+/// Provides the state at which a group's log begins, if that is the seed's.
+///
+/// If the protocol expects a snapshot at `cut`, the snapshot is written. Otherwise the state is
+/// returned. Once the log begins later, the group's file in the seed is removed.
+pub(super) fn first_state<S: StateMachine>(
+    seed: &Seed,
+    data: &Path,
+    group: GroupId,
+    cut: Option<&Cut>,
+) -> io::Result<Option<Replica<S>>> {
+    let provide = || match cut {
+        None => seed.build(group).map(Some),
+        Some(cut) if cut.index.0 == seed.first_index => {
+            let directory = snapshot_directory(data, group);
+            create_durably(&directory)?;
+            let (store, _) =
+                Store::open(FileDisk::new(directory), group).map_err(io::Error::other)?;
+            if store.manifests().all(|it| it.cut != *cut) {
+                let replica = seed.build::<S>(group)?;
+                let draft = Draft::begin(store.into_disk(), group, cut.clone(), CHUNK_BYTES_MAX);
+                draft.and_then(|it| it.save_and_drop(replica)).map_err(io::Error::other)?;
+            }
+            Ok(None)
+        }
+        Some(_) => {
+            fs::remove_file(seed.file_of(group)).ok();
+            Ok(None)
+        }
+    };
+    thread::scope(|scope| {
+        let worker =
+            thread::Builder::new().stack_size(STATE_STACK_BYTES).spawn_scoped(scope, provide)?;
+        worker.join().map_err(|_| io::Error::other("reading the state panics"))?
+    })
+}

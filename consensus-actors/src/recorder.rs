@@ -1,0 +1,131 @@
+//! The metrics that a node records while it works. `http/metrics.rs` adds those of its state.
+//!
+//! Each node has a recorder of its own, since a process may have several nodes.
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use consensus_core::{Outcome, Ticket, Time, client::Failure};
+use metrics::{
+    Counter, Histogram, counter, describe_counter, describe_histogram, histogram,
+    with_local_recorder,
+};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
+
+/// The upper bounds of the buckets for durations, in seconds.
+const BUCKETS: [f64; 14] =
+    [0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0];
+
+/// How often samples are moved into their buckets, which frees their memory.
+const UPKEEP_EVERY: Duration = Duration::from_secs(2);
+
+/// The global recorder, unless the application has installed another.
+static APPLICATION: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
+
+/// Makes `GET /metrics` include what the application records with the [`metrics`] facade. Returns
+/// false if the process has another recorder.
+///
+/// [`Node::run`](crate::Node::run) does this. Call it earlier to record or register metrics before.
+pub fn install_metrics_recorder() -> bool {
+    APPLICATION.get_or_init(|| PrometheusBuilder::new().install_recorder().ok()).is_some()
+}
+
+/// The recorder of a node. A node without HTTP has none, and records nothing.
+#[derive(Clone)]
+pub(crate) struct Metrics(Option<Arc<PrometheusRecorder>>);
+
+impl Metrics {
+    pub(crate) fn new(is_served: bool) -> Self {
+        let builder = || PrometheusBuilder::new().set_buckets(&BUCKETS).expect("there are buckets");
+        Self(is_served.then(|| Arc::new(builder().build_recorder())))
+    }
+
+    fn handles(&self) -> impl Iterator<Item = PrometheusHandle> {
+        self.0.iter().map(|it| it.handle()).chain(APPLICATION.get().cloned().flatten())
+    }
+
+    pub(crate) fn render(&self) -> String {
+        self.handles().map(|it| it.render()).collect()
+    }
+
+    pub(crate) async fn run_upkeep(self) {
+        loop {
+            tokio::time::sleep(UPKEEP_EVERY).await;
+            self.handles().for_each(|it| it.run_upkeep());
+        }
+    }
+
+    pub(crate) fn fsync(&self) -> Option<Histogram> {
+        Some(with_local_recorder(&**self.0.as_ref()?, || {
+            describe_histogram!(
+                "consensus_fsync_duration_seconds",
+                "A write and sync of the journal."
+            );
+            histogram!("consensus_fsync_duration_seconds")
+        }))
+    }
+
+    pub(crate) fn of_group(&self, group: &str) -> Option<GroupMetrics> {
+        let labels = [("group", group.to_owned())];
+        let by_result = |name: &'static str, result: &'static str| counter!(name, "group" => group.to_owned(), "result" => result);
+        Some(with_local_recorder(&**self.0.as_ref()?, || {
+            describe_counter!("consensus_proposals_total", "Requests to this node for the log.");
+            describe_counter!("consensus_snapshots_total", "Snapshots on this node.");
+            describe_histogram!(
+                "consensus_commit_duration_seconds",
+                "From a proposal until it is applied; sampled."
+            );
+            describe_histogram!(
+                "consensus_apply_duration_seconds",
+                "Applying a batch of up to 64 entries."
+            );
+            GroupMetrics {
+                applied: by_result("consensus_proposals_total", "applied"),
+                rejected: by_result("consensus_proposals_total", "rejected"),
+                refused: by_result("consensus_proposals_total", "refused"),
+                unknown: by_result("consensus_proposals_total", "unknown"),
+                snapshots_taken: by_result("consensus_snapshots_total", "taken"),
+                snapshots_failed: by_result("consensus_snapshots_total", "failed"),
+                snapshots_loaded: by_result("consensus_snapshots_total", "loaded"),
+                commit: histogram!("consensus_commit_duration_seconds", &labels),
+                apply: histogram!("consensus_apply_duration_seconds", &labels),
+                timed: None,
+            }
+        }))
+    }
+}
+
+pub(crate) struct GroupMetrics {
+    pub(crate) applied: Counter,
+    rejected: Counter,
+    refused: Counter,
+    unknown: Counter,
+    pub(crate) snapshots_taken: Counter,
+    pub(crate) snapshots_failed: Counter,
+    pub(crate) snapshots_loaded: Counter,
+    commit: Histogram,
+    pub(crate) apply: Histogram,
+    /// The one proposal that is being timed.
+    pub(crate) timed: Option<(Ticket, Time)>,
+}
+
+impl GroupMetrics {
+    pub(crate) fn on_answer(&mut self, now: Time, ticket: Ticket, is_applied: bool) {
+        if let Some((_, proposed)) = self.timed.take_if(|(timed, _)| *timed == ticket)
+            && is_applied
+        {
+            self.commit.record(now.since(proposed));
+        }
+    }
+
+    pub(crate) fn count_failure(&self, failure: &Failure) {
+        let counter = match failure {
+            Failure::Rejected(_) => &self.rejected,
+            Failure::Refused(error) if error.outcome() == Outcome::NotApplied => &self.refused,
+            Failure::Refused(_) => &self.unknown,
+        };
+        counter.increment(1);
+    }
+}

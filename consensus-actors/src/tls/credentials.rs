@@ -1,0 +1,126 @@
+//! Reads a certificate, its key and the trusted authorities from a directory.
+
+use std::{fs, path::Path, sync::Arc};
+
+use rustls::{
+    RootCertStore, Side,
+    client::verify_server_cert_signed_by_trust_anchor,
+    crypto::{CryptoProvider, ring},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
+    server::{ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
+    sign::CertifiedKey,
+};
+use twox_hash::XxHash3_64;
+
+use super::certificate::{Summary, unix_time};
+use crate::{
+    durable_file::read_text,
+    error::{Error, Result},
+};
+
+// These are the names in a Kubernetes secret of cert-manager.
+pub(crate) const CA_FILE: &str = "ca.crt";
+pub(crate) const CERTIFICATE_FILE: &str = "tls.crt";
+pub(crate) const KEY_FILE: &str = "tls.key";
+
+const ADVICE: &str =
+    "name a directory with ca.crt, tls.crt and tls.key, such as one from `tls init`";
+
+#[allow(deprecated, reason = "ring has no post-quantum algorithms, but builds in seconds")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+#[derive(Debug)]
+pub(super) struct Credentials {
+    pub(super) key: Arc<CertifiedKey>,
+    pub(super) summary: Summary,
+    pub(super) fingerprint: u64,
+    roots: Arc<RootCertStore>,
+    pub(super) client_verifier: Arc<dyn ClientCertVerifier>,
+}
+
+/// Returns a number that changes when one of the files does.
+pub(super) fn fingerprint(directory: &Path) -> u64 {
+    [CA_FILE, CERTIFICATE_FILE, KEY_FILE].iter().fold(0, |seed, file| {
+        XxHash3_64::oneshot_with_seed(seed, &fs::read(directory.join(file)).unwrap_or_default())
+    })
+}
+
+pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let text = read_text(path, ADVICE)?;
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    read.ok().filter(|all| Summary::of(all).is_some()).ok_or_else(|| {
+        Error::of_file(path, "it is not a certificate in PEM format; convert it or copy it again")
+    })
+}
+
+impl Credentials {
+    pub(super) fn read(directory: &Path) -> Result<Self> {
+        let fingerprint = fingerprint(directory);
+        let [ca_path, path, key_path] =
+            [CA_FILE, CERTIFICATE_FILE, KEY_FILE].map(|it| directory.join(it));
+        let (authorities, chain) = (read_certificates(&ca_path)?, read_certificates(&path)?);
+        let mut summary = Summary::of(&chain).expect("the chain was parsed before");
+        if summary.expires < unix_time() {
+            return Err(Error::of_file(
+                &path,
+                "it has expired; run `tls renew`, and copy the new files here",
+            ));
+        }
+        let latest_authority =
+            authorities.chunks(1).filter_map(Summary::of).map(|it| it.expires).max();
+        summary.expires = summary.expires.min(latest_authority.unwrap_or(i64::MAX));
+
+        let key = PrivateKeyDer::from_pem_slice(read_text(&key_path, ADVICE)?.as_bytes());
+        let key = key.map_err(|_| {
+            Error::of_file(&key_path, "it must be a private key in PEM format, without a password")
+        })?;
+        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
+            Error::of_file(
+                &key_path,
+                format_args!("{error}; copy the key together with its certificate"),
+            )
+        })?;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(authorities);
+        let roots = Arc::new(roots);
+        let client_verifier =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
+        let client_verifier = client_verifier.map_err(|error| Error::of_file(&ca_path, error))?;
+
+        let credentials = Self { key: Arc::new(key), summary, fingerprint, roots, client_verifier };
+        credentials.verify(&credentials.key.cert, Side::Client).map_err(|error| {
+            Error::of_file(
+                &path,
+                format_args!(
+                    "{error}; it must be valid for clients, and issued by an authority in {CA_FILE}"
+                ),
+            )
+        })?;
+        Ok(credentials)
+    }
+
+    /// Checks that a chain leads to a trusted authority, and is valid now for this side.
+    pub(super) fn verify(
+        &self,
+        chain: &[CertificateDer<'_>],
+        side: Side,
+    ) -> Result<(), rustls::Error> {
+        let (own, issuers) = chain.split_first().ok_or(rustls::Error::NoCertificatesPresented)?;
+        let now = UnixTime::now();
+        match side {
+            Side::Client => self.client_verifier.verify_client_cert(own, issuers, now).map(drop),
+            Side::Server => {
+                let algorithms = provider().signature_verification_algorithms.all;
+                verify_server_cert_signed_by_trust_anchor(
+                    &ParsedCertificate::try_from(own)?,
+                    &self.roots,
+                    issuers,
+                    now,
+                    algorithms,
+                )
+            }
+        }
+    }
+}

@@ -1,0 +1,87 @@
+groups:
+  - name: consensus
+    rules:
+      - alert: NodeDown
+        expr: up{job="consensus"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          runbook: docs/operating.md#a-node-is-dead
+      - alert: PeerUnreachable
+        expr: consensus_peer_up == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not hear node {{ $labels.peer }}"
+          runbook: docs/operating.md#a-node-is-dead
+      - alert: NoLeader
+        expr: consensus_has_leader == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader of {{ $labels.group }}"
+          runbook: docs/operating.md#a-node-is-dead
+      - alert: PeerLags
+        expr: consensus_peer_lag_entries > 1000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.peer }} is behind in {{ $labels.group }}"
+          runbook: docs/monitoring.md#doctor
+      - alert: DiskFull
+        expr: consensus_disk_full == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full"
+          runbook: docs/operating.md#a-disk-is-full
+      - alert: SlowFsync
+        expr: histogram_quantile(0.99, rate(consensus_fsync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} takes more than 100 ms to sync"
+          runbook: docs/monitoring.md#doctor
+      - alert: TransactionInDoubt
+        expr: consensus_in_doubt_age_seconds > 10 or consensus_participant_in_doubt > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A transaction holds locks on {{ $labels.instance }}; run `tx list`"
+          runbook: docs/transactions.md
+      - alert: SagaStuck
+        expr: consensus_sagas_stuck > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A saga of {{ $labels.group }} needs an operator"
+          runbook: docs/sagas.md
+      - alert: StateDiverged
+        expr: consensus_divergence == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The state of {{ $labels.group }} on {{ $labels.instance }} differs from others"
+          runbook: docs/monitoring.md#divergence
+      - alert: ReplicaStopped
+        expr: consensus_stopped == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} applies no commands to {{ $labels.group }}"
+          runbook: docs/operating.md#a-release-goes-wrong
+      - alert: CertificateExpiring
+        expr: consensus_certificate_expiry_days < 30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 30 days"
+          runbook: docs/operating.md#renew-certificates
+      - alert: ReloadFailed
+        expr: consensus_reload_failed == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its changed certificates or access list"
+          runbook: docs/tls.md#certificates

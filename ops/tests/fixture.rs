@@ -1,0 +1,193 @@
+//! The application for the tests in `ops/tests`. It takes orders on its standard input, and prints
+//! one line for each.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    env,
+    io::{self, Write},
+    path::Path,
+    time::Duration,
+};
+
+use consensus_actors::{
+    Error, metrics,
+    prelude::*,
+    saga::{Guard, Guarded, LockKeys, Outcome, Request, SagaCx, Sagas},
+};
+
+#[consensus_actors::main]
+async fn main(node: Node) -> consensus_actors::Result {
+    node.authorize(|call| call.operation != "reset" || call.caller == Some("admin"));
+    node.host::<Shop>("shop").await?;
+    if let Ok(name) = env::var("EXTRA_GROUP") {
+        node.host::<Shop>(name).await?;
+    }
+    let sagas = node.sagas("orders").register::<Purchase>().await?;
+    std::thread::spawn(move || {
+        let system = actix_rt::System::new();
+        for line in io::stdin().lines().map_while(Result::ok) {
+            metrics::counter!("fixture_lines_total").increment(1);
+            let answer = system.block_on(carry_out(&line, &sagas));
+            writeln!(io::stdout(), "{}", answer.unwrap_or_else(|error| error.to_string())).ok();
+        }
+    });
+    node.run().await
+}
+
+async fn carry_out(line: &str, sagas: &Sagas) -> consensus_actors::Result<String> {
+    match line.split(' ').collect::<Vec<_>>()[..] {
+        ["buy", item, service, gate] => {
+            let purchase =
+                Purchase { item: item.into(), service: service.into(), gate: gate.into() };
+            Ok(format!("{:032x}", sagas.start(purchase).await?.id().0))
+        }
+        [operation, address, directory] => {
+            let connecting = ShopClient::connect([address], "shop").deadline("2s");
+            let shop =
+                if directory == "plain" { connecting } else { connecting.tls(directory) }.await?;
+            let value = match operation {
+                "add" => shop.add(1).await?,
+                "reset" => shop.reset().await?,
+                "transfer" => shop.client().transfer(None).await.map(|_| 0)?,
+                _ => shop.get().await?,
+            };
+            Ok(value.to_string())
+        }
+        _ => Err(Error::application("unknown order")),
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[serde(rename_all = "camelCase")]
+struct Shop {
+    value: i64,
+    charged: Vec<String>,
+    guard: Guard,
+    #[replica(trust = "it differs on purpose")]
+    last_process: u32,
+    caches: Vec<Cache>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Deterministic)]
+struct Cache {
+    inner: Vec<Self>,
+    #[replica(trust = "it differs on purpose")]
+    processes: HashSet<u32>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Basket {
+    counts: BTreeMap<String, u32>,
+    note: Option<String>,
+    speed: Speed,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Speed {
+    Slow,
+    Fast,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum Refusal {
+    Empty,
+    TooMany { limit: u32 },
+}
+
+fn process() -> u32 {
+    std::process::id()
+}
+
+/// Stands for a bug: what a command does depends on the node.
+fn skew() -> i64 {
+    env::var("SKEW").map_or(0, |it| it.parse().expect("a number"))
+}
+
+#[replicated]
+impl Shop {
+    #[command(tx)]
+    fn add(&mut self, by: i64) -> i64 {
+        self.last_process = process();
+        self.caches = vec![Cache { inner: Vec::new(), processes: [process()].into() }];
+        self.value += by;
+        self.value
+    }
+
+    #[command(tx)]
+    fn reset(&mut self) -> i64 {
+        std::mem::take(&mut self.value)
+    }
+
+    #[command]
+    fn drift(&mut self) {
+        self.value += skew();
+    }
+
+    /// Returns the basket, unless it is empty or too full.
+    #[command]
+    fn quote(&mut self, basket: Basket) -> Result<Basket, Refusal> {
+        match basket.counts.values().sum::<u32>() {
+            0 => Err(Refusal::Empty),
+            1..=9 => Ok(basket),
+            _ => Err(Refusal::TooMany { limit: 9 }),
+        }
+    }
+
+    #[command]
+    fn charge(&mut self, of: Request, item: String) -> Guarded<()> {
+        self.guard.act(of, || {
+            self.charged.push(item);
+            Ok::<_, &str>(())
+        })
+    }
+
+    #[query]
+    fn get(&self) -> i64 {
+        self.value
+    }
+
+    #[query]
+    fn charged(&self) -> Vec<String> {
+        self.charged.clone()
+    }
+
+    #[query]
+    fn scaled(&self, numbers: Vec<i64>, by: Option<i64>) -> Vec<i64> {
+        numbers.iter().map(|number| number * by.unwrap_or(1)).collect()
+    }
+}
+
+/// Waits until the file `gate` exists, and charges at another cluster.
+#[derive(Clone, Serialize, Deserialize)]
+struct Purchase {
+    item: String,
+    service: String,
+    gate: String,
+}
+
+#[saga(version = 1, holds = keys)]
+impl Purchase {
+    fn keys(&self) -> LockKeys {
+        LockKeys::waiting([self.gate.clone()])
+    }
+
+    #[step(undo = release, timeout = "2m")]
+    async fn reserve(&self, _cx: &SagaCx) -> Outcome<()> {
+        while !Path::new(&self.gate).exists() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Outcome::Done(())
+    }
+
+    async fn release(&self, _cx: &SagaCx) -> Outcome<()> {
+        Outcome::Done(())
+    }
+
+    #[step(pivot, timeout = "3s", retry(max = 2, backoff = "10ms..20ms"))]
+    async fn charge(&self, cx: &SagaCx) -> Outcome<()> {
+        match ShopClient::connect([&self.service], "shop").await {
+            Ok(shop) => shop.charge(cx.request(), self.item.clone()).await.into(),
+            Err(error) => Outcome::unknown(error),
+        }
+    }
+}

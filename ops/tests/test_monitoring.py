@@ -1,0 +1,170 @@
+"""Metrics and alerts with a real Prometheus, `doctor`, divergence, and traces."""
+
+import contextlib
+import http.server
+import json
+import shutil
+import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from urllib.parse import quote
+
+import yaml
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+
+from cluster import OPS, PORTS, Case, Writer, cli, eventually, kill, request, start
+
+
+class Monitoring(Case):
+    def start_prometheus(self, nodes):
+        """Returns a function that evaluates an expression."""
+        config = yaml.safe_load((OPS / "prometheus.yml").read_text().replace("15s", "1s"))
+        config["scrape_configs"][0]["static_configs"][0]["targets"] = [node.http for node in nodes]
+        Path("prometheus.yml").write_text(yaml.dump(config))
+        shutil.copy(OPS / "alerts.yml", ".")
+        address = f"127.0.0.1:{next(PORTS)}"
+        flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=samples", "--log.level=error"]
+        process = subprocess.Popen(["prometheus", *flags, f"--web.listen-address={address}"])
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+        eventually(lambda: request(address, "/-/ready")[0] == 200)
+        return lambda query: request(address, f"/api/v1/query?query={quote(query)}")[1]["data"]["result"]
+
+    def test_each_alert_sees_its_fault(self):
+        cli("tls", "init")
+        cli("tls", "token", "tls", "prometheus", "--role=read")
+        first, second, third = nodes = self.cluster(digest_every="500ms")
+        third.env["SKEW"] = "1"
+        for node in nodes:
+            node.secure()
+        evaluate = self.start_prometheus(start(nodes))
+        first.tell("get", first.peer, Path("tls/admin").resolve())
+        first.call("add", by=1)
+        for panel in json.loads((OPS / "dashboard.json").read_text())["panels"]:
+            eventually(lambda: evaluate(panel["targets"][0]["expr"]))
+        for recorded in "fixture_lines_total", "consensus_proposals_total", "consensus_commit_duration_seconds_sum":
+            eventually(lambda: evaluate(f"{recorded} > 0"))
+        # The machine's own disk may be slow.
+        eventually(lambda: not evaluate('ALERTS{alertname!="SlowFsync"}'))
+        eventually(lambda: first.cli("doctor", code=None) == "no findings\n")
+        untested = {it["alert"] for it in yaml.safe_load(Path("alerts.yml").read_text())["groups"][0]["rules"]}
+
+        def expect(alert, node=None, finding=""):
+            eventually(lambda: evaluate(f'ALERTS{{alertname="{alert}"}}'))
+            if node:
+                self.assertIn(finding, node.cli("doctor", code=1))
+            untested.remove(alert)
+
+        writer = Writer([first.http], "shop", lambda: first.tls)
+        (second.home / "disk-is-slow").touch()
+        expect("SlowFsync")
+        (second.home / "disk-is-slow").rename(second.home / "disk-is-full")
+        expect("DiskFull", second, "is full")
+        (second.home / "disk-is-full").unlink()
+        writer.finish()
+
+        cli("tls", "node", "tls", 2, "--days=9")
+        expect("CertificateExpiring", second, "tls renew")
+        Path("tls/node-2/tls.crt").write_text("half a file")
+        expect("ReloadFailed", second, "PEM")
+        saga = first.tell("buy", "pen", "127.0.0.1:1", "/")
+        expect("SagaStuck", first, f"saga show orders {saga}")
+        first.cli("saga", "abandon", "orders", saga, "--reason=no service")
+        self.assertIn("admin: no service", str(second.get(f"/v1/sagas/orders/{saga}")))
+
+        first.call("drift")
+        expect("StateDiverged", third, "differ")
+        expect("ReplicaStopped", first, "shop has stopped on node 3")
+        third.kill()
+        expect("NodeDown", third, "no node answers")
+        expect("PeerUnreachable", first, "replace 3")
+
+        # Only one node hosts this group. Its id sorts last, so it is the transaction's home.
+        first.kill()
+        first.env["EXTRA_GROUP"] = "vault9"
+        first.start()
+        eventually(lambda: first.request("/v1/groups/vault9")[0] == 200)
+        with ThreadPoolExecutor(16) as pool:
+            list(pool.map(lambda _: first.call("add", by=1), range(1001)))
+        expect("PeerLags")
+        expect("NoLeader", first, "vault9 has no leader")
+
+        def transact():
+            calls = [{"group": group, "call": "reset"} for group in ("shop", "vault9")]
+            with contextlib.suppress(OSError):
+                first.request("/v1/transactions", {"calls": calls, "timeout": "60s"})
+
+        threading.Thread(target=transact, daemon=True).start()
+        expect("TransactionInDoubt", second, "tx list")
+        self.assertIn("in doubt", second.cli("backup", "save", "backup", code=1))
+        second.kill()
+        second.env["EXTRA_GROUP"] = "vault9"
+        second.start()
+        eventually(lambda: first.status()["transactions"]["in_doubt"] == 0)
+        self.assertEqual(untested, set())
+
+    def test_a_leader_that_diverges_stops_serving(self):
+        first, _, third = nodes = self.cluster(digest_every="200ms")
+        third.env["SKEW"] = "1"
+        start(nodes)[0].cli("transfer-leader", "shop", 3)
+        # `add` makes the fields under `trust` differ.
+        writer = Writer([first.http], "shop")
+        writer.await_progress()
+        index = third.status()["applied"]
+        eventually(lambda: (it := third.status()["comparison"]) and it["index"] > index and it["result"] == "agrees")
+        first.call("drift")
+        reason = eventually(lambda: third.status()["stopped"])
+        self.assertRegex(reason, r"at index \d+ .* in `value`;")
+        value = writer.finish()
+        for _ in range(2):
+            eventually(lambda: reason in third.request("/readyz")[1])
+            self.assertEqual(third.query("get?read=stale&max_lag=60m"), value)
+            third.kill()
+            third.start(digest_every="0s")
+        self.assertIsNone(first.status()["stopped"])
+        kill(nodes)
+        self.assertIn("not used; it had diverged", cli("recover", first.data, third.data))
+
+    def test_without_a_majority_no_replica_stops(self):
+        nodes = self.cluster(digest_every="200ms")
+        for node in nodes:
+            node.env["SKEW"] = str(node.id)
+        start(nodes)[0].call("drift")
+        for node in nodes:
+            eventually(lambda: 'differ in ["value"]' in node.cli("doctor", code=None))
+        self.assertEqual([node.status()["stopped"] for node in nodes], [None] * 3)
+
+    def test_one_trace_follows_a_call_across_nodes(self):
+        spans = []
+
+        class Collector(http.server.BaseHTTPRequestHandler):
+            def do_POST(self):
+                export = ExportTraceServiceRequest.FromString(self.rfile.read(int(self.headers["Content-Length"])))
+                spans.extend(span for it in export.resource_spans for scope in it.scope_spans for span in scope.spans)
+                self.send_response_only(200)
+                self.end_headers()
+
+        collector = http.server.ThreadingHTTPServer(("127.0.0.1", next(PORTS)), Collector)
+        threading.Thread(target=collector.serve_forever, daemon=True).start()
+        self.addCleanup(collector.server_close)
+        self.addCleanup(collector.shutdown)
+        nodes = self.cluster()
+        for node in nodes:
+            node.env["OTEL_EXPORTER_OTLP_ENDPOINT"] = f"http://127.0.0.1:{collector.server_port}"
+            node.env["OTEL_BSP_SCHEDULE_DELAY"] = "50"
+        start(nodes)[0].cli("transfer-leader", "shop", 2)
+        eventually(lambda: all(node.cli("doctor", code=None) == "no findings\n" for node in nodes))
+        trace = "ab" * 16
+        nodes[0].get("/v1/groups/shop/commands/add", {"by": 1}, headers={"traceparent": f"00-{trace}-{'cd' * 8}-01"})
+
+        def tree():
+            found = {span.span_id: span for span in spans if span.trace_id.hex() == trace}
+            return {
+                (found[span.parent_span_id].name.split()[0], span.name, span.attributes[0].value.int_value)
+                for span in found.values()
+                if span.parent_span_id in found
+            }
+
+        expected = {("POST", "call", 1), ("call", "propose", 2), *(("call", "apply", it.id) for it in nodes)}
+        eventually(lambda: tree() >= expected)
