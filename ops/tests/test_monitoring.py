@@ -68,6 +68,7 @@ class Monitoring(Case):
         expect("CertificateExpiring", second, "tls renew")
         Path("tls/node-2/tls.crt").write_text("half a file")
         expect("ReloadFailed", second, "PEM")
+        cli("tls", "node", "tls", 2)
         saga = first.tell("buy", "pen", "127.0.0.1:1", "/")
         expect("SagaStuck", first, f"saga show orders {saga}")
         first.cli("saga", "abandon", "orders", saga, "--reason=no service")
@@ -101,7 +102,8 @@ class Monitoring(Case):
         second.kill()
         second.env["EXTRA_GROUP"] = "vault9"
         second.start()
-        eventually(lambda: first.status()["transactions"]["in_doubt"] == 0)
+        # A transaction may hold its locks until its timeout has passed.
+        eventually(lambda: first.status()["transactions"]["in_doubt"] == 0, seconds=70)
         self.assertEqual(untested, set())
 
     def test_a_leader_that_diverges_stops_serving(self):
