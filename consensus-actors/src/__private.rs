@@ -75,7 +75,7 @@ pub type FieldTrust = Vec<(Option<&'static str>, bool)>;
 /// Finds fields under `trust` in `T`. It compiles for any `T`, so a wrong field causes one error.
 pub struct TrustProbe<T: ?Sized>(std::marker::PhantomData<T>);
 
-impl<T: Deterministic + ?Sized> TrustProbe<T> {
+impl<T: Deterministic> TrustProbe<T> {
     /// Hides [`UnknownTrust::may_differ`].
     pub fn may_differ(seen: &mut SeenTypes) -> bool {
         T::may_differ(seen)

@@ -23,12 +23,19 @@ use consensus_core::WallTime;
 )]
 pub trait Deterministic {
     /// Returns whether the type has a field under `trust`. An implementation by hand counts as one.
+    /// So do `Box`, `Arc` and `Cow`, because their content may be a trait object.
     #[doc(hidden)]
-    fn may_differ(seen: &mut SeenTypes) -> bool {
+    fn may_differ(seen: &mut SeenTypes) -> bool
+    where
+        Self: Sized,
+    {
         let _ = seen;
         true
     }
 }
+
+// Applications use it as the supertrait of trait objects.
+const _: Option<&dyn Deterministic> = None;
 
 /// The types that a search has visited, so that it ends for a type that contains itself.
 pub type SeenTypes = BTreeSet<&'static str>;
@@ -56,7 +63,6 @@ deterministic!(
     i64,
     i128,
     String,
-    str,
     Duration,
     WallTime,
     NonZeroI32,
@@ -80,23 +86,13 @@ deterministic_of!(
     Vec<T>, VecDeque<T>, Option<T>, Result<T, E>, BTreeMap<K, V>, BTreeSet<T>,
 );
 
-impl<T: Deterministic + ?Sized> Deterministic for Box<T> {
-    fn may_differ(seen: &mut SeenTypes) -> bool {
-        T::may_differ(seen)
-    }
-}
+impl<T: Deterministic + ?Sized> Deterministic for Box<T> {}
 
-impl<T: Deterministic + ?Sized> Deterministic for Arc<T> {
-    fn may_differ(seen: &mut SeenTypes) -> bool {
-        T::may_differ(seen)
-    }
-}
+impl<T: Deterministic + ?Sized> Deterministic for Arc<T> {}
 
-impl<T: Deterministic> Deterministic for [T] {
-    fn may_differ(seen: &mut SeenTypes) -> bool {
-        T::may_differ(seen)
-    }
-}
+impl Deterministic for str {}
+
+impl<T: Deterministic> Deterministic for [T] {}
 
 impl<T: Deterministic, const N: usize> Deterministic for [T; N] {
     fn may_differ(seen: &mut SeenTypes) -> bool {
@@ -104,11 +100,7 @@ impl<T: Deterministic, const N: usize> Deterministic for [T; N] {
     }
 }
 
-impl<T: Deterministic + ToOwned + ?Sized> Deterministic for Cow<'_, T> {
-    fn may_differ(seen: &mut SeenTypes) -> bool {
-        T::may_differ(seen)
-    }
-}
+impl<T: Deterministic + ToOwned + ?Sized> Deterministic for Cow<'_, T> {}
 
 impl<T: ?Sized> Deterministic for PhantomData<T> {
     fn may_differ(_: &mut SeenTypes) -> bool {
