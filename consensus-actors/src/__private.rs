@@ -82,6 +82,20 @@ impl<T: Deterministic> TrustProbe<T> {
     }
 }
 
+impl TrustProbe<str> {
+    /// Hides [`UnknownTrust::may_differ`].
+    pub fn may_differ(_: &mut SeenTypes) -> bool {
+        false
+    }
+}
+
+impl<T: ?Sized> TrustProbe<T> {
+    /// Returns whether `T`, which has the name of a container, is that of the standard library.
+    pub fn is_container() -> bool {
+        ["alloc::", "core::"].iter().any(|library| std::any::type_name::<T>().starts_with(library))
+    }
+}
+
 /// The method of [`TrustProbe`] for types that are not known to be deterministic.
 pub trait UnknownTrust {
     /// Returns true.

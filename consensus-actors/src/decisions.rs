@@ -291,16 +291,7 @@ pub(crate) struct DecisionInput<R: DecisionRole> {
 
 impl<R: DecisionRole> GroupReceiver for DecisionInput<R> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let input = |item: Item| match item.kind {
-            Kind::Message => Ok(Input::Receive { from, message: Named::decode_all(item.bytes)? }),
-            Kind::Request
-            | Kind::Response
-            | Kind::ClusterInfo
-            | Kind::Release
-            | Kind::Report
-            | Kind::Digest
-            | Kind::Trace => Err(DecodeError::Invalid("item of a peer")),
-        };
+        let input = |item: Item| Ok(Input::Receive { from, message: item.into_message()? });
         // An empty item reports that the peer uses the other protocol. It refers to messages that
         // this node sent before it was restarted with this protocol, so it is ignored.
         let items = items.into_iter().filter(|item| !item.bytes.is_empty());

@@ -100,10 +100,11 @@ class Monitoring(Case):
         expect("TransactionInDoubt", second, "tx list")
         self.assertIn("in doubt", second.cli("backup", "save", "backup", code=1))
         second.kill()
-        second.env["EXTRA_GROUP"] = "vault9"
-        second.start()
-        # A transaction may hold its locks until its timeout has passed.
-        eventually(lambda: first.status()["transactions"]["in_doubt"] == 0, seconds=70)
+        # A new group takes part in transactions once all its members have reported their release.
+        for node in second, third:
+            node.env["EXTRA_GROUP"] = "vault9"
+            node.start()
+        eventually(lambda: first.status()["transactions"]["in_doubt"] == 0)
         self.assertEqual(untested, set())
 
     def test_a_leader_that_diverges_stops_serving(self):

@@ -53,7 +53,7 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId,
-    codec::{DecodeError, Encode, put_bytes, put_u64, take_bytes, take_u8, take_u64},
+    codec::{Decode, DecodeError, Encode, put_bytes, put_u64, take_bytes, take_u8, take_u64},
 };
 
 use crate::sync::lock;
@@ -133,6 +133,14 @@ impl Item {
         put_u64(out, self.group.0);
         out.push(self.kind.tag());
         put_bytes(out, &self.bytes);
+    }
+
+    /// Decodes a message between roles. An item of another kind is an error.
+    pub(crate) fn into_message<M: Decode>(self) -> Result<M, DecodeError> {
+        if self.kind != Kind::Message {
+            return Err(DecodeError::Invalid("item of a peer"));
+        }
+        M::decode_all(self.bytes)
     }
 
     /// Reads one item from the front of `input`.

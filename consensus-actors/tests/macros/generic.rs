@@ -127,3 +127,42 @@ fn digest_follows_a_generic_state() {
     assert_eq!(digest_after(1), digest_after(1));
     assert_ne!(digest_after(1), digest_after(2));
 }
+
+#[derive(Clone, Default, Serialize, Deserialize, Deterministic)]
+struct Cache {
+    #[replica(trust = "only a hint")]
+    hint: u64,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Deterministic)]
+struct List {
+    next: Option<Box<Self>>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+struct Pointers {
+    names: Vec<(u8, std::sync::Arc<str>)>,
+    list: List,
+    caches: Box<[Cache]>,
+}
+
+#[replicated]
+impl Pointers {
+    #[command]
+    fn clear(&mut self) {
+        self.names.clear();
+    }
+}
+
+// Changes one field at a time.
+#[test]
+fn digest_covers_what_pointers_hold_unless_it_is_trusted() {
+    let is_seen = |change: fn(&mut Pointers)| {
+        let mut state = Pointers::default();
+        change(&mut state);
+        state.state_digest() != Pointers::default().state_digest()
+    };
+    assert!(is_seen(|state| state.names.push((1, "a".into()))));
+    assert!(is_seen(|state| state.list.next = Some(Box::default())));
+    assert!(!is_seen(|state| state.caches = Box::new([Cache { hint: 1 }])));
+}

@@ -5,9 +5,7 @@ use std::{sync::Arc, time::Duration};
 use actix::{Addr, Recipient};
 use consensus_core::{
     Address, GroupId, Input, Members, NodeId, Process, Status, Token,
-    atomic_commit::{
-        CommitRole, HostControl, Message, Report, Transactions, paxos_commit, three_phase,
-    },
+    atomic_commit::{CommitRole, HostControl, Report, Transactions, paxos_commit, three_phase},
     codec::{Decode, DecodeError, Encode},
     colocated_roles::Colocated,
     snapshot::Order,
@@ -24,7 +22,7 @@ use crate::{
         role_slot::{Delivery, InputSink, RoleSlot},
     },
     journal::{Durability, Records},
-    transport::{Arena, GroupReceiver, Item, Kind, Links, send_all},
+    transport::{Arena, GroupReceiver, Item, Links, send_all},
 };
 
 /// A protocol for atomic commit, as a node hosts it.
@@ -124,16 +122,7 @@ pub(crate) struct RoleInput<R: CommitRoles>(pub(crate) Arc<RoleSlot<Transactions
 
 impl<R: CommitRoles> GroupReceiver for RoleInput<R> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let input = |item: Item| match item.kind {
-            Kind::Message => Ok(Input::Receive { from, message: Message::decode_all(item.bytes)? }),
-            Kind::Request
-            | Kind::Response
-            | Kind::ClusterInfo
-            | Kind::Release
-            | Kind::Report
-            | Kind::Digest
-            | Kind::Trace => Err(DecodeError::Invalid("item of a peer")),
-        };
+        let input = |item: Item| Ok(Input::Receive { from, message: item.into_message()? });
         self.0.send(items.into_iter().map(input).collect::<Result<Vec<_>, _>>()?);
         Ok(())
     }
