@@ -32,6 +32,10 @@ pub enum Peer {
     Openraft,
     /// The crate `omnipaxos`.
     Omnipaxos,
+    /// `openraft` with commands that are encoded, and applied once if they come twice.
+    OpenraftSameDuty,
+    /// `omnipaxos` with such commands.
+    OmnipaxosSameDuty,
     /// The program `etcd`.
     Etcd,
 }
@@ -76,9 +80,9 @@ impl Peer {
     /// Returns the protocol that the peer uses.
     pub fn protocol(self) -> &'static str {
         match self {
-            Self::Consensus | Self::Openraft | Self::Etcd => "raft",
+            Self::Consensus | Self::Openraft | Self::OpenraftSameDuty | Self::Etcd => "raft",
             Self::ConsensusMultiPaxos => "multi_paxos",
-            Self::Omnipaxos => "omnipaxos",
+            Self::Omnipaxos | Self::OmnipaxosSameDuty => "omnipaxos",
         }
     }
 }
@@ -90,9 +94,13 @@ impl Mode {
     /// Returns the peers that can run in this mode on this machine, without this project's Raft.
     pub fn peers(self) -> &'static [Peer] {
         match self {
-            Self::Mem | Self::Durable => {
-                &[Peer::ConsensusMultiPaxos, Peer::Openraft, Peer::Omnipaxos]
-            }
+            Self::Mem | Self::Durable => &[
+                Peer::ConsensusMultiPaxos,
+                Peer::Openraft,
+                Peer::Omnipaxos,
+                Peer::OpenraftSameDuty,
+                Peer::OmnipaxosSameDuty,
+            ],
             Self::DurableRemote if with_etcd::on_path().is_some() => {
                 &[Peer::ConsensusMultiPaxos, Peer::Etcd]
             }
@@ -129,12 +137,23 @@ impl Cell {
     /// If the cell cannot be set up, or the peer has no such mode.
     pub fn run(&self) -> Result {
         let figures = match (self.peer, self.mode) {
-            (Peer::Openraft, Mode::Mem) => with_openraft::mem(self)?,
-            (Peer::Openraft, Mode::Durable) => with_openraft::durable(self)?,
-            (Peer::Omnipaxos, Mode::Mem) => with_omnipaxos::mem(self)?,
-            (Peer::Omnipaxos, Mode::Durable) => with_omnipaxos::durable(self)?,
+            (Peer::Openraft | Peer::OpenraftSameDuty, Mode::Mem) => with_openraft::mem(self)?,
+            (Peer::Openraft | Peer::OpenraftSameDuty, Mode::Durable) => {
+                with_openraft::durable(self)?
+            }
+            (Peer::Omnipaxos | Peer::OmnipaxosSameDuty, Mode::Mem) => with_omnipaxos::mem(self)?,
+            (Peer::Omnipaxos | Peer::OmnipaxosSameDuty, Mode::Durable) => {
+                with_omnipaxos::durable(self)?
+            }
             (Peer::Etcd, Mode::DurableRemote) => with_etcd::durable_remote(self)?,
-            (Peer::Openraft | Peer::Omnipaxos | Peer::Etcd, _) => {
+            (
+                Peer::Openraft
+                | Peer::OpenraftSameDuty
+                | Peer::Omnipaxos
+                | Peer::OmnipaxosSameDuty
+                | Peer::Etcd,
+                _,
+            ) => {
                 let (peer, mode) = (self.peer, self.mode);
                 return Err(format!("{peer} cannot be measured in mode {mode}").into());
             }
@@ -157,12 +176,19 @@ impl Cell {
         A: Future<Output = std::result::Result<(), E>> + Send + 'static,
         E: Debug + Send + 'static,
     {
+        let has_same_duty = matches!(self.peer, Peer::OpenraftSameDuty | Peer::OmnipaxosSameDuty);
         let seconds = Duration::from_secs_f64;
         let load = Load::begin(seconds(self.warm_up), seconds(self.seconds));
         let clients: Vec<_> = (0..self.clients as u64)
             .map(|number| {
                 let call = call.clone();
-                let client = load.clone().client(number, move |operation| call(Put::of(operation)));
+                let client = load.clone().client(number, move |operation| {
+                    call(if has_same_duty {
+                        Put::in_session(number, operation)
+                    } else {
+                        Put::of(operation)
+                    })
+                });
                 tokio::spawn(client)
             })
             .collect();
@@ -189,8 +215,8 @@ impl Cell {
 /// If it cannot be set up, or this peer's followers are not run by this program.
 pub fn member(member: &Member) -> Result {
     match member.peer {
-        Peer::Openraft => with_openraft::member(member.setup()?),
-        Peer::Omnipaxos => with_omnipaxos::member(member.setup()?),
+        Peer::Openraft | Peer::OpenraftSameDuty => with_openraft::member(member.setup()?),
+        Peer::Omnipaxos | Peer::OmnipaxosSameDuty => with_omnipaxos::member(member.setup()?),
         Peer::Consensus | Peer::ConsensusMultiPaxos | Peer::Etcd => {
             Err("the members of this peer are not run by this program".into())
         }

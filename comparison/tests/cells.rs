@@ -77,7 +77,7 @@ fn wait_until(what: &str, mut happened: impl FnMut() -> bool) {
 /// Method: run each.
 #[test]
 fn cells_print_figures() {
-    for peer in ["openraft", "omnipaxos"] {
+    for peer in ["openraft", "omnipaxos", "openraft-same-duty", "omnipaxos-same-duty"] {
         for mode in ["mem", "durable"] {
             let figures = figures(peer, mode);
             assert_eq!((&figures["peer"], &figures["mode"]), (&peer.into(), &mode.into()));
@@ -147,7 +147,17 @@ fn comparison_reports_the_ratio_to_each_peer() {
     let rows = fs::read_to_string(&json).unwrap();
     let rows: Vec<Value> = rows.lines().map(|row| serde_json::from_str(row).unwrap()).collect();
     let peers: Vec<_> = rows.iter().map(|row| row["peer"].as_str().unwrap()).collect();
-    assert_eq!(peers, ["consensus", "consensus-multi-paxos", "openraft", "omnipaxos"]);
+    assert_eq!(
+        peers,
+        [
+            "consensus",
+            "consensus-multi-paxos",
+            "openraft",
+            "omnipaxos",
+            "openraft-same-duty",
+            "omnipaxos-same-duty"
+        ]
+    );
     assert_eq!(rows[0]["ratio"], Value::Null);
     for row in &rows[1..] {
         let ratio = 1e6 / row["ops_per_s"].as_f64().unwrap();

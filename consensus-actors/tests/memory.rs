@@ -37,6 +37,33 @@ async fn every_node_serves_wherever_roles_are() {
     }
 }
 
+// Goal: groups are assigned to threads in turn, and serve there through a change of the leader. The
+// threads end with their node.
+#[tokio::test]
+async fn groups_are_spread_over_threads() {
+    let cluster = MemoryCluster::configured(3, |node| node.threads(2)).unwrap();
+    let (mut arbiters, mut threads) = (Vec::new(), Vec::new());
+    for name in ["a", "b", "c", "d"] {
+        let clients = cluster.host::<Counter>(name).await.unwrap();
+        for leader in 1..=2 {
+            clients[0].client().transfer(Some(leader)).await.unwrap();
+            assert_eq!(clients[2].add(1).await.unwrap(), leader as i64);
+        }
+        let (send, thread) = tokio::sync::oneshot::channel();
+        let arbiter = clients[0].client().arbiter().unwrap();
+        arbiter.spawn_fn(|| send.send(std::thread::current().id()).unwrap());
+        threads.push(thread.await.unwrap());
+        arbiters.push(arbiter);
+    }
+    assert_ne!(threads[0], threads[1]);
+    assert_eq!(threads[..2], threads[2..]);
+    drop(cluster);
+    assert!(!arbiters[1].spawn_fn(|| ()));
+
+    let refused = MemoryCluster::configured(1, |node| node.threads(0)).unwrap_err();
+    assert!(refused.to_string().contains("from 1 to 1024"), "{refused}");
+}
+
 // Goal: the same holds under PBFT, which refuses to choose its primary.
 #[tokio::test]
 async fn every_node_serves_under_pbft() {

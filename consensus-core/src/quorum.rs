@@ -121,7 +121,14 @@ impl<'a> Quorum<'a> {
         mut reached: impl FnMut(NodeId) -> T,
     ) -> T {
         let by_half = self.halves().map(|half| {
-            let mut values: Vec<T> = half.voters().map(&mut reached).collect();
+            // This runs for each answer of a follower. Usual groups need no allocation.
+            let (mut few, mut many) = ([T::default(); 9], Vec::new());
+            let count = half.voters().len();
+            let values = few.get_mut(..count).unwrap_or_else(|| {
+                many.resize(count, T::default());
+                &mut many
+            });
+            values.iter_mut().zip(half.voters()).for_each(|(value, node)| *value = reached(node));
             values.sort_unstable();
             values.get(values.len() - self.needed(half)).copied().unwrap_or_default()
         });

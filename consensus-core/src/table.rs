@@ -64,11 +64,6 @@ impl<K: Copy + Ord + Hash, V> Table<K, V> {
         self.0.is_empty()
     }
 
-    /// Returns all values, in an arbitrary order.
-    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
-        self.0.values()
-    }
-
     /// Returns all keys, ascending.
     pub fn keys(&self) -> Vec<K> {
         self.keys_where(|_| true)

@@ -325,6 +325,18 @@ impl<C> LeaderCluster<C> {
 
 impl LeaderCluster<Vec<MapClient>> {
     /// Starts the cluster that most modes use.
+    pub(crate) fn map(setup: &Setup<'_>) -> Result<Self> {
+        Self::start(
+            setup,
+            (setup.replication.nodes(), HostedGroups::MapWithoutHttp),
+            async |node| {
+                let clients = [node.host::<Map>("map").await?];
+                Ok(vec![setup.replication.client_of_leader(&clients).await?])
+            },
+        )
+    }
+
+    /// Starts a cluster with many groups.
     pub(crate) fn maps(setup: &Setup<'_>) -> Result<Self> {
         Self::start(setup, (setup.replication.nodes(), HostedGroups::Maps), async |node| {
             let clients = host_maps(&node).await?;

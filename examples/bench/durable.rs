@@ -15,7 +15,7 @@ use crate::{
 
 /// Measures puts of values with this size.
 pub(crate) fn puts(setup: &Setup<'_>, mode: &str, value_bytes: usize) -> Result<Row> {
-    let cluster = LeaderCluster::maps(setup)?;
+    let cluster = LeaderCluster::map(setup)?;
     let load = Load::begin(setup.span.warm_up, setup.span.measured);
     let value = "v".repeat(value_bytes);
     let tally = run_clients(setup.clients, |number| {
@@ -27,7 +27,7 @@ pub(crate) fn puts(setup: &Setup<'_>, mode: &str, value_bytes: usize) -> Result<
 
 /// Measures queries at a read level.
 pub(crate) fn reads(setup: &Setup<'_>, mode: &str, level: Level) -> Result<Row> {
-    let cluster = LeaderCluster::maps(setup)?;
+    let cluster = LeaderCluster::map(setup)?;
     Ok(reads_by(setup, mode, (&cluster.hosted[0], cluster.arbiter()), level))
 }
 

@@ -17,9 +17,11 @@ use crate::{
 /// A set of groups to host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum HostedGroups {
-    /// The groups that most modes measure
+    /// A hundred and one maps
     Maps,
-    /// One of these groups
+    /// One map, which most modes measure
+    MapWithoutHttp,
+    /// One map, on nodes that serve HTTP
     Map,
     /// Nothing
     Nothing,
@@ -42,7 +44,7 @@ impl HostedGroups {
     pub(crate) async fn host(self, node: &Node) -> Result {
         match self {
             Self::Maps => host_maps(node).await.map(drop),
-            Self::Map => node.host::<Map>("map").await.map(drop),
+            Self::Map | Self::MapWithoutHttp => node.host::<Map>("map").await.map(drop),
             Self::Nothing => idle::host(node, 0).await,
             Self::Idle => idle::host(node, idle::GROUPS).await,
             Self::Log => recovery::serve(node.host::<Log>(recovery::NAME).await?).await,
@@ -62,6 +64,7 @@ impl HostedGroups {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Maps => "maps",
+            Self::MapWithoutHttp => "map-without-http",
             Self::Map => "map",
             Self::Nothing => "nothing",
             Self::Idle => "idle",

@@ -22,6 +22,7 @@ mod remote;
 mod replica;
 mod report;
 mod sagas;
+mod threads;
 mod transfers;
 
 use std::{path::PathBuf, time::Duration};

@@ -11,9 +11,7 @@ use crate::{
     report::Row,
 };
 
-/// Measures puts by clients on the leader's arbiter. With several clients, the followers' groups
-/// run on a second thread. With one client they do not, because each put would have to wake that
-/// thread.
+/// Measures puts by clients on the leader's arbiter. The followers' states are on a second thread.
 pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
     let cluster = MemoryCluster::configured(setup.replication.nodes(), |node| {
         setup.replication.configure(node)
@@ -23,7 +21,7 @@ pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
         let mut clients = Vec::new();
         for node in cluster.nodes() {
             let hosting = node.host::<Map>("map");
-            clients.push(match node.id() > 1 && setup.clients > 1 {
+            clients.push(match node.id() > 1 {
                 true => hosting.on_arbiter(second.handle()).await?,
                 false => hosting.await?,
             });

@@ -10,7 +10,7 @@ use crate::{
     map::Level,
     memory, pbft, remote, replica,
     report::Report,
-    sagas,
+    sagas, threads,
     transfers::{self, Accounts},
 };
 
@@ -37,6 +37,8 @@ pub(crate) enum Mode {
     Payload64K,
     /// A hundred groups on three processes, each with its own clients
     Groups100,
+    /// One node with a group for each core: on one thread, and on one thread each
+    Threads,
     /// Puts and reads with and without a learner; the learner's process sends the reads
     Replica,
     /// Sagas of three steps on three nodes, with their logs on disk
@@ -78,6 +80,7 @@ impl Mode {
             Self::Pbft | Self::ReadLinearizable | Self::ReadLease => &[1, 256],
             Self::Payload1K | Self::Payload64K => &[64],
             Self::Groups100 => &[10],
+            Self::Threads => &[1024],
             Self::Replica => &[1, 64],
             Self::Sagas | Self::SagasAlone | Self::Transfers | Self::TransfersSkewed => {
                 &[1, 64, 256]
@@ -110,6 +113,7 @@ impl Mode {
         !matches!(
             self,
             Self::Replica
+                | Self::Threads
                 | Self::SagasAlone
                 | Self::Decide
                 | Self::GrowthLog
@@ -133,6 +137,7 @@ impl Mode {
             Self::Payload1K => report.add(durable::puts(setup, "payload-1k", 1 << 10)?),
             Self::Payload64K => report.add(durable::puts(setup, "payload-64k", 64 << 10)?),
             Self::Groups100 => report.add(durable::groups(setup, 100)?),
+            Self::Threads => threads::measure(setup, report)?,
             Self::Replica => replica::measure(setup, report)?,
             Self::Sagas => sagas::trips(setup, ("sagas", setup.replication.nodes()), report)?,
             Self::SagasAlone => sagas::trips(setup, ("sagas-alone", 1), report)?,

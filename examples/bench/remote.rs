@@ -16,7 +16,7 @@ use crate::{
 /// Puts over one connection.
 pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
     let nodes = setup.replication.nodes();
-    let members = Members::start(setup, (nodes, HostedGroups::Maps), 1..=nodes)?;
+    let members = Members::start(setup, (nodes, HostedGroups::MapWithoutHttp), 1..=nodes)?;
     let value = "v".repeat(load::VALUE_BYTES);
     calls(setup, "durable-remote", (&members, 1), |client| map::puts(client, &value))
 }

@@ -36,7 +36,11 @@ impl Runner<'_> {
                 command.args(["--protocol", peer.protocol()]);
                 command
             }
-            Peer::Openraft | Peer::Omnipaxos | Peer::Etcd => self.cell_command(peer)?,
+            Peer::Openraft
+            | Peer::OpenraftSameDuty
+            | Peer::Omnipaxos
+            | Peer::OmnipaxosSameDuty
+            | Peer::Etcd => self.cell_command(peer)?,
         };
         let Parameters { mode, clients, seconds, warm_up } = &self.parameters;
         command.args(["--mode", &mode.to_string(), "--clients", &clients.to_string()]);

@@ -41,7 +41,8 @@ impl LocalNetwork {
 
 impl Link {
     fn target(&self) -> Result<&Raft, RPCError<Types>> {
-        let replicas = self.all.0.get().ok_or_else(|| unreachable("the replicas are not set yet"))?;
+        let replicas =
+            self.all.0.get().ok_or_else(|| unreachable("the replicas are not set yet"))?;
         Ok(&replicas[self.to])
     }
 }

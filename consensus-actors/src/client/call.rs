@@ -208,7 +208,7 @@ impl<R, K> Call<R, K> {
     }
 
     /// Sends the call. Returns the channel for the answer.
-    fn send(self) -> Result<oneshot::Receiver<Result<Answer>>> {
+    pub(crate) fn send(self) -> Result<oneshot::Receiver<Result<Answer>>> {
         let Self { sink, ask, options: CallOptions { deadline, consistency }, .. } = self;
         let mut ask = ask?;
         let after = consistency.and_then(|consistency| consistency.apply(&mut ask));

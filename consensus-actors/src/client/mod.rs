@@ -68,7 +68,7 @@ mod key_sink;
 
 use std::sync::Arc;
 
-use actix::{Addr, Context, ResponseFuture};
+use actix::{Addr, ArbiterHandle, Context, ResponseFuture};
 use consensus_core::{
     Keyed, NodeId, StateMachine,
     client::{Admin, Ask},
@@ -205,6 +205,12 @@ impl<S: StateMachine> Client<S> {
                  call the client's methods"
             ),
         }
+    }
+
+    /// Returns the arbiter of the group's state. A caller that runs there wakes no other thread,
+    /// and must not block. `None` unless the client comes from a node of this process.
+    pub fn arbiter(&self) -> Option<ArbiterHandle> {
+        self.sink.group()?.arbiter.clone()
     }
 
     /// Applies a command that `#[replicated]` generated.

@@ -236,6 +236,11 @@ settings! {
     /// comparison copies and encodes the state. All members should use the same value.
     DIGEST_EVERY: Duration = Key::group("digest_every").default("300s");
 
+    /// The number of threads that run the groups, from 1 to 1024. Groups are assigned to them in
+    /// turn, in the order in which they are hosted. More than one helps if several groups are busy
+    /// and the machine has idle cores.
+    THREADS: u64 = Key::node("threads").default("1").check(threads);
+
     /// Whether the group's state has a thread of its own. A state that is large to copy or slow to
     /// apply then delays only its own callers.
     OWN_THREAD: bool = Key::group("own_thread").default("false");
@@ -333,6 +338,13 @@ fn proposals_bytes(value: &Value) -> Result<(), String> {
             Err("it must be 1MiB or more, to allow the longest command".to_owned())
         }
         _ => Ok(()),
+    }
+}
+
+fn threads(value: &Value) -> Result<(), String> {
+    match value {
+        Value::Count(1..=1024) => Ok(()),
+        _ => Err("it must be from 1 to 1024".to_owned()),
     }
 }
 

@@ -20,11 +20,12 @@ fn is_faulty(node: NodeId) -> bool {
     env::var("FAULTY_NODE").is_ok_and(|id| id.parse() == Ok(node.number()))
 }
 
-/// Returns a function that makes a sink change the node's messages, if the node is to lie.
-pub(crate) fn sink_wrapper<P: HostedLog>(
+/// Makes a sink change the node's messages, if the node is to lie.
+pub(crate) fn wrap_sink<P: HostedLog>(
     node: NodeId,
     config: &P::Config,
-) -> impl FnOnce(Box<dyn EffectSink<P>>) -> Box<dyn EffectSink<P>> + use<P> {
+    sink: Box<dyn EffectSink<P>>,
+) -> Box<dyn EffectSink<P>> {
     let lies = || match env::var("FAULTY_LIES") {
         Ok(names) => names
             .split(',')
@@ -33,11 +34,9 @@ pub(crate) fn sink_wrapper<P: HostedLog>(
         Err(_) => Faults::lies(),
     };
     let liar = is_faulty(node).then(|| P::faulty_replica(config, &[node], lies())).flatten();
-    move |sink| {
-        let Some(liar) = liar else { return sink };
-        tracing::warn!(%node, "this node lies, because FAULTY_NODE is set");
-        Box::new(FaultySink { sink, liar })
-    }
+    let Some(liar) = liar else { return sink };
+    tracing::warn!(%node, "this node lies, because FAULTY_NODE is set");
+    Box::new(FaultySink { sink, liar })
 }
 
 /// Returns the reply that a faulty node sends before any other node can: each answer is -1.

@@ -11,6 +11,7 @@
 //! * `status.rs`: the state of the group, for operators and clients
 
 pub(crate) mod backlog;
+mod decision_queue;
 #[cfg(feature = "mutants")]
 pub(crate) mod faulty;
 pub(crate) mod files;
@@ -25,4 +26,5 @@ pub(crate) mod role_slot;
 pub(crate) mod sharding;
 pub(crate) mod split_roles;
 pub(crate) mod status;
+pub(crate) mod threads;
 pub(crate) mod wiring;

@@ -21,6 +21,8 @@ use crate::{
 pub(crate) type Roles = RoleActor<MultiPaxos, Colocated>;
 
 impl Hosted for MultiPaxos {
+    const COLLECTS_ENTRIES: bool = true;
+
     fn start(
         role: Colocated,
         context: Box<RoleContext<Self>>,

@@ -24,6 +24,8 @@ pub(crate) type Candidate = RoleActor<Raft, raft::Candidate>;
 pub(crate) type Leader = RoleActor<Raft, raft::Leader>;
 
 impl Hosted for Raft {
+    const COLLECTS_ENTRIES: bool = true;
+
     fn start(
         role: Role,
         context: Box<RoleContext<Self>>,

@@ -354,10 +354,18 @@ impl<S: StateMachine> Replica<S> {
     /// Sends the output that the handler has collected, each kind as one batch.
     fn flush(&mut self) {
         let (now, wall) = self.read_clocks();
+        self.flush_at(now, wall);
+    }
+
+    /// Does the same with clocks that the handler has read already.
+    fn flush_at(&mut self, now: Time, wall: WallTime) {
         self.client.flush(now, wall, &mut self.outbox.effects);
         // Requests that are refused at once produce new effects.
         while !self.outbox.effects.is_empty() {
             let mut effects = std::mem::take(&mut self.outbox.effects);
+            if matches!(effects.last(), Some(ClientEffect::Request { .. })) {
+                self.outbox.submissions.reserve(effects.len());
+            }
             effects.drain(..).for_each(|effect| self.execute(effect));
             // The buffer is kept for the next time.
             effects.append(&mut self.outbox.effects);

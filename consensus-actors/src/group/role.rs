@@ -11,18 +11,20 @@
 //!
 //! The actors decide nothing. The core's [`advance`] does, for the actors as for the simulator.
 
-use std::{collections::VecDeque, sync::Arc, vec::IntoIter};
+use std::{collections::VecDeque, sync::Arc};
 
 use actix::{Actor, AsyncContext, Context, Handler, Recipient};
 use consensus_core::{
-    Address, Effect, Effects, Input, LogProtocol, Status, Ticket, Token,
+    Address, Effect, Effects, Input, LogProtocol, Status, Time, Token,
     codec::{Decode, Encode},
-    pbft::{Notice, Request, Signer},
+    pbft::{Request, Signer},
     role::{Role, Seated, advance},
-    snapshot::{Cut, Order, SnapshotId},
+    snapshot::Order,
 };
 use tracing::Span;
 
+pub(crate) use super::decision_queue::Decision;
+use super::decision_queue::DecisionQueue;
 use crate::{
     abort::AbortOnPanic,
     clock::NodeClock,
@@ -31,6 +33,9 @@ use crate::{
 
 /// A process whose roles run as actors.
 pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decode> {
+    /// Whether entries without a ticket may wait in the [`DecisionQueue`].
+    const COLLECTS_ENTRIES: bool = false;
+
     /// Starts the actor of `role`, which takes over `context`.
     fn start(
         role: Self::Role,
@@ -45,7 +50,7 @@ pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decod
 }
 
 /// A protocol that replicates groups, with roles that run as actors.
-pub(crate) trait HostedLog: LogProtocol + Hosted {
+pub(crate) trait HostedLog: LogProtocol<Config: Clone + Send> + Hosted {
     /// Returns the replica's key, if replicas do not trust each other.
     fn signer(_: &Self::Config) -> Option<Signer> {
         None
@@ -75,28 +80,6 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     fn publish(&mut self, status: Status);
 }
 
-/// A message from a role to the replica of its group.
-pub(crate) enum Decision {
-    /// Apply these entries.
-    Apply(IntoIter<consensus_core::Decided>),
-    /// Answer this read once `at` is applied.
-    ReadReady { ticket: Ticket, at: consensus_core::Index },
-    /// This command or read is refused.
-    Answer { ticket: Ticket, error: consensus_core::SubmitError },
-    /// An operator's request is done.
-    Done { ticket: Ticket },
-    /// Take a snapshot of the state at this point.
-    TakeSnapshot(Cut),
-    /// A requested snapshot is not taken.
-    DeclineSnapshot,
-    /// Replace the state with this snapshot.
-    RestoreSnapshot(SnapshotId),
-    /// A remote client needs a signed reply, or a replica is proven to be faulty.
-    Notice(Box<Notice>),
-    /// Send calls to this leader from now on.
-    Route { leader: Option<consensus_core::NodeId> },
-}
-
 /// The context of a role. Each role actor passes it on to the next.
 pub(crate) struct RoleContext<P: Hosted> {
     state: P::State,
@@ -104,6 +87,7 @@ pub(crate) struct RoleContext<P: Hosted> {
     clock: NodeClock,
     sink: Box<dyn EffectSink<P>>,
     effects: Effects<P>,
+    decisions: DecisionQueue,
     durable: Token,
     /// Messages that wait until their record is durable, in ascending order of tokens.
     deferred: VecDeque<(Token, Address, P::Message)>,
@@ -138,6 +122,7 @@ impl<P: Hosted> RoleContext<P> {
             clock,
             sink,
             effects,
+            decisions: DecisionQueue::default(),
             durable,
             deferred,
             labels,
@@ -152,11 +137,18 @@ impl<P: Hosted> RoleContext<P> {
         tracing::info_span!(parent: None, "replica", %node, %group, role, term)
     }
 
+    /// Publishes the status, and whether ticks are needed.
+    fn publish(&mut self, status: Status) {
+        self.sink.publish(status);
+        self.slot.set_at_rest(P::is_idle(&self.state) && self.decisions.is_empty());
+    }
+
     /// Carries out the effects of a batch, with one message to the journal, one to each peer and
     /// one to the replica. Returns the last token if all records are already durable.
-    fn release(&mut self) -> Option<Token> {
+    fn release(&mut self, now: Time) -> Option<Token> {
         let (mut records, mut messages, mut orders) = (Vec::new(), Vec::new(), Vec::new());
-        let mut decisions = P::take_notices(&mut self.state);
+        let decisions = &mut self.decisions;
+        P::take_notices(&mut self.state).into_iter().for_each(|notice| decisions.push(notice));
         let mut compact = None;
         while let Some((token, ..)) = self.deferred.front()
             && *token <= self.durable
@@ -176,7 +168,7 @@ impl<P: Hosted> RoleContext<P> {
                     }
                     Some(_) | None => messages.push((to, message)),
                 },
-                Effect::Apply(decided) => decisions.push(Decision::Apply(decided.into_iter())),
+                Effect::Apply(decided) => decisions.push_entries(now, decided),
                 Effect::ReadReady { ticket, at } => {
                     decisions.push(Decision::ReadReady { ticket, at });
                 }
@@ -204,8 +196,11 @@ impl<P: Hosted> RoleContext<P> {
         if let Some(before) = compact {
             self.sink.compact(before);
         }
-        if !decisions.is_empty() {
-            self.sink.decide(decisions);
+        // If the records are durable, another step follows at once. It sends the answers that wait
+        // for them, so that a follower answers before it applies.
+        let waits = durable.is_some() || decisions.can_wait(now);
+        if !(decisions.is_empty() || P::COLLECTS_ENTRIES && waits) {
+            self.sink.decide(decisions.take());
         }
         orders.into_iter().for_each(|order| self.sink.order(order));
         durable
@@ -230,7 +225,7 @@ enum RoleState<P: Hosted, R> {
 }
 
 /// A role and its context.
-type ActiveRole<P, R> = (R, Box<RoleContext<P>>);
+type ActiveRole<P, R> = (Box<R>, Box<RoleContext<P>>);
 
 /// Logs which role begins. The `first` role of a process is logged at the debug level only.
 fn log_role(status: &Status, first: bool) {
@@ -254,9 +249,9 @@ where
         let status = P::status(&context.state, role.name());
         let (span, role_and_term) = (context.span(&status), (status.role, status.term));
         span.in_scope(|| log_role(&status, first));
-        context.sink.publish(status);
-        context.slot.set_at_rest(P::is_idle(&context.state));
-        let state = RoleState::Active { active: Some((role, context)), span, role_and_term };
+        context.publish(status);
+        let state =
+            RoleState::Active { active: Some((Box::new(role), context)), span, role_and_term };
         Self { state, awaits_predecessor: !first, queued: VecDeque::new() }.start().recipient()
     }
 
@@ -280,8 +275,7 @@ where
                             }
                             *role_and_term = now;
                         }
-                        context.sink.publish(status);
-                        context.slot.set_at_rest(P::is_idle(&context.state));
+                        context.publish(status);
                         *active = Some((role, context));
                     }
                     Err(successor) => {
@@ -298,31 +292,31 @@ where
     /// Steps each input and then releases the effects of the batch. Returns the successor if the
     /// role ended.
     fn step_all(
-        mut role: R,
+        mut role: Box<R>,
         mut context: Box<RoleContext<P>>,
         inputs: Vec<Input<P>>,
         ctx: &mut Context<Self>,
     ) -> Result<ActiveRole<P, R>, Recipient<Delivery<P>>> {
         let now = context.clock.now();
-        let mut inputs = inputs.into_iter();
+        let (mut inputs, mut persisted) = (inputs.into_iter(), None);
         loop {
-            while let Some(input) = inputs.next() {
+            while let Some(input) = inputs.next().or_else(|| persisted.take()) {
                 if let Input::Persisted { upto } = &input {
                     context.durable = context.durable.max(*upto);
                 }
                 let RoleContext { state, effects, .. } = &mut *context;
-                let Some(next) = advance(&mut role, state, now, input, effects) else { continue };
+                let Some(next) = advance(&mut *role, state, now, input, effects) else { continue };
                 match R::try_from(next) {
-                    Ok(same) => role = same,
+                    Ok(same) => *role = same,
                     Err(next) => {
-                        let durable = context.release().map(|upto| Input::Persisted { upto });
+                        let durable = context.release(now).map(|upto| Input::Persisted { upto });
                         let rest = durable.into_iter().chain(inputs).collect();
                         return Err(Self::hand_over(next.into(), context, rest, ctx));
                     }
                 }
             }
-            match context.release() {
-                Some(upto) => inputs = vec![Input::Persisted { upto }].into_iter(),
+            match context.release(now) {
+                Some(upto) => persisted = Some(Input::Persisted { upto }),
                 None => return Ok((role, context)),
             }
         }

@@ -3,7 +3,7 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, mpsc},
+    sync::{Arc, Mutex},
 };
 
 use actix::Arbiter;
@@ -22,6 +22,7 @@ use crate::{
         placement::Part,
         role::{Decision, EffectSink, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
+        threads::start_on,
     },
     journal::{Durability, Records},
     sync::lock,
@@ -131,18 +132,7 @@ where
             let slot = Arc::clone(&self.slots[part]);
             let start =
                 move || RoleContext::start(process, slot, clock, durable, Box::new(sink), labels);
-            if !recovered.parts[part].own_thread {
-                start();
-                continue;
-            }
-            // Inputs that reach a slot without an actor are lost, so this function waits for the
-            // actor.
-            let (started, has_started) = mpsc::sync_channel(1);
-            Arbiter::new().spawn_fn(move || {
-                start();
-                started.send(()).ok();
-            });
-            has_started.recv().ok();
+            start_on(recovered.parts[part].own_thread.then(|| Arbiter::new().handle()), start);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The connections between a group's actors and the node: the destinations of the roles' effects,
 //! and the way in which messages, ticks, the disk and the replica reach the slot.
 
-use std::sync::Arc;
+use std::{any::Any, sync::Arc};
 
 use actix::Addr;
 use consensus_core::{
@@ -207,6 +207,15 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
             self.replica.do_send(Responses(responses));
         }
         Ok(())
+    }
+
+    fn take_decoded(&self, from: NodeId, message: &mut dyn Any) {
+        // The decoder checks limits that a lying peer may exceed.
+        if !C::Process::BYZANTINE
+            && let Some(message) = message.downcast_mut().and_then(Option::take)
+        {
+            self.slot.send(vec![Input::Receive { from, message }]);
+        }
     }
 
     fn set_presence(&self, peer: NodeId, present: bool) {

@@ -55,7 +55,7 @@ impl FileDisk {
     }
 
     /// Creates a file of zeros. The zeros are written, not only reserved, so that a later fdatasync
-    /// has no metadata to write.
+    /// has no metadata to write. [`Spare`] has an exception for large batches.
     fn create_zeroed(&mut self, name: &str, length: u64) -> io::Result<()> {
         let path = self.directory.join(name);
         let spare = self.spare.as_mut().and_then(|spare| spare.take(length));
@@ -98,6 +98,18 @@ pub(super) fn write_zeros(
         pause(done)?;
     }
     file.sync_all()
+}
+
+/// Gives an empty file `length` bytes that read as zeros, without writing them.
+#[cfg(target_os = "linux")]
+pub(super) fn reserve(file: &File, length: u64) -> io::Result<()> {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length)?;
+    file.sync_all()
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) fn reserve(_: &File, _: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Makes the entries of a directory durable.
@@ -158,7 +170,7 @@ impl Disk for FileDisk {
         let write = |disk: &mut Self| {
             std::os::unix::fs::FileExt::write_all_at(disk.file(name)?, bytes, offset)?;
             if let Some(spare) = &mut disk.spare {
-                spare.notify_written(offset + bytes.len() as u64);
+                spare.notify_written(offset, bytes.len() as u64);
             }
             Ok(())
         };

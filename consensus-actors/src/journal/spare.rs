@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use super::files::{create_empty, write_zeros};
+use super::files::{create_empty, reserve, write_zeros};
 
 /// The name of the spare file. It contains no records and is not part of the journal.
 pub(super) const NAME: &str = "spare";
@@ -25,6 +25,10 @@ const PIECE: usize = 128 << 10;
 /// The pause after each piece of the spare file, in which more urgent writes can use the disk.
 const PAUSE: Duration = Duration::from_millis(2);
 
+/// From this average size of batches on, the spare file is reserved and not filled. Zeros save each
+/// sync a write of metadata, but double the bytes that are written.
+const LARGE_BATCH_BYTES: u64 = 32 << 10;
+
 /// The spare file, complete or in preparation.
 #[derive(Debug)]
 pub(super) struct Spare {
@@ -32,6 +36,9 @@ pub(super) struct Spare {
     length: u64,
     /// The position up to which the current file is written.
     written: Arc<AtomicU64>,
+    /// The number of writes to the current file by this process, and their bytes.
+    writes: u64,
+    bytes: u64,
     preparation: Option<JoinHandle<io::Result<File>>>,
 }
 
@@ -41,24 +48,30 @@ impl Spare {
     pub(super) fn new(directory: &Path, length: u64) -> Self {
         let path = directory.join(NAME);
         fs::remove_file(&path).ok();
-        Self { path, length, written: Arc::default(), preparation: None }
+        Self { path, length, written: Arc::default(), writes: 0, bytes: 0, preparation: None }
     }
 
     /// Records how far the current file is written. Beyond an eighth of it, the preparation of the
     /// next file begins.
-    pub(super) fn notify_written(&mut self, written: u64) {
+    pub(super) fn notify_written(&mut self, offset: u64, bytes: u64) {
+        let written = offset + bytes;
         self.written.store(written, Ordering::Relaxed);
+        self.writes += 1;
+        self.bytes += bytes;
         if written > self.length / 8 && self.preparation.is_none() {
-            self.prepare();
+            self.prepare(self.bytes / self.writes >= LARGE_BATCH_BYTES);
         }
     }
 
-    fn prepare(&mut self) {
+    fn prepare(&mut self, are_batches_large: bool) {
         // The file is opened here, not on the new thread. Otherwise a thread that outlives its
         // journal could open the spare file of the next journal.
         let Ok(file) = create_empty(&self.path) else { return };
         let (length, written) = (self.length, Arc::clone(&self.written));
         let make = move || {
+            if are_batches_large && reserve(&file, length).is_ok() {
+                return Ok(file);
+            }
             let pause = |done: u64| {
                 file.sync_data()?;
                 // The spare file must be complete before the last eighth of the current one is
@@ -83,6 +96,7 @@ impl Spare {
     /// Waits for the spare file. Returns it with its current path, from which the caller renames
     /// it. Returns `None` if no file of this length is being prepared.
     pub(super) fn take(&mut self, length: u64) -> Option<(File, PathBuf)> {
+        (self.writes, self.bytes) = (0, 0);
         let file = self.preparation.take()?.join().ok()?.ok()?;
         (length == self.length).then(|| (file, self.path.clone()))
     }
@@ -114,6 +128,10 @@ mod tests {
         let mut names = disk.list().unwrap();
         names.sort_unstable();
         assert_eq!(names, ["first", "second"]);
+        // After large batches the file is only reserved, and reads the same.
+        disk.write("second", 0, &vec![1; 1 << 20]).unwrap();
+        disk.create("reserved", LENGTH).unwrap();
+        assert_eq!(disk.read("reserved").unwrap(), vec![0; LENGTH as usize]);
         // For another length a new file is created.
         disk.write("second", LENGTH - 7, b"another").unwrap();
         disk.create("third", 512).unwrap();

@@ -13,7 +13,7 @@ use crate::{
         table::{
             ADVERTISE, CLUSTER, DATA, DEADLINE, DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT,
             HTTP, ID, JOIN, KEYS, LEASE, LISTEN, PLACEMENT, PRIORITY, PROTOCOL, SHUTDOWN_GRACE,
-            TLS_DIR, TLS_MODE,
+            THREADS, TLS_DIR, TLS_MODE,
         },
     },
     decisions::DecisionProtocol,
@@ -182,6 +182,12 @@ impl NodeBuilder {
     #[must_use]
     pub fn priority(self, priority: u8) -> Self {
         self.set(&PRIORITY, u64::from(priority))
+    }
+
+    /// Sets the number of threads that run the groups.
+    #[must_use]
+    pub fn threads(self, threads: u64) -> Self {
+        self.set(&THREADS, threads)
     }
 
     /// Sets whether this node's replicas keep leases. With a lease, a leader answers queries that

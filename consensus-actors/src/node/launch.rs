@@ -3,7 +3,7 @@
 //! # Threads
 //!
 //! A node has these threads:
-//! * one for all its actors except the journal;
+//! * one for all its actors except the journal, and more for groups if `threads` says so;
 //! * one for the journal, since it blocks on the disk;
 //! * one that prepares the journal's next file, now and then;
 //! * one for the parts of snapshots, and one for each snapshot that is being encoded, written or
@@ -27,8 +27,8 @@
 //! run on another arbiter (`Hosting::on_arbiter`, `own_thread`), and an external client on the
 //! runtime of its callers (`on_this_runtime`).
 //!
-//! `MemoryCluster` runs all its nodes on one thread. Their links pass on encoded items without
-//! frames. Their records count as durable at once, since they are never written
+//! `MemoryCluster` runs all its nodes on one thread. Their links pass on messages without frames or
+//! encoding. Their records count as durable at once, since they are never written
 //! (`Records::Volatile`). Everything else is the same as in other nodes.
 //!
 //! No actor knows which thread it is on. `node::launch` creates the threads, and `assemble` starts
@@ -333,6 +333,7 @@ pub(crate) fn assemble(
         draw,
         links,
         dispatch: dispatch.clone(),
+        threads: Default::default(),
         hosted: Vec::new(),
         decision_waiters: None,
         transactions: Arc::clone(&transactions),

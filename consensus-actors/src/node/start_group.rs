@@ -28,7 +28,7 @@ use crate::{
     clock,
     config::table::{
         DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER, HEURISTIC_DECISION,
-        IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, VERSION_MAX,
+        IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, THREADS, VERSION_MAX,
     },
     error::{Code, Error, Result},
     group::{
@@ -40,6 +40,7 @@ use crate::{
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         status::GroupStatus,
+        threads::start_on,
     },
     lock::state_schema,
     replicated::Replicated,
@@ -158,7 +159,7 @@ impl NodeActor {
         self.check_protocol::<P>(&name, group)?;
         let signer = P::signer(&config);
         #[cfg(feature = "mutants")]
-        let make_faulty = crate::group::faulty::sink_wrapper::<P>(self.settings.id, &config);
+        let faulty_config = config.clone();
         let (process, durable) = self.recover::<P>(config, &name, group)?;
         let slot = Arc::new(RoleSlot::<P>::empty());
         let cut = process.snapshot();
@@ -167,12 +168,12 @@ impl NodeActor {
             Arc::clone(&slot),
             (name, group),
             (arbiter, cut, signer),
-            |channels, publisher, labels| {
+            move |channels, publisher, labels| {
                 records.register(group, Arc::clone(&slot) as _);
                 let arena = Arena::default();
                 let sink = Box::new(GroupEffectSink { channels, records, publisher, arena });
                 #[cfg(feature = "mutants")]
-                let sink = make_faulty(sink);
+                let sink = crate::group::faulty::wrap_sink::<P>(labels.node, &faulty_config, sink);
                 RoleContext::start(process, slot, clock, durable, sink, labels);
             },
         )
@@ -197,7 +198,7 @@ impl NodeActor {
             Arc::clone(&slots),
             (name, group),
             (arbiter, cut, None),
-            |channels, publisher, labels| {
+            move |channels, publisher, labels| {
                 slots.start(rebuilt, (channels, records, publisher), &clock, &labels);
             },
         )
@@ -230,32 +231,21 @@ impl NodeActor {
         })
     }
 
-    /// Starts a group's replica, and then its roles with `start`. Connects them to the links, the
-    /// clock and the peer port.
-    fn connect<S: Replicated, C: InputSink<Process: HostedLog>>(
+    fn replica_context<S: Replicated>(
         &mut self,
-        slot: Arc<C>,
-        (name, group): GroupName,
-        (arbiter, cut, signer): (Option<ArbiterHandle>, Option<Cut>, Option<Signer>),
-        start: impl FnOnce(Channels, StatusPublisher, Labels),
-    ) -> Result<Started<S>> {
-        let first_state = self.prepare_files::<S>(&name, group, cut.as_ref())?;
+        (name, group): (&str, GroupId),
+        protocol: Arc<dyn ProtocolHandle>,
+        signer: Option<Signer>,
+    ) -> Result<ReplicaContext> {
         let first_attempt = Attempt(self.draw()? >> 2);
         let group_status = Arc::new(GroupStatus::new(self.time.clone()));
-        let label: Arc<str> = name.as_str().into();
-        let settings = self.settings.group(&name);
-        self.peer_table.record_protocol(group, settings.get(&PROTOCOL).name());
+        let settings = self.settings.group(name);
         let timeout = settings.get(&ELECTION_TIMEOUT);
-        let own_thread = settings.get(&OWN_THREAD) && arbiter.is_none();
-        let arbiter = match own_thread {
-            true => Some(Arbiter::new().handle()),
-            false => arbiter,
-        };
-        let context = ReplicaContext {
+        Ok(ReplicaContext {
             node: self.settings.id,
             group,
-            name: Arc::clone(&label),
-            protocol: Arc::clone(&slot) as Arc<dyn ProtocolHandle>,
+            name: name.into(),
+            protocol,
             links: self.links.clone(),
             features: self.features.clone(),
             failure_detector: self.failure_detector.clone(),
@@ -277,13 +267,35 @@ impl NodeActor {
             heartbeat: settings.get(&HEARTBEAT),
             transactions: Arc::clone(&self.transactions),
             heuristic: settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER)),
-            is_apart: arbiter.is_some(),
+            is_apart: false,
             data: self.data.clone(),
             write_pause: Arc::clone(&self.write_pause),
             digest_every: settings.get(&DIGEST_EVERY),
-            metrics: self.metrics.of_group(&name),
+            metrics: self.metrics.of_group(name),
             byzantine: signer.map(|signer| self.byzantine_context(signer, &group_status)),
+        })
+    }
+
+    /// Starts a group's replica, and then its roles with `start`. Connects them to the links, the
+    /// clock and the peer port.
+    fn connect<S: Replicated, C: InputSink<Process: HostedLog>>(
+        &mut self,
+        slot: Arc<C>,
+        (name, group): GroupName,
+        (arbiter, cut, signer): (Option<ArbiterHandle>, Option<Cut>, Option<Signer>),
+        start: impl FnOnce(Channels, StatusPublisher, Labels) + Send + 'static,
+    ) -> Result<Started<S>> {
+        let first_state = self.prepare_files::<S>(&name, group, cut.as_ref())?;
+        let context = self.replica_context::<S>((&name, group), Arc::clone(&slot) as _, signer)?;
+        let (group_status, label) = (Arc::clone(&context.group_status), Arc::clone(&context.name));
+        let settings = self.settings.group(&name);
+        self.peer_table.record_protocol(group, settings.get(&PROTOCOL).name());
+        let own_thread = settings.get(&OWN_THREAD) && arbiter.is_none();
+        let arbiter = match own_thread {
+            true => Some(Arbiter::new().handle()),
+            false => arbiter,
         };
+        let context = ReplicaContext { is_apart: arbiter.is_some(), ..context };
         let (hosted_name, deadline) = (Arc::clone(&label), settings.get(&DEADLINE));
         let (keep, restoring) = (settings.get(&SNAPSHOT_KEEP), cut.is_some());
         let mut replica = Replica::<S>::new(context, restoring, digest_function());
@@ -291,8 +303,10 @@ impl NodeActor {
             group_status.set_applied(state.applied());
             replica.replica = state;
         }
-        let replica = match arbiter {
-            Some(arbiter) => Replica::start_in_arbiter(&arbiter, move |_| replica),
+        let thread = self.threads.assign(self.settings.get(&THREADS) as usize);
+        let arbiter = arbiter.or_else(|| thread.clone());
+        let replica = match &arbiter {
+            Some(arbiter) => Replica::start_in_arbiter(arbiter, move |_| replica),
             None => replica.start(),
         };
 
@@ -305,7 +319,8 @@ impl NodeActor {
         let (shown_status, peer_table) = (Arc::clone(&group_status), self.peer_table.clone());
         let publisher =
             StatusPublisher { group, group_status: shown_status, peer_table, last: None };
-        start(channels, publisher, Labels { node: self.settings.id, group: label });
+        let labels = Labels { node: self.settings.id, group: label };
+        start_on(thread, move || start(channels, publisher, labels));
 
         self.archive.do_send(Open {
             group,
@@ -331,6 +346,7 @@ impl NodeActor {
         let info = HostedGroupInfo {
             id: group,
             name: hosted_name,
+            arbiter: arbiter.or_else(Arbiter::try_current),
             status: Arc::clone(&group_status),
             deadline,
             services: Arc::clone(&self.transactions),

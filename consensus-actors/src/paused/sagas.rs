@@ -210,7 +210,6 @@ fn saga_costs_what_is_documented() {
                 assert_eq!(run.wait().await.expect("it ends"), Saga::Completed(2));
             };
             run_empty_saga().await;
-            sleep(Duration::from_secs(5)).await;
             let seen = || {
                 let committed = cluster.world.status(leader).expect("it is running").committed.0;
                 let disks = cluster.world.ids().into_iter();
@@ -218,15 +217,21 @@ fn saga_costs_what_is_documented() {
                 let frames = cluster.world.seen().1.of("frame");
                 [committed, frames].into_iter().chain(disks).collect::<Vec<u64>>()
             };
-            let before = seen();
-            run_empty_saga().await;
-            // The last write reaches the other nodes after the answer was returned.
-            sleep(Duration::from_millis(40)).await;
-            let spent = seen().into_iter().zip(before).map(|(after, before)| after - before);
+            let mut costs = Vec::new();
+            for _ in 0..9 {
+                sleep(Duration::from_secs(5)).await;
+                let before = seen();
+                run_empty_saga().await;
+                // The last write reaches the other nodes after the answer was returned.
+                sleep(Duration::from_millis(40)).await;
+                let spent = seen().into_iter().zip(before).map(|(after, before)| after - before);
+                costs.push(spent.collect::<Vec<_>>());
+            }
+            costs.sort();
             // There is one write for the start of the saga, one before each step, and one after the
-            // last step. Each is sent to two nodes, which answer. With other seeds, two answers may
-            // share a frame.
-            assert_eq!(spent.collect::<Vec<_>>(), [5, 20, 5, 5, 5], "{protocol:?}");
+            // last step. The first two are sent together. Two nodes answer each time. Now and then
+            // two answers share a frame, so this takes the median.
+            assert_eq!(costs[4], [5, 16, 4, 4, 4], "{protocol:?}: {costs:?}");
             cluster.stop();
         });
     }

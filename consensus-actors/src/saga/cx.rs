@@ -16,6 +16,7 @@ use crate::{client::encoding::decode, error::Result};
 /// The part of the context that is the same for all steps of a coordinator.
 #[derive(Clone, Default)]
 pub(super) struct Common {
+    pub(super) idle_epoch: Arc<super::early_write::IdleEpoch>,
     /// The sagas of the same group, so that a step can run another saga.
     pub(super) sagas: OnceLock<Sagas>,
     /// The values that the program gave to its sagas, one of each type.

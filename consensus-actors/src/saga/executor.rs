@@ -73,6 +73,7 @@ use consensus_core::{
 use super::{
     cx::{Common, SagaCx},
     definition::{Definitions, Registered},
+    early_write::written_upto,
     notes::{ending_of, restored_note, stuck_note},
     store::{Claimed, Ending, Fact, News, Note, OperatorCommand, ReadPosition},
     unknown::Reasons,
@@ -267,7 +268,15 @@ impl ExecutorState {
         for (place, saga, first) in &news.begun {
             self.position.begun = self.position.begun.max(*place);
             let out = self.resume((*saga, *place), std::slice::from_ref(first), now);
-            self.handle_effects(*saga, out);
+            let early = news.written_early.as_ref().filter(|(id, _)| id == saga);
+            let upto = early.and_then(|(_, written)| written_upto(&out, written));
+            if let Some((upto, held)) = upto.zip(self.held.get_mut(saga)) {
+                // No earlier executor can have left a note.
+                held.note = None;
+                self.step(*saga, now, Event::Appended(upto));
+            } else {
+                self.handle_effects(*saga, out);
+            }
         }
         for (number, wish) in &news.wishes {
             self.position.wish = self.position.wish.max(*number);
@@ -345,6 +354,7 @@ impl ExecutorState {
             }
             self.writing.extend(self.queued.pop_front());
         }
+        self.common.idle_epoch.set(self.writing.is_empty().then_some(self.epoch));
         self.unconfirmed_write()
     }
 

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use super::{
     coordinator::{Coordinator, ReadLiveState, WaitForCommand, WaitForSaga},
     definition::{Definitions, SagaDefinition},
+    early_write::IdleEpoch,
     listed::{Listed, Saga},
     outcome::PAYLOAD_BYTES_MAX,
     store::{
@@ -26,7 +27,7 @@ use super::{
 use crate::{
     client::{
         Client,
-        call::Call,
+        call::{Call, await_answer},
         encoding::{decode, encode},
     },
     error::{Code, Error, Result},
@@ -42,6 +43,7 @@ pub struct Sagas {
     salt: u64,
     pub(super) client: Client<SagaStore>,
     coordinator: Addr<Coordinator>,
+    idle_epoch: Arc<IdleEpoch>,
     definitions: Arc<Definitions>,
 }
 
@@ -59,10 +61,10 @@ impl Sagas {
     pub(super) fn new(
         (name, salt): (Arc<str>, u64),
         client: Client<SagaStore>,
-        coordinator: Addr<Coordinator>,
+        (coordinator, idle_epoch): (Addr<Coordinator>, Arc<IdleEpoch>),
         definitions: Arc<Definitions>,
     ) -> Self {
-        Self { name, salt, client, coordinator, definitions }
+        Self { name, salt, client, coordinator, idle_epoch, definitions }
     }
 
     /// Starts a saga. When this returns, the saga is durable: it will be carried out or undone,
@@ -210,14 +212,14 @@ impl Sagas {
     ) -> Result<Run<S>> {
         let graph = S::graph();
         let (definition, digest) = (graph.to_string(), graph.digest());
-        if self.definitions.find(digest).is_none() {
+        let Some(registered) = self.definitions.find(digest) else {
             let message = format!(
                 "{definition} is not registered with the sagas {:?} on this node; register it on \
                  all nodes, with node.sagas(..).register()",
                 self.name
             );
             return Err(Error::new(Code::UnknownOperation, message));
-        }
+        };
         let holds = input.holds();
         holds.check()?;
         let input = encode(input)?;
@@ -230,7 +232,14 @@ impl Sagas {
             return Err(Error::new(Code::TooLarge, message));
         }
         let begin = Begin { definition, digest, input, holds, parent };
-        let (reply, token) = self.client.apply(&Command::Begin(saga, begin)).token().await?;
+        let first_write = self.idle_epoch.first_write(saga, &begin, registered.graph());
+        let first_write = first_write.map(|write| self.client.apply(&write));
+        let begun = self.client.apply(&Command::Begin(saga, begin)).send()?;
+        // Its result does not matter: the executor writes what is missing.
+        drop(first_write.map(Call::send));
+        let answer = await_answer(begun).await?;
+        let (reply, token) =
+            (decode(&answer.reply)?, answer.token.ok_or_else(Error::without_token)?);
         match reply {
             Reply::Begun(Ok(())) => {
                 let (sagas, since) = (self.clone(), token.index());

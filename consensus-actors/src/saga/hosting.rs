@@ -128,6 +128,7 @@ impl IntoFuture for HostingSagas {
                 None => drop(actix_rt::spawn(check.run())),
             }
             let coordinator = Coordinator::launch(context, arbiter.as_ref());
+            let coordinator = (coordinator, Arc::clone(&common.idle_epoch));
             let sagas = Sagas::new((Arc::clone(&name), salt), client, coordinator, definitions);
             // From here on, steps can run nested sagas. A step that tried it earlier has an unknown
             // outcome and is requested again.

@@ -93,6 +93,7 @@ mod coordinator;
 mod cx;
 mod definition;
 mod definition_check;
+mod early_write;
 mod executor;
 mod guard;
 mod handle;

@@ -54,6 +54,8 @@ pub(crate) struct TransactionServices {
 /// A hosted group, as the receiver of calls knows it.
 #[derive(Clone)]
 pub(crate) struct HostedGroupInfo {
+    /// The arbiter of the group's state.
+    pub(crate) arbiter: Option<actix::ArbiterHandle>,
     pub(crate) id: GroupId,
     pub(crate) name: Arc<str>,
     pub(crate) status: Arc<GroupStatus>,

@@ -5,10 +5,8 @@ use consensus_core::codec::Encode;
 
 /// Pieces of memory, each for as many messages as it has room for.
 ///
-/// If the network is within the process, a log keeps the memory of received messages for as long as
-/// its entries. With an allocation for each message, every one would be freed separately, long
-/// after it has left the CPU's caches. An entry keeps its whole piece in memory, which has 64 KiB
-/// at most.
+/// If the network is within the process, the log of PBFT keeps the memory of received messages. An
+/// entry keeps its whole piece in memory, which has 64 KiB at most.
 #[derive(Debug, Default)]
 pub(crate) struct Arena {
     piece: BytesMut,

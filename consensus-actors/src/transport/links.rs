@@ -7,7 +7,7 @@ use std::{
 };
 
 use actix::Addr;
-use consensus_core::NodeId;
+use consensus_core::{GroupId, NodeId};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
@@ -51,6 +51,20 @@ impl Links {
             (*peer, Route::InProcess { from, dispatch: failure_detector.dispatch() })
         });
         Self(Arc::new(Mutex::new(routes.collect())))
+    }
+
+    /// Passes a message to a peer in this process. Returns the message if it must be encoded.
+    pub(super) fn try_send_decoded<M: 'static>(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        message: M,
+    ) -> Option<M> {
+        let mut message = Some(message);
+        if let Some(Route::InProcess { from, dispatch }) = lock(&self.0).get(&to) {
+            dispatch.offer_decoded(*from, group, &mut message);
+        }
+        message
     }
 
     /// Sends items to a peer; they may be lost.

@@ -46,6 +46,7 @@ mod seed_id;
 pub(crate) mod tls_stream;
 
 use std::{
+    any::Any,
     collections::BTreeMap,
     sync::{Arc, Mutex},
 };
@@ -181,10 +182,11 @@ pub(crate) fn send_all(
     links: &Links,
     arena: &mut Arena,
     group: GroupId,
-    messages: Vec<(consensus_core::Address, impl Encode)>,
+    messages: Vec<(consensus_core::Address, impl Encode + 'static)>,
 ) {
     let mut by_peer = BTreeMap::<NodeId, Vec<Item>>::new();
     for (to, message) in messages {
+        let Some(message) = links.try_send_decoded(to.node, group, message) else { continue };
         let item = Item { group, kind: Kind::Message, bytes: arena.encode(&message) };
         by_peer.entry(to.node).or_default().push(item);
     }
@@ -198,6 +200,10 @@ pub(crate) trait GroupReceiver: Send + Sync {
     /// # Errors
     /// [`DecodeError`] if an item is not of the kind that it claims.
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError>;
+
+    /// Takes a message of a peer in this process, without its encoding. `message` is an `Option`.
+    /// If it is left there, it is encoded and delivered as an item.
+    fn take_decoded(&self, _from: NodeId, _message: &mut dyn Any) {}
 
     /// Records whether a peer is present or silent.
     fn set_presence(&self, peer: NodeId, present: bool);
@@ -230,6 +236,12 @@ impl Dispatch {
             }
         }
         self.deliver_items(from, items)
+    }
+
+    fn offer_decoded(&self, from: NodeId, group: GroupId, message: &mut dyn Any) {
+        if let Some(receiver) = lock(&self.0).get(&group) {
+            receiver.take_decoded(from, message);
+        }
     }
 
     /// Delivers items to their groups. The items of each group stay in order.

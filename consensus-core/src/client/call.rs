@@ -141,12 +141,17 @@ impl<W> Call<W> {
         self.envelope.is_none() && matches!(self.ask, Some(Ask::Command(_)))
     }
 
-    /// Returns the approximate size in bytes of the caller's data in the envelope.
-    pub(super) fn size(&self) -> usize {
-        match &self.ask {
-            Some(Ask::Command(command) | Ask::Keyed { command, .. }) => command.len(),
-            Some(Ask::Query { .. } | Ask::Admin(_)) | None => 0,
-        }
+    /// Returns the size of the envelope that a caller's command still needs.
+    pub(super) fn new_envelope_size(&self) -> usize {
+        let (session, request) = (SessionId(0), RequestId(0));
+        let body = match self.ask.as_ref().filter(|_| self.envelope.is_none()) {
+            Some(Ask::Command(command)) => {
+                BodyRef::InSession { session, request, low: request, command }
+            }
+            Some(Ask::Keyed { key, command }) => BodyRef::Keyed { key, digest: 0, command },
+            Some(Ask::Query { .. } | Ask::Admin(_)) | None => return 0,
+        };
+        EnvelopeRef { at: self.created_at, body }.size_hint()
     }
 
     /// Appends the call's envelope to `batch`. `identity` has the session and number for a command,

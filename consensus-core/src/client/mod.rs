@@ -13,6 +13,7 @@
 
 mod admin;
 mod call;
+mod call_table;
 mod effect;
 mod error;
 mod leader_discovery;
@@ -28,6 +29,7 @@ pub use admin::Admin;
 use bytes::Bytes;
 pub use call::Ask;
 use call::Call;
+use call_table::CallTable;
 pub use effect::ClientEffect;
 pub use error::CallError;
 pub use leader_discovery::{BACKOFF, ClusterInfo, FORGET, LeaderDiscovery, Move, WATCH};
@@ -46,7 +48,6 @@ use crate::{
     members::NodeId,
     mutation::Bugs,
     replica::{Rejection, SESSION_WINDOW, SessionId},
-    table::Table,
     time::{Time, WallTime},
 };
 
@@ -97,8 +98,7 @@ pub struct Client<W = ()> {
     session: Session,
     /// The requests of the session that have no answer yet.
     unanswered: Unanswered,
-    calls: Table<CallId, Call<W>>,
-    call: CallId,
+    calls: CallTable<Call<W>>,
     numbering: AttemptNumbers,
     /// Calls that can be sent at once. Some may have ended since.
     ready: Vec<CallId>,
@@ -120,8 +120,7 @@ impl<W> Client<W> {
             routing: Routing::default(),
             session: Session::Closed,
             unanswered: Unanswered::default(),
-            calls: Table::default(),
-            call: CallId(0),
+            calls: CallTable::new(),
             numbering: AttemptNumbers(1),
             ready: Vec::new(),
             bugs: Bugs::default(),
@@ -162,18 +161,18 @@ impl<W> Client<W> {
 
     /// Returns whether no call is in flight. Then [`Client::tick`] has no effect.
     pub fn is_idle(&self) -> bool {
-        self.calls.is_empty()
+        self.calls.len() == 0
     }
 
     /// Returns whether no caller waits. The client may still be opening a session.
     pub fn is_quiet(&self) -> bool {
-        self.calls.len() <= 1 && self.calls.values().all(|call| call.caller.is_none())
+        self.calls.len() <= 1 && self.calls.iter().all(|(_, call)| call.caller.is_none())
     }
 
     /// Removes all calls and returns their callers, in the order of the calls. They get no answer
     /// any more.
     pub fn drain(&mut self) -> impl Iterator<Item = W> {
-        self.calls.drain().into_iter().filter_map(|(_, call)| call.caller)
+        self.calls.drain().filter_map(|call| call.caller)
     }
 
     /// Returns the leader to which calls are sent.
@@ -200,11 +199,11 @@ impl<W> Client<W> {
         Ok(self.start(Call::new((Some(ask), Some(caller)), created_at, Some(deadline))))
     }
 
+    #[inline]
     fn start(&mut self, call: Call<W>) -> CallId {
-        self.call = CallId(self.call.0 + 1);
-        self.calls.insert(self.call, call);
-        self.ready.push(self.call);
-        self.call
+        let id = self.calls.push(call);
+        self.ready.push(id);
+        id
     }
 
     /// Sends calls to `leader` from now on. Calls that wait for an answer from another node are
@@ -432,15 +431,17 @@ impl<W> Client<W> {
 
     /// Removes a call, and returns its caller.
     fn remove_call(&mut self, id: CallId) -> Option<W> {
-        let call = self.calls.remove(id)?;
+        let call = self.calls.get_mut(id)?;
+        let (identity, caller) = (call.identity, call.caller.take());
+        self.calls.remove(id);
         if matches!(self.session, Session::Opening(opening) if opening == id) {
             self.session = Session::Closed;
         }
-        if let (Session::Open(session), Some((of, request))) = (self.session, call.identity)
+        if let (Session::Open(session), Some((of, request))) = (self.session, identity)
             && session == of
         {
             self.unanswered.remove(request);
         }
-        call.caller
+        caller
     }
 }

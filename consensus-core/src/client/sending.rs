@@ -33,6 +33,9 @@ impl<W> Client<W> {
     /// Sends all calls that are ready: commands to the leader if there is one, queries to the local
     /// replica.
     pub fn flush(&mut self, now: Time, wall: WallTime, out: &mut Vec<ClientEffect<W>>) {
+        if self.ready.is_empty() {
+            return;
+        }
         if !self.routing.has_target() {
             // Waiting calls may have ended.
             if self.ready.len() > 2 * self.calls.len() {
@@ -46,7 +49,10 @@ impl<W> Client<W> {
         // Sort by call. The list is almost sorted already.
         let mut ready = std::mem::take(&mut self.ready);
         ready.sort_unstable();
-        let (mut batch, mut dispatches) = (Vec::new(), Vec::with_capacity(ready.len()));
+        // The log keeps the buffer, so it should have no spare capacity.
+        let sizes = ready.iter().filter_map(|id| self.calls.get(*id)).map(Call::new_envelope_size);
+        let mut batch = Vec::with_capacity(sizes.filter(|size| *size <= SHARED_BYTES_MAX).sum());
+        let mut dispatches = Vec::with_capacity(ready.len());
         ready.retain(|id| match self.prepare(*id, &mut batch) {
             SendDecision::Wait => true,
             SendDecision::Send(dispatch) => {
@@ -56,6 +62,9 @@ impl<W> Client<W> {
             SendDecision::Ended => false,
         });
         self.ready = ready;
+        if !self.ready.is_empty() {
+            batch.shrink_to_fit();
+        }
         let batch = Bytes::from(batch);
         for (id, dispatch) in dispatches {
             self.send(id, dispatch, now, &batch, out);
@@ -102,7 +111,7 @@ impl<W> Client<W> {
             }
             (Session::Opening(_) | Session::Closed, true) => return SendDecision::Wait,
         };
-        if call.size() <= SHARED_BYTES_MAX {
+        if call.new_envelope_size() <= SHARED_BYTES_MAX {
             return SendDecision::Send(Dispatch {
                 to,
                 envelope: call.encode_envelope(identity, batch),

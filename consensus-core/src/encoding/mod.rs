@@ -13,6 +13,7 @@
 
 mod comparing;
 mod error;
+mod flat;
 mod nesting;
 mod nils;
 mod serializer;
@@ -23,6 +24,7 @@ use serde::{Serialize, de::DeserializeOwned};
 
 pub(crate) use comparing::{compare, is_reordered};
 pub use error::EncodeError;
+pub(crate) use flat::read_flat;
 pub(crate) use nesting::{is_deeper, is_wholly_known};
 pub(crate) use nils::Nils;
 

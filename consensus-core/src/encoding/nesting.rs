@@ -39,19 +39,40 @@ pub(crate) fn is_deeper(encoded: &[u8], limit: u16) -> bool {
 /// This is true of most commands, and they can be read without a search for ignored fields.
 #[inline]
 pub(crate) fn is_wholly_known(encoded: &[u8], known: &[Operation]) -> bool {
-    let skip_known = || {
-        let (name, rest) = short_text(encoded.strip_prefix(&[0x81])?)?;
-        let operation = known.iter().find(|it| it.name.as_bytes() == name)?;
-        let (marker @ 0x80..=0x8f, mut rest) = rest.split_first()? else { return None };
-        for _ in 0..marker & 0x0f {
-            let (name, value) = short_text(rest)?;
-            operation.arguments.iter().find(|it| it.name.as_bytes() == name)?;
-            let (Item::Single, after) = Item::read(value)? else { return None };
-            rest = after;
-        }
-        Some(rest)
-    };
-    skip_known().is_some_and(<[u8]>::is_empty)
+    let rest = known_operation(encoded, known).and_then(|(operation, count, rest)| {
+        (0..count).try_fold(rest, |rest, _| Some(known_argument(rest, operation)?.2))
+    });
+    rest.is_some_and(<[u8]>::is_empty)
+}
+
+/// Reads the name of a command. Returns the command, the number of arguments, and the arguments.
+#[inline]
+pub(super) fn known_operation<'a>(
+    encoded: &'a [u8],
+    known: &'a [Operation],
+) -> Option<(&'a Operation, u8, &'a [u8])> {
+    let (name, rest) = short_text(encoded.strip_prefix(&[0x81])?)?;
+    let operation = known.iter().find(|it| is_name(name, it.name))?;
+    let (marker @ 0x80..=0x8f, rest) = rest.split_first()? else { return None };
+    Some((operation, marker & 0x0f, rest))
+}
+
+/// Reads an argument with a single value. Returns its name, its value, and the bytes after it.
+#[inline]
+pub(super) fn known_argument<'a>(
+    encoded: &'a [u8],
+    operation: &Operation,
+) -> Option<(&'static str, &'a [u8], &'a [u8])> {
+    let (name, value) = short_text(encoded)?;
+    let argument = operation.arguments.iter().find(|it| is_name(name, it.name))?;
+    let (Item::Single, rest) = Item::read(value)? else { return None };
+    Some((argument.name, value.get(..value.len() - rest.len())?, rest))
+}
+
+/// For a few bytes, a loop is faster than a call of `memcmp`.
+#[inline]
+fn is_name(bytes: &[u8], name: &str) -> bool {
+    bytes.len() == name.len() && bytes.iter().zip(name.as_bytes()).all(|(a, b)| a == b)
 }
 
 /// Reads a text of up to 31 bytes, as names are.

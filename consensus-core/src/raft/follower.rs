@@ -278,7 +278,8 @@ impl Append {
         if state.has_bug(Mutant::DeleteThenAppend) && held < self.entries.len() {
             return (self.prev_index, self.entries);
         }
-        (after, self.entries.split_off(held))
+        self.entries.drain(..held);
+        (after, self.entries)
     }
 }
 

@@ -335,6 +335,9 @@ impl Leader {
     /// Moves the commit index to the last index that is durable on a majority, which may include
     /// this replica.
     fn try_commit(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) {
+        if state.committed() == state.log.last_index() {
+            return;
+        }
         let unsynced = state.has_bug(Mutant::LeaderCountsUnsynced);
         let own = if unsynced { state.log.last_index() } else { state.stable() };
         let miscounted = self.miscounted_copy(state, own);

@@ -105,8 +105,8 @@ enum Read<C> {
     Session,
     /// A command of the user's state machine.
     User(C),
-    /// A command of the framework.
-    Group(GroupCommand),
+    /// A command of the framework. It is large, and every command moves this enum.
+    Group(Box<GroupCommand>),
     /// A command that panics while it is read, on every replica.
     Panics,
 }
@@ -357,7 +357,7 @@ impl<S: StateMachine> Replica<S> {
     fn execute(&mut self, read: Read<S::Command>) -> Reply {
         let command = match read {
             Read::User(command) => command,
-            Read::Group(command) => return self.execute_group_command(command),
+            Read::Group(command) => return self.execute_group_command(*command),
             Read::Session => return Err(Rejection::Malformed),
             Read::Panics => return Err(Rejection::Panicked),
         };
@@ -398,6 +398,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
+    #[inline(never)]
     fn execute_group_command(&mut self, command: GroupCommand) -> Reply {
         match command {
             GroupCommand::Raise { to, fields } => {

@@ -1,7 +1,7 @@
 //! The properties of a program that matter to its replicas, and how it reads commands from the log.
 
 use crate::{
-    encoding::{STATE_DEPTH_MAX, is_deeper, is_wholly_known, locate},
+    encoding::{STATE_DEPTH_MAX, is_deeper, is_wholly_known, locate, read_flat},
     keyed::without_key,
     state_machine::{StateMachine, operation_name},
 };
@@ -140,7 +140,18 @@ impl Program {
     ///
     /// # Errors
     /// The part that is not known, as text.
+    #[inline]
     pub fn read<S: StateMachine>(self, command: &[u8]) -> Result<S::Command, String> {
+        if self.lacks.is_empty()
+            && let Some(read) = read_flat(command, S::INTERFACE.commands)
+        {
+            return Ok(read);
+        }
+        self.read_any::<S>(command)
+    }
+
+    #[inline(never)]
+    fn read_any<S: StateMachine>(self, command: &[u8]) -> Result<S::Command, String> {
         if !self.lacks.is_empty()
             && let Some(name) = operation_name(command).filter(|name| !self.knows(name))
         {

@@ -82,6 +82,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Reads an entry, and checks that this replica would apply it as all others do.
+    #[inline]
     pub(super) fn read<'a>(
         &self,
         entry: &'a [u8],
@@ -96,11 +97,19 @@ impl<S: StateMachine> Replica<S> {
         Ok((envelope, read.unwrap_or(Ok(Read::Panics))?))
     }
 
+    #[inline]
     pub(super) fn read_command(&self, command: &[u8]) -> Result<Read<S::Command>, StopReason> {
-        let Some(group_command) = group_command(command) else {
-            return self.read_users_command(command);
-        };
-        let group_command = group_command.map_err(StopReason::UnreadableEntry)?;
+        match group_command(command) {
+            None => self.read_users_command(command),
+            Some(read) => self.read_group_command(read.map_err(StopReason::UnreadableEntry)?),
+        }
+    }
+
+    #[inline(never)]
+    fn read_group_command(
+        &self,
+        group_command: GroupCommand,
+    ) -> Result<Read<S::Command>, StopReason> {
         match &group_command {
             GroupCommand::Raise { to, .. } => self.check_versions(*to)?,
             GroupCommand::PassOver { index: passed } => {
@@ -114,10 +123,11 @@ impl<S: StateMachine> Replica<S> {
             GroupCommand::Transaction(transaction) if self.knows_transactions() => {
                 self.read_transaction(transaction)
             }
-            group_command => Ok(Read::Group(group_command)),
+            group_command => Ok(Read::Group(Box::new(group_command))),
         }
     }
 
+    #[inline]
     pub(super) fn read_users_command(
         &self,
         command: &[u8],

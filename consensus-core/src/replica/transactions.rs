@@ -223,7 +223,7 @@ impl<S: StateMachine> Replica<S> {
                 read.unwrap_or(Ok(Read::Panics))?;
             }
         }
-        Ok(Read::Group(GroupCommand::Transaction(command)))
+        Ok(Read::Group(Box::new(GroupCommand::Transaction(command))))
     }
 }
 

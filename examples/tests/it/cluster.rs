@@ -290,6 +290,8 @@ impl Cluster {
             Program::Counter => serve(self.flags(id), changed),
             Program::Bank { moves_money } => {
                 let mut command = serve_by(bank_command(), self.flags(id), changed);
+                // The nodes run their groups on one, two and three threads.
+                command.args(["--threads", &id.to_string()]);
                 command.env("TRANSFERS", if moves_money { "1" } else { "0" });
                 command
             }

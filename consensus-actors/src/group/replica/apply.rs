@@ -22,7 +22,8 @@ const SLICE_ENTRIES: usize = 256;
 impl<S: StateMachine> Replica<S> {
     /// Carries out decisions until none is left or the time is over. Returns true if some are left.
     fn carry_out_decisions(&mut self, ctx: &mut Context<Self>) -> bool {
-        let until = self.context.clock.now() + SLICE;
+        let mut now = self.context.clock.now();
+        let until = now + SLICE;
         while !self.is_restoring
             && let Some(decision) = self.backlog.pop()
         {
@@ -33,7 +34,7 @@ impl<S: StateMachine> Replica<S> {
                     self.held_decisions.push_back(decision);
                 }
                 Decision::Apply(mut decided) => {
-                    let finished = self.apply(&mut decided, until, ctx);
+                    let finished = self.apply(&mut decided, (&mut now, until), ctx);
                     self.context.group_status.set_applied(self.replica.applied());
                     self.answer_ready_reads();
                     if self.replica.stopped().is_some() {
@@ -75,7 +76,10 @@ impl<S: StateMachine> Replica<S> {
                     }
                     self.review_at = Some(self.context.clock.now());
                 }
-                Decision::TakeSnapshot(cut) => self.take_snapshot(cut, ctx),
+                Decision::TakeSnapshot(cut) => {
+                    self.take_snapshot(cut, ctx);
+                    now = self.context.clock.now();
+                }
                 Decision::Notice(notice) => self.on_notice(*notice),
                 Decision::DeclineSnapshot => self.decline_snapshot(),
                 Decision::RestoreSnapshot(snapshot) => self.restore_snapshot(snapshot, ctx),
@@ -88,14 +92,14 @@ impl<S: StateMachine> Replica<S> {
     fn apply(
         &mut self,
         decided: &mut std::vec::IntoIter<Decided>,
-        until: Time,
+        (now, until): (&mut Time, Time),
         ctx: &mut Context<Self>,
     ) -> bool {
         // The clock is read once for this number of entries.
         const ENTRIES: usize = 64;
         let mut applied = 0;
         while !decided.as_slice().is_empty() {
-            let began = self.context.clock.now();
+            let began = *now;
             if began >= until || applied >= SLICE_ENTRIES {
                 return false;
             }
@@ -140,12 +144,13 @@ impl<S: StateMachine> Replica<S> {
                     self.answer(began, ticket, answered.map_err(Failure::Rejected));
                 }
             }
+            *now = self.context.clock.now();
             if let Some(metrics) = &self.context.metrics {
                 metrics.applied.increment(succeeded);
-                metrics.apply.record(self.context.clock.now().since(began));
+                metrics.apply.record(now.since(began));
             }
             self.release_waiting();
-            self.warn_if_slow("commands take", began, "to be applied");
+            self.warn_if_slow("commands take", now.since(began), "to be applied");
         }
         true
     }

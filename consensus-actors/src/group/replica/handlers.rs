@@ -46,7 +46,7 @@ impl<S: StateMachine> Handler<Wake<S>> for Replica<S> {
         let (now, wall) = self.read_clocks();
         calls.drain(..).for_each(|call| self.start_call(call, now, wall));
         self.new_calls = calls;
-        self.flush();
+        self.flush_at(now, wall);
     }
 }
 

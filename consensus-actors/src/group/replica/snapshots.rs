@@ -1,6 +1,6 @@
 //! Snapshots of a replica: the state is copied to take one, and replaced to restore one.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use actix::{Addr, AsyncContext, Context, Handler, Message};
 use consensus_core::{
@@ -64,7 +64,8 @@ impl<S: StateMachine> Replica<S> {
         }
         let began = self.context.clock.now();
         let replica = self.replica.clone();
-        self.warn_if_slow("the state takes", began, "to be copied for a snapshot");
+        let took = self.context.clock.now().since(began);
+        self.warn_if_slow("the state takes", took, "to be copied for a snapshot");
         let me = ctx.address();
         let done = Box::new(move |saved| me.do_send(SnapshotEnded(saved)));
         let group = self.context.group;
@@ -94,8 +95,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Logs a warning if other actors on this thread were delayed for longer than a heartbeat.
-    pub(super) fn warn_if_slow(&mut self, what: &str, began: consensus_core::Time, why: &str) {
-        let took = self.context.clock.now().since(began);
+    pub(super) fn warn_if_slow(&mut self, what: &str, took: Duration, why: &str) {
         if took <= self.context.heartbeat || self.context.is_apart || self.has_warned {
             return;
         }

@@ -207,6 +207,9 @@ pub(in crate::saga) struct News {
     pub(in crate::saga) granted: Vec<(u64, Option<String>)>,
     /// New sagas with their first records, in order.
     pub(in crate::saga) begun: Vec<(Place, SagaId, Entry)>,
+    /// A new saga whose caller has written further records, and these records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::saga) written_early: Option<(SagaId, Vec<Entry>)>,
     pub(in crate::saga) wishes: Vec<(u64, OperatorCommand)>,
     /// Whether there is more than fits into one page.
     pub(in crate::saga) more: bool,

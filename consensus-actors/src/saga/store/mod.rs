@@ -16,7 +16,8 @@ use consensus_core::{
     Cx, Interface, Operation, StateMachine, WallTime,
     divergence::StateDigest,
     saga::{
-        AppendError, CoordinatorId, Entry, Epoch, Ledger, NestedSagas, Place, SagaId, Seq, Start,
+        AppendError, CoordinatorId, Entry, Epoch, Ledger, NestedSagas, Place, Record, SagaId, Seq,
+        Start,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -25,11 +26,8 @@ pub(super) use self::commands::{
     Answer, Begin, Claimed, Command, Ending, Fact, Need, News, Note, OperatorCommand, Query,
     ReadPosition, Refusal, Reply, Row, Standing,
 };
-pub(super) use self::start_keys::random_id;
-use self::{
-    ended_logs::EndedLogs,
-    start_keys::{StartKeys, is_random},
-};
+pub(super) use self::start_keys::{is_random, random_id};
+use self::{ended_logs::EndedLogs, start_keys::StartKeys};
 use crate::{client::Client, replicated::Replicated};
 
 /// The maximum number of sagas under way, not counting stuck ones.
@@ -246,12 +244,25 @@ impl SagaStore {
         let first = |(place, saga)| Some((place, saga, self.ledger.log(saga).first()?.clone()));
         let begun = self.ledger.behind(begun).filter_map(first);
         let (begun, more_begun) = take_page(begun, |(_, _, entry)| commands::approx_size(entry));
+        let later = |(_, saga, _): &(Place, SagaId, Entry)| {
+            let later = self.ledger.log(*saga).get(1..).filter(|later| !later.is_empty())?;
+            let is_early = |it: &Entry| matches!(it.record, Record::Resumed | Record::Intended(_));
+            later.iter().all(is_early).then(|| (*saga, later.to_vec()))
+        };
+        let written_early = begun.iter().find_map(later);
         // A command may concern a saga that was started just before it, so the sagas have to be
         // sent first.
         let wishes = self.wishes.range(wish.saturating_add(1)..).filter(|_| !more_begun);
         let wishes = wishes.map(|(number, wish)| (*number, wish.clone()));
         let (wishes, more_wishes) = take_page(wishes, |(_, wish)| 128 + wish.reason.len());
-        News { told, granted, begun, wishes, more: more || more_begun || more_wishes }
+        News {
+            told,
+            granted,
+            begun,
+            written_early,
+            wishes,
+            more: more || more_begun || more_wishes,
+        }
     }
 
     fn standing(&self, saga: SagaId) -> Standing {

@@ -17,7 +17,7 @@ pub(in crate::saga) fn random_id(random: u128) -> SagaId {
 
 /// Tells whether an id is random and not derived from a start key. No call can start such a saga
 /// again.
-pub(super) fn is_random(saga: SagaId) -> bool {
+pub(in crate::saga) fn is_random(saga: SagaId) -> bool {
     saga.0.leading_zeros() >= RANDOM_ID_ZEROS
 }
 

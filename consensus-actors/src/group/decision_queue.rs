@@ -1,0 +1,146 @@
+//! The decisions of a role on their way to the replica.
+//!
+//! No caller waits for the entries that a follower applies. So a follower collects those that come
+//! one by one in quick succession. Any other decision, such as a read, is passed on at once with
+//! the entries before it.
+
+use std::{mem, time::Duration, vec::IntoIter};
+
+use consensus_core::{
+    Decided, Index, NodeId, SubmitError, Ticket, Time,
+    pbft::Notice,
+    snapshot::{Cut, SnapshotId},
+};
+
+/// Entries are collected up to this number.
+const ENTRIES_MAX: usize = 256;
+
+/// This many entries at once are worth a message of their own.
+const BATCH_MIN: usize = 16;
+
+/// Collected entries are passed on when no more come for this time. That is checked at the role's
+/// next input, which is a tick at the latest.
+const GAP_MAX: Duration = Duration::from_micros(100);
+
+/// A message from a role to the replica of its group.
+pub(crate) enum Decision {
+    /// Apply these entries.
+    Apply(IntoIter<Decided>),
+    /// Answer this read once `at` is applied.
+    ReadReady { ticket: Ticket, at: Index },
+    /// This command or read is refused.
+    Answer { ticket: Ticket, error: SubmitError },
+    /// An operator's request is done.
+    Done { ticket: Ticket },
+    /// Take a snapshot of the state at this point.
+    TakeSnapshot(Cut),
+    /// A requested snapshot is not taken.
+    DeclineSnapshot,
+    /// Replace the state with this snapshot.
+    RestoreSnapshot(SnapshotId),
+    /// A remote client needs a signed reply, or a replica is proven to be faulty.
+    Notice(Box<Notice>),
+    /// Send calls to this leader from now on.
+    Route { leader: Option<NodeId> },
+}
+
+#[derive(Default)]
+pub(super) struct DecisionQueue {
+    decisions: Vec<Decision>,
+    /// The entries that follow `decisions`.
+    entries: Vec<Decided>,
+    /// Whether `entries` must be passed on now.
+    is_urgent: bool,
+    /// The highest index that a read has waited for.
+    read_at: Index,
+    due: Time,
+}
+
+impl DecisionQueue {
+    pub(super) fn push_entries(&mut self, now: Time, mut entries: Vec<Decided>) {
+        let is_awaited = |it: &Decided| it.ticket.is_some() || it.index <= self.read_at;
+        self.is_urgent |=
+            now >= self.due || entries.len() >= BATCH_MIN || entries.iter().any(is_awaited);
+        self.due = now + GAP_MAX;
+        match self.entries.is_empty() {
+            true => self.entries = entries,
+            false => self.entries.append(&mut entries),
+        }
+    }
+
+    pub(super) fn push(&mut self, decision: Decision) {
+        if let Decision::ReadReady { at, .. } = decision {
+            self.read_at = self.read_at.max(at);
+        }
+        self.close_entries();
+        self.decisions.push(decision);
+    }
+
+    fn close_entries(&mut self) {
+        if !self.entries.is_empty() {
+            self.decisions.push(Decision::Apply(mem::take(&mut self.entries).into_iter()));
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.decisions.is_empty() && self.entries.is_empty()
+    }
+
+    /// Returns whether the queue may keep what it has.
+    pub(super) fn can_wait(&self, now: Time) -> bool {
+        self.decisions.is_empty()
+            && !self.is_urgent
+            && self.entries.len() < ENTRIES_MAX
+            && now < self.due
+    }
+
+    pub(super) fn take(&mut self) -> Vec<Decision> {
+        self.close_entries();
+        self.is_urgent = false;
+        mem::take(&mut self.decisions)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Time = Time::ZERO;
+
+    fn push(queue: &mut DecisionQueue, index: u64, ticket: Option<Ticket>) {
+        queue.push_entries(NOW, vec![Decided { index: Index(index), command: None, ticket }]);
+    }
+
+    /// Returns a queue that keeps entry 2.
+    fn collecting() -> DecisionQueue {
+        let mut queue = DecisionQueue::default();
+        push(&mut queue, 1, None);
+        assert!(!queue.can_wait(NOW), "an idle follower applies at once");
+        queue.take();
+        push(&mut queue, 2, None);
+        assert!(queue.can_wait(NOW));
+        queue
+    }
+
+    #[test]
+    fn entries_wait_within_limits() {
+        let mut queue = collecting();
+        assert!(!queue.can_wait(NOW + GAP_MAX));
+        (1..ENTRIES_MAX).for_each(|more| push(&mut queue, 2 + more as u64, None));
+        assert!(!queue.can_wait(NOW));
+    }
+
+    #[test]
+    fn no_caller_waits_for_collected_entries() {
+        let mut queue = collecting();
+        push(&mut queue, 3, Some(Ticket(1)));
+        assert!(!queue.can_wait(NOW));
+
+        let mut queue = collecting();
+        queue.push(Decision::ReadReady { ticket: Ticket(1), at: Index(3) });
+        assert!(!queue.can_wait(NOW));
+        assert!(matches!(queue.take()[..], [Decision::Apply(_), Decision::ReadReady { .. }]));
+        push(&mut queue, 3, None);
+        assert!(!queue.can_wait(NOW));
+    }
+}
