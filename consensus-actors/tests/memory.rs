@@ -131,3 +131,52 @@ async fn states_share_an_arbiter() {
     assert_eq!(clients[0].add(2).await.unwrap(), 2);
     assert_eq!(clients[2].get().await.unwrap(), 2);
 }
+
+/// The threads on which a `Watched` was copied.
+static COPIED_ON: std::sync::Mutex<Vec<std::thread::ThreadId>> = std::sync::Mutex::new(Vec::new());
+
+#[derive(Default, Serialize, Deserialize, Replicated)]
+struct Watched {
+    value: i64,
+}
+
+impl Clone for Watched {
+    fn clone(&self) -> Self {
+        COPIED_ON.lock().unwrap().push(std::thread::current().id());
+        Self { value: self.value }
+    }
+}
+
+#[replicated]
+impl Watched {
+    #[command]
+    fn add(&mut self, by: i64) -> i64 {
+        self.value += by;
+        self.value
+    }
+}
+
+// Goal: with a standby copy, the serving thread copies the state only when it starts and when it
+// restores a snapshot, and the snapshots
+// have the right state. Method: a node with a disk takes many snapshots, and restarts from the
+// last.
+#[tokio::test]
+async fn snapshots_come_from_the_standby_copy() {
+    let data = tempfile::tempdir().unwrap();
+    for first in [1, 301] {
+        let node = Node::builder().id(1).data(data.path()).start().unwrap();
+        let hosting = node.host::<Watched>("watched").snapshot_every(20).snapshot_standby();
+        let watched = hosting.await.unwrap();
+        COPIED_ON.lock().unwrap().clear();
+        for total in first..first + 300 {
+            assert_eq!(watched.add(1).await.unwrap(), total);
+        }
+        let (send, serving) = tokio::sync::oneshot::channel();
+        node.arbiter().spawn_fn(|| send.send(std::thread::current().id()).unwrap());
+        let serving = serving.await.unwrap();
+        node.stop();
+        let copied_on = COPIED_ON.lock().unwrap();
+        let on_serving = copied_on.iter().filter(|thread| **thread == serving).count();
+        assert!(on_serving <= 2 && copied_on.len() > on_serving + 2, "{copied_on:?}");
+    }
+}

@@ -232,6 +232,12 @@ settings! {
     /// are kept in addition.
     SNAPSHOT_KEEP: u64 = Key::group("snapshot.keep").default("2").check(above_zero);
 
+    /// Whether snapshots and digests are made from a second copy of the state, so that callers do
+    /// not wait while the state is copied. Another thread applies each command to this copy, which
+    /// doubles the memory of the state and the processor time of commands. Nodes may use different
+    /// values.
+    SNAPSHOT_STANDBY: bool = Key::group("snapshot.standby").default("false");
+
     /// The interval at which replicas compare digests of their states, or 0s for never. Each
     /// comparison copies and encodes the state. All members should use the same value.
     DIGEST_EVERY: Duration = Key::group("digest_every").default("300s");

@@ -23,6 +23,7 @@ mod shutdown;
 mod signed_replies;
 mod snapshots;
 mod stamping;
+mod standby;
 
 pub(crate) use backup::{CopyAt, StateCopy};
 pub(crate) use digests::{DigestFn, PeerDigest};
@@ -56,6 +57,7 @@ use signed_replies::SignedReplies;
 use snapshots::SnapshotWaiter;
 pub(crate) use snapshots::{SnapshotServices, TakeSnapshot};
 use stamping::Stamps;
+use standby::Standby;
 
 use crate::{
     client::{
@@ -112,6 +114,7 @@ pub struct Replica<S: StateMachine> {
     shown: Versions,
     /// Callers that wait for a durable snapshot.
     snapshot_waiters: Vec<SnapshotWaiter>,
+    standby: Option<Standby<S>>,
     /// Whether a warning about slow work was logged.
     has_warned: bool,
     caught_up: CaughtUp,
@@ -178,6 +181,7 @@ impl<S: StateMachine> Replica<S> {
             review_at: None,
             shown: Versions::FIRST,
             snapshot_waiters: Vec::new(),
+            standby: None,
             has_warned: false,
             caught_up: CaughtUp::default(),
             stamps: Stamps::new(node),

@@ -28,7 +28,7 @@ use crate::{
             APPEND_BYTES_MAX, APPEND_WINDOW, APPEND_WINDOW_BYTES, CATCH_UP_SLACK, CHECK_QUORUM,
             CLOCK_DRIFT, CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, HEARTBEAT, LEASE, OWN_THREAD,
             PHASE1, PHASE2, PLACEMENT, PRE_VOTE, PRIORITY, PROPOSALS_BYTES_MAX, PROPOSALS_MAX,
-            PROTOCOL, REST, SNAPSHOT_BYTES, SNAPSHOT_EVERY,
+            PROTOCOL, REST, SNAPSHOT_BYTES, SNAPSHOT_EVERY, SNAPSHOT_STANDBY,
         },
     },
     decisions::DecisionWaiters,
@@ -91,6 +91,12 @@ impl<S: Replicated> Hosting<S> {
     /// Sets after how many entries a snapshot is taken. Overrides flags, environment and file.
     pub fn snapshot_every(self, entries: u64) -> Self {
         self.set(&SNAPSHOT_EVERY, entries)
+    }
+
+    /// Makes snapshots from a second copy of the state, so that callers do not wait while the state
+    /// is copied. Overrides flags, environment and file.
+    pub fn snapshot_standby(self) -> Self {
+        self.set(&SNAPSHOT_STANDBY, true)
     }
 
     fn set<T: Typed>(mut self, setting: &'static Setting<T>, value: T) -> Self {

@@ -28,7 +28,8 @@ use crate::{
     clock,
     config::table::{
         DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER, HEURISTIC_DECISION,
-        IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, THREADS, VERSION_MAX,
+        IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, SNAPSHOT_STANDBY, THREADS,
+        VERSION_MAX,
     },
     error::{Code, Error, Result},
     group::{
@@ -262,6 +263,7 @@ impl NodeActor {
                 archive: self.archive.clone(),
                 workers: Arc::clone(&self.workers),
             },
+            has_standby: settings.get(&SNAPSHOT_STANDBY),
             version_max: version_max(settings.find(&VERSION_MAX)),
             keys_max: usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX),
             heartbeat: settings.get(&HEARTBEAT),

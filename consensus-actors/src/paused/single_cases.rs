@@ -272,6 +272,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<Chronicl
         first_attempt: Attempt(1),
         deadline: Duration::from_secs(9),
         snapshot_services: SnapshotServices { archive, workers },
+        has_standby: false,
         version_max: u32::MAX,
         byzantine: None,
         data: None,

@@ -115,6 +115,7 @@ impl<S: StateMachine> Replica<S> {
                 }
                 let Some(entry) = decided.next() else { break };
                 self.backlog.on_apply(&entry);
+                self.feed_standby(&entry, reply.as_ref());
                 self.digest_if_due(before, ctx);
                 if entry.command.is_none() {
                     // The membership may have changed.

@@ -63,6 +63,8 @@ pub(crate) struct ReplicaContext {
     pub(crate) first_attempt: Attempt,
     pub(crate) deadline: Duration,
     pub(crate) snapshot_services: SnapshotServices,
+    /// Whether snapshots and digests are made from a second copy of the state.
+    pub(crate) has_standby: bool,
     /// The highest version of its program to which the group is raised.
     pub(crate) version_max: u32,
     /// The maximum number of idempotency keys that the leader keeps. At the limit, it refuses new

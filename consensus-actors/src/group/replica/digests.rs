@@ -100,16 +100,20 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         self.digests.is_computing = true;
-        let (state, Index(index), replica) =
-            (self.replica.machine().clone(), self.replica.applied(), ctx.address());
-        (self.context.snapshot_services.workers)(Box::new(move || {
-            let computed = catch_unwind(AssertUnwindSafe(|| compute(&state))).ok().flatten();
+        let (Index(index), replica) = (self.replica.applied(), ctx.address());
+        let report = move |state: &S| {
+            let computed = catch_unwind(AssertUnwindSafe(|| compute(state))).ok().flatten();
             replica.do_send(Computed(computed.map(|(schema, digest)| Report {
                 index,
                 schema,
                 digest,
             })));
-        }));
+        };
+        if let Some(standby) = &mut self.standby {
+            return standby.with_copy(move |copy| report(copy.machine()));
+        }
+        let state = self.replica.machine().clone();
+        (self.context.snapshot_services.workers)(Box::new(move || report(&state)));
     }
 
     fn send_digest(&self) {

@@ -23,6 +23,7 @@ impl<S: StateMachine> Actor for Replica<S> {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.start_digest_timer(ctx);
+        self.renew_standby();
         self.report_stopped();
         self.report_release();
         self.flush();

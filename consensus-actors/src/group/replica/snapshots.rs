@@ -4,13 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use actix::{Addr, AsyncContext, Context, Handler, Message};
 use consensus_core::{
-    Index, StateMachine,
-    replica::Replica as CoreReplica,
+    Decided, Index, StateMachine,
+    replica::{Rejection, Replica as CoreReplica, Reply},
     snapshot::{Cut, Saved, SnapshotId},
 };
 use tokio::sync::oneshot;
 
-use super::Replica;
+use super::{Replica, Standby};
 use crate::{
     abort::AbortOnPanic,
     archive::{Archive, OnRestored, Restore, Save, Skip, Workers},
@@ -62,14 +62,36 @@ impl<S: StateMachine> Replica<S> {
             self.context.snapshot_services.archive.do_send(Skip(self.context.group));
             return self.answer_snapshot_waiters(None);
         }
-        let began = self.context.clock.now();
-        let replica = self.replica.clone();
-        let took = self.context.clock.now().since(began);
-        self.warn_if_slow("the state takes", took, "to be copied for a snapshot");
         let me = ctx.address();
         let done = Box::new(move |saved| me.do_send(SnapshotEnded(saved)));
-        let group = self.context.group;
-        self.context.snapshot_services.archive.do_send(Save { group, cut, replica, done });
+        let (group, archive) = (self.context.group, self.context.snapshot_services.archive.clone());
+        let save = move |replica| archive.do_send(Save { group, cut, replica, done });
+        let began = self.context.clock.now();
+        if self.standby.is_none() {
+            self.renew_standby();
+        }
+        match &mut self.standby {
+            Some(standby) => standby.with_copy(move |copy| save(copy.clone())),
+            None => save(self.replica.clone()),
+        }
+        let took = self.context.clock.now().since(began);
+        self.warn_if_slow("the state takes", took, "to be copied for a snapshot");
+    }
+
+    /// Makes a new standby copy of the state, if the group is to have one.
+    pub(super) fn renew_standby(&mut self) {
+        let workers = &self.context.snapshot_services.workers;
+        let new = self.context.has_standby.then(|| Standby::new(&self.replica, workers));
+        std::mem::replace(&mut self.standby, new).into_iter().for_each(Standby::discard);
+    }
+
+    /// Passes an applied entry on to the standby copy.
+    pub(super) fn feed_standby(&mut self, entry: &Decided, reply: Option<&Reply>) {
+        // Only the serving state knows in advance which entries the group skips.
+        let is_skipped = matches!(reply, Some(Err(Rejection::Malformed)));
+        if let Some(standby) = self.standby.take_if(|it| is_skipped || !it.push(entry)) {
+            standby.discard();
+        }
     }
 
     /// Reports to callers that wait for a snapshot that none can be taken.
@@ -105,7 +127,7 @@ impl<S: StateMachine> Replica<S> {
             group = %self.context.name,
             ?took,
             "{what} longer {why} than the heartbeat interval, which can cause elections; host this \
-             group with .own_thread()"
+             group with .own_thread(), or with .snapshot_standby() if copies take long"
         );
     }
 
@@ -187,6 +209,7 @@ impl<S: StateMachine> Handler<Restored<S>> for Replica<S> {
         let previous = std::mem::replace(&mut self.replica, restored);
         // Dropping a large state takes long.
         (Arc::clone(&self.context.snapshot_services.workers))(Box::new(move || drop(previous)));
+        self.renew_standby();
         self.context.group_status.set_applied(self.replica.applied());
         // There may be no entry to apply after the snapshot for a long time.
         self.answer_ready_reads();

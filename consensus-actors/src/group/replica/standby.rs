@@ -1,0 +1,91 @@
+//! A second copy of the state, from which snapshots and digests are made (`snapshot.standby`).
+//!
+//! A worker thread applies the same entries to it, many at a time. So the serving state is not
+//! copied while callers wait. If the standby copy cannot follow, it is dropped, and the next
+//! snapshot copies the serving state once.
+
+use std::{
+    mem,
+    sync::{Arc, Mutex},
+};
+
+use consensus_core::{Decided, StateMachine, replica::Replica};
+
+use crate::{archive::Workers, sync::lock};
+
+/// Entries are passed to the worker when there are this many, or this many bytes of them.
+const BATCH: (usize, usize) = (4_096, 4 << 20);
+
+/// The copy is dropped if more batches than this wait for it.
+const BATCHES_MAX: usize = 64;
+
+/// Work on the standby copy.
+type Job<S> = Box<dyn FnOnce(&mut Replica<S>) + Send>;
+
+pub(super) struct Standby<S> {
+    queue: Arc<Mutex<Queue<S>>>,
+    workers: Workers,
+    /// The entries that follow those in the queue, and the bytes of their commands.
+    entries: Vec<Decided>,
+    bytes: usize,
+}
+
+struct Queue<S> {
+    /// `None` while a worker has the copy.
+    copy: Option<Replica<S>>,
+    jobs: Vec<Job<S>>,
+}
+
+impl<S: StateMachine> Standby<S> {
+    pub(super) fn new(serving: &Replica<S>, workers: &Workers) -> Self {
+        let queue = Arc::new(Mutex::new(Queue { copy: Some(serving.clone()), jobs: Vec::new() }));
+        Self { queue, workers: Arc::clone(workers), entries: Vec::new(), bytes: 0 }
+    }
+
+    /// Adds an entry that the serving state has applied. Returns false if the copy is too far
+    /// behind.
+    pub(super) fn push(&mut self, entry: &Decided) -> bool {
+        self.bytes += entry.command.as_ref().map_or(0, |command| command.len());
+        self.entries.push(entry.clone());
+        let is_full = self.entries.len() >= BATCH.0 || self.bytes >= BATCH.1;
+        if is_full {
+            self.with_copy(|_| {});
+        }
+        !is_full || lock(&self.queue).jobs.len() <= BATCHES_MAX
+    }
+
+    /// Calls `read` on a worker thread, with the state after all entries so far.
+    pub(super) fn with_copy(&mut self, read: impl FnOnce(&Replica<S>) + Send + 'static) {
+        let entries = mem::take(&mut self.entries);
+        self.bytes = 0;
+        let mut queue = lock(&self.queue);
+        queue.jobs.push(Box::new(move |copy| {
+            entries.iter().for_each(|entry| drop(copy.apply(entry)));
+            read(copy);
+        }));
+        let Some(copy) = queue.copy.take() else { return };
+        drop(queue);
+        let queue = Arc::clone(&self.queue);
+        (self.workers)(Box::new(move || work(&queue, copy)));
+    }
+
+    /// Frees the copy on a worker thread, since that takes long for a large state.
+    pub(super) fn discard(self) {
+        let queue = self.queue;
+        (self.workers)(Box::new(move || drop(queue)));
+    }
+}
+
+/// Runs jobs until none is left, and then puts the copy back.
+fn work<S>(queue: &Mutex<Queue<S>>, mut copy: Replica<S>) {
+    loop {
+        let mut queue = lock(queue);
+        let jobs = mem::take(&mut queue.jobs);
+        if jobs.is_empty() {
+            queue.copy = Some(copy);
+            return;
+        }
+        drop(queue);
+        jobs.into_iter().for_each(|job| job(&mut copy));
+    }
+}
