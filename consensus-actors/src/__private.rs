@@ -4,6 +4,9 @@ use std::{fmt, io::Read};
 
 pub use actix;
 use consensus_core::encoded_fields;
+pub use consensus_core::eventual::{
+    FieldError, FieldReader, FieldWriter, LawCheck, Machine, Mergeable,
+};
 pub use consensus_core::{self as core, StateError, is_default, read_state};
 pub use serde;
 use serde::{Serialize, Serializer, de::DeserializeOwned, ser::Impossible};
@@ -13,7 +16,8 @@ pub use crate::{
     Answer, Apply, Argument, Call, Client, Command, Commands, Connecting, Cx, Deterministic, Error,
     Interface, KeyedState, MayRefuse, Operation, Protocol, Query, ReadLevel, Reads, Replica,
     Replicated, Sim, StateDigest, StateMachine, Transacts, cli::main, cli::tools,
-    deterministic::SeenTypes, lock::Schemas, saga, saga::macro_support as steps,
+    deterministic::SeenTypes, eventual::Delete, lock::Schemas, saga, saga::macro_support as steps,
+    simulation::check_merge_laws,
 };
 
 /// The properties that `#[derive(Replicated)]` reads from a state type. `#[replicated]` combines
@@ -24,6 +28,9 @@ pub use crate::{
     note = "add it: #[derive(Clone, Default, Serialize, Deserialize, Replicated)]"
 )]
 pub trait Declared: Sized {
+    /// What its typed client takes for an argument of the type `String`.
+    type Texts;
+
     /// The state machine's stable name.
     const NAME: &'static str;
     /// The protocol that replicates it.
@@ -41,6 +48,9 @@ pub trait Declared: Sized {
     /// The first field that is marked `trust`.
     const TRUSTED_FIELD: Option<&'static str> = None;
 
+    /// [`Replicated::MERGE`].
+    const MERGE: Option<Machine> = None;
+
     /// Reads a state in an older format. Returns `None` if `form` is the current format.
     fn former(form: u32, state: &mut impl Read) -> Option<Result<Self, StateError>> {
         let _ = (form, state);
@@ -57,6 +67,57 @@ pub trait Declared: Sized {
     fn withhold(&mut self, known: &[String])
     where
         Self: Serialize + Default;
+}
+
+/// The uses of a mergeable field. They share a trait, so that a wrong field causes one error.
+pub trait MergeableField: Sized {
+    /// [`FieldReader::field`].
+    fn read(reader: &FieldReader<'_>, name: &'static str) -> Result<Self, FieldError>;
+
+    /// [`FieldWriter::field`].
+    fn write(&self, writer: &mut FieldWriter<'_>, name: &'static str) -> Result<(), FieldError>;
+
+    /// [`Mergeable::check_laws`].
+    fn check(check: &mut impl LawCheck);
+}
+
+impl<T: Mergeable> MergeableField for T {
+    fn read(reader: &FieldReader<'_>, name: &'static str) -> Result<Self, FieldError> {
+        reader.field(name)
+    }
+
+    fn write(&self, writer: &mut FieldWriter<'_>, name: &'static str) -> Result<(), FieldError> {
+        writer.field(name, self)
+    }
+
+    fn check(check: &mut impl LawCheck) {
+        T::check_laws(check);
+    }
+}
+
+/// The typed client takes only a `String` for a `String`, so that callers can write `"a".into()`.
+pub enum OnlyStrings {}
+
+/// The typed client also takes `&str` for a `String`.
+pub enum AnyText {}
+
+/// Says that a typed client takes `T` for an argument of the type `S`.
+#[diagnostic::on_unimplemented(message = "expected `{S}`, found `{T}`", label = "expected `{S}`")]
+pub trait Accepts<T, S> {
+    /// Converts the argument.
+    fn convert(argument: T) -> S;
+}
+
+impl<S> Accepts<S, S> for OnlyStrings {
+    fn convert(argument: S) -> S {
+        argument
+    }
+}
+
+impl<T: Into<S>, S> Accepts<T, S> for AnyText {
+    fn convert(argument: T) -> S {
+        argument.into()
+    }
 }
 
 /// Implemented for a generic state if the type parameters in its fields are deterministic.

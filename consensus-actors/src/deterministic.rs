@@ -11,6 +11,10 @@ use std::{
 
 use consensus_core::WallTime;
 
+use crate::eventual::{
+    AddWinsMap, AddWinsSet, Counter, HybridTime, LastWrite, Siblings, VersionContext, Versions,
+};
+
 /// A type that behaves the same on every replica: the same operations give the same value, the same
 /// order of iteration and the same encoding.
 ///
@@ -70,6 +74,9 @@ deterministic!(
     NonZeroU32,
     NonZeroU64,
     bytes::Bytes,
+    Counter,
+    HybridTime,
+    VersionContext,
 );
 
 macro_rules! deterministic_of {
@@ -84,7 +91,20 @@ macro_rules! deterministic_of {
 
 deterministic_of!(
     Vec<T>, VecDeque<T>, Option<T>, Result<T, E>, BTreeMap<K, V>, BTreeSet<T>,
+    LastWrite<T>, Versions<T>, Siblings<T>,
 );
+
+impl<T: Deterministic + Ord> Deterministic for AddWinsSet<T> {
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        T::may_differ(seen)
+    }
+}
+
+impl<K: Deterministic + Ord, V: Deterministic> Deterministic for AddWinsMap<K, V> {
+    fn may_differ(seen: &mut SeenTypes) -> bool {
+        K::may_differ(seen) || V::may_differ(seen)
+    }
+}
 
 impl<T: Deterministic + ?Sized> Deterministic for Box<T> {}
 

@@ -250,7 +250,8 @@ CallError::Refused(SubmitError::NoLeases) => {
     /// Returns the error for a request that has no commit token because it is neither a command nor
     /// a query.
     pub(crate) fn without_token() -> Self {
-        let message = "only commands and queries have a commit token";
+        let message = "only commands and queries of a group with a log have a commit token; in an \
+                       eventual group, use `.write(level).token()` or `.read(level).token()`";
         Self::new(Code::InvalidArgument, message)
     }
 

@@ -2,12 +2,12 @@
 
 use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc};
 
-use consensus_core::{Keyed, StateMachine};
+use consensus_core::{Keyed, StateMachine, eventual::Machine};
 
 use crate::{
     StateDigest,
     client::Client,
-    error::Result,
+    error::{Code, Error, Result},
     group::sharding::{group_name, group_of},
     lock::Schemas,
     node::{Hosting, Node},
@@ -18,7 +18,7 @@ use crate::{
 /// A replicated state for each key: `bank.at("alice").deposit(30)`.
 ///
 /// [`Node::family`] hosts it. The keys are spread over several groups, each with a leader and a log
-/// of its own.
+/// of its own. An eventual family has no leaders, and so needs only one group.
 pub struct Family<S: KeyedState> {
     groups: Arc<[Client<Keyed<S>>]>,
 }
@@ -36,6 +36,10 @@ impl<S: KeyedState> std::fmt::Debug for Family<S> {
 }
 
 impl<S: KeyedState> Family<S> {
+    pub(crate) fn of_groups(groups: Vec<Client<Keyed<S>>>) -> Self {
+        Self { groups: groups.into() }
+    }
+
     /// Returns the client of the state with this key. A key that was never used has the default
     /// state.
     pub fn at(&self, key: impl Into<S::Key>) -> S::Client {
@@ -144,18 +148,21 @@ impl<S: KeyedState> IntoFuture for HostingFamily<S> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
             let Self { node, name, groups, configure, .. } = self;
-            let count = node.shared.found_family(&name, groups).await?;
+            let host = node.clone();
+            let hosting = move |name: String| match &configure {
+                Some(configure) => configure(host.host(name)),
+                None => host.host(name),
+            };
+            let protocol = hosting(name.clone()).chosen_protocol()?;
+            let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
+            protocol.machine_of::<S>().map_err(unfit)?;
+            let count = node.shared.found_family(&name, (groups, protocol)).await?;
             let mut clients = Vec::with_capacity(count);
-            for number in 0..count {
-                let hosting = node.host::<Keyed<S>>(group_name(&name, number, count));
-                let hosting = match &configure {
-                    Some(configure) => configure(hosting),
-                    None => hosting,
-                };
-                clients.push(hosting.await?);
+            for number in 0..count.max(1) {
+                clients.push(hosting(group_name(&name, number, count)).await?);
             }
             node.shared.transactions.add_family(&name, count);
-            Ok(Family { groups: clients.into() })
+            Ok(Family::of_groups(clients))
         })
     }
 }
@@ -171,6 +178,8 @@ where
     const NAME: &'static str = S::NAME;
     const PROTOCOL: crate::Protocol = S::PROTOCOL;
     const SETTINGS: &'static [(&'static str, &'static str)] = S::SETTINGS;
+    const HAS_KEYS: bool = true;
+    const MERGE: Option<Machine> = S::MERGE;
     const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
 
     fn state_digest(&self) -> Option<StateDigest> {

@@ -80,6 +80,7 @@ mod tls;
 mod trace;
 mod transport;
 
+pub mod eventual;
 pub mod prelude;
 pub mod saga;
 pub mod transaction;

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use consensus_core::{Cx, StateMachine, divergence::StateDigest};
+use consensus_core::{Cx, StateMachine, divergence::StateDigest, eventual::Machine};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{client::Client, group::protocols::Protocol, lock, simulation::Sim};
@@ -34,6 +34,14 @@ pub trait Replicated: StateMachine {
     /// Whether the state is one of a family, with a state for each key: see [`KeyedState`].
     #[doc(hidden)]
     const IS_KEYED: bool = false;
+
+    /// Whether each operation begins with the key of a state, as in a group of a family.
+    #[doc(hidden)]
+    const HAS_KEYS: bool = false;
+
+    /// The state machine as an eventual group runs it, if its fields can be merged.
+    #[doc(hidden)]
+    const MERGE: Option<Machine> = None;
 
     /// The first field that is marked `trust`.
     #[doc(hidden)]

@@ -205,3 +205,36 @@ pub(crate) fn put_option<T: Encode>(out: &mut Vec<u8>, value: Option<&T>) {
 pub(crate) fn take_option<T: Decode>(input: &mut Bytes) -> Result<Option<T>, DecodeError> {
     if take_bool(input)? { T::decode(input).map(Some) } else { Ok(None) }
 }
+
+/// Encodes a value of plain data as MessagePack without field names.
+pub(crate) fn to_compact(value: &(impl serde::Serialize + ?Sized)) -> Bytes {
+    let mut bytes = Vec::with_capacity(256);
+    rmp_serde::encode::write(&mut bytes, value).expect("plain data can be encoded");
+    bytes.into_boxed_slice().into()
+}
+
+/// Reads what [`to_compact`] wrote. `what` names the value in the error.
+pub(crate) fn from_compact<T: serde::de::DeserializeOwned>(
+    bytes: &[u8],
+    what: &'static str,
+) -> Result<T, DecodeError> {
+    rmp_serde::from_slice(bytes).map_err(|_| DecodeError::Invalid(what))
+}
+
+/// Implements [`Encode`] and [`Decode`] by [`to_compact`]. Decoding takes all of the input.
+macro_rules! compact_codec {
+    ($kind:ty, $what:literal) => {
+        impl $crate::codec::Encode for $kind {
+            fn encode(&self, out: &mut Vec<u8>) {
+                rmp_serde::encode::write(out, self).expect("plain data can be encoded");
+            }
+        }
+
+        impl $crate::codec::Decode for $kind {
+            fn decode(input: &mut bytes::Bytes) -> Result<Self, $crate::codec::DecodeError> {
+                $crate::codec::from_compact(&std::mem::take(input), $what)
+            }
+        }
+    };
+}
+pub(crate) use compact_codec;

@@ -12,11 +12,13 @@
 
 pub mod atomic_commit;
 pub mod client;
+pub mod clocks;
 pub mod codec;
 pub mod colocated_roles;
 pub mod decisions;
 pub mod divergence;
 pub mod encoding;
+pub mod eventual;
 pub mod identity;
 mod instances;
 pub mod journal;
@@ -24,6 +26,7 @@ pub mod multi_paxos;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod pbft;
+pub mod phi_accrual;
 pub mod quorum;
 pub mod raft;
 pub mod record_mux;

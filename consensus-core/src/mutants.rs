@@ -6,8 +6,8 @@
 use std::{fmt, str::FromStr};
 
 use crate::{
-    atomic_commit, client, fast_paxos, identity, multi_paxos, paxos, pbft, raft, replica, saga,
-    snapshot, transaction,
+    atomic_commit, client, eventual, fast_paxos, identity, multi_paxos, paxos, pbft, raft, replica,
+    saga, snapshot, transaction,
 };
 
 /// Creates [`Bug`] from the parts that have known bugs. Each part names the function that returns
@@ -91,6 +91,9 @@ known_bugs! {
     /// Of PBFT.
     #[doc(hidden)]
     Pbft(pbft::Mutant), test;
+    /// Of eventual groups.
+    #[doc(hidden)]
+    Eventual(eventual::Mutant), test;
 }
 
 impl Bug {
@@ -139,6 +142,11 @@ impl Bug {
     /// Returns the bugs that transactions can show.
     pub fn of_transactions() -> impl Iterator<Item = Self> {
         transaction::Mutant::ALL.iter().copied().map(Self::Transaction)
+    }
+
+    /// Returns the bugs that an eventual group can show.
+    pub fn of_eventual() -> impl Iterator<Item = Self> {
+        eventual::Mutant::ALL.iter().copied().map(Self::Eventual)
     }
 
     /// Returns the bugs that sagas can show.

@@ -9,8 +9,15 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use rmp_serde::decode::Error as StateError;
 
 use crate::{
-    encoded::encoded_fields, interface::Interface, keyed::without_key, log::Index,
-    process::GroupId, read::ReadLevel, time::WallTime, transaction::Parts,
+    encoded::encoded_fields,
+    eventual::{Dot, Writer},
+    interface::Interface,
+    keyed::without_key,
+    log::Index,
+    process::GroupId,
+    read::ReadLevel,
+    time::WallTime,
+    transaction::Parts,
 };
 
 /// A deterministic state machine: the same commands in the same order give the same state and the
@@ -248,6 +255,9 @@ impl fmt::Display for Key {
 
 /// The context of a command: the information that it may use besides the state and its arguments.
 /// It is the same on every replica.
+///
+/// In an eventual group a command runs on one node only. Its time is that node's wall clock, and
+/// its index is a random number.
 #[derive(Debug)]
 pub struct Cx {
     group: GroupId,
@@ -255,12 +265,34 @@ pub struct Cx {
     now: WallTime,
     version: u32,
     rng: Option<ChaCha12Rng>,
+    /// The last dot that names a change of this command.
+    last_dot: Dot,
+    is_eventual: bool,
 }
 
 impl Cx {
     /// Creates the context of the command at `index` of `group`, which was created at `now`.
     pub fn new(group: GroupId, index: Index, now: WallTime) -> Self {
-        Self { group, index, now, version: 1, rng: None }
+        let last_dot = Dot { writer: Writer(index.0), number: 0 };
+        Self { group, index, now, version: 1, rng: None, last_dot, is_eventual: false }
+    }
+
+    /// Returns the context for a command of an eventual group, whose writer has used `last_dot`.
+    pub(crate) fn of_writer(self, last_dot: Dot) -> Self {
+        Self { last_dot, is_eventual: true, ..self }
+    }
+
+    /// Returns whether mergeable fields must note their changes.
+    pub(crate) fn is_eventual(&self) -> bool {
+        self.is_eventual
+    }
+
+    pub(crate) fn next_dot(&mut self) -> Dot {
+        self.last_dot.advance()
+    }
+
+    pub(crate) fn last_dot(&self) -> Dot {
+        self.last_dot
     }
 
     /// Returns the context with the group's version set to `version`.

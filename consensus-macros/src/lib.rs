@@ -45,7 +45,9 @@ mod tests;
 ///
 /// # Options of the type
 /// In `#[replica(..)]`:
-/// * `protocol = raft`, `multi_paxos` or `pbft`: the protocol, unless the configuration names one.
+/// * `protocol = raft`, `multi_paxos`, `pbft` or `eventual`: the protocol, unless the configuration
+///   names one. `eventual` needs fields of `consensus_actors::eventual`, and adds a test of their
+///   rules for merging. `merge` does the same under another protocol, so that both can be chosen.
 /// * `name = "counter"`: the state's stable name; by default the type's name in snake case.
 /// * `keyed = String`: there is a family of such states, one for each key of this type, such as an
 ///   account for each owner. The type must be `ToString`. `Node::family` hosts the family.
@@ -95,6 +97,12 @@ mod tests;
 #[proc_macro_derive(Replicated, attributes(replica))]
 pub fn derive_replicated(item: TokenStream) -> TokenStream {
     derive::replicated(item.into()).into()
+}
+
+/// Merges a struct within an eventual state field by field. Derive `Deterministic` for it, too.
+#[proc_macro_derive(Mergeable, attributes(replica))]
+pub fn derive_mergeable(item: TokenStream) -> TokenStream {
+    derive::mergeable(item.into()).into()
 }
 
 /// Declares that a type behaves the same on every replica, after checking that all of its fields
@@ -450,41 +458,7 @@ pub fn simulate(options: TokenStream, item: TokenStream) -> TokenStream {
 /// none are not used by the saga. All methods can still be called directly, for example in unit
 /// tests.
 ///
-/// # Options of the block
-/// In `#[saga(..)]`:
-/// * `name = "place-order"`: the saga's name; by default the type's in kebab case.
-/// * `version = 2`: the version of the steps, 1 by default. Raise it when the steps change.
-/// * `deadline = "2m"`: a saga that is not decided within this time is undone. By default there is
-///   no deadline.
-/// * `holds = keys`: the method `fn keys(&self) -> LockKeys` of this block returns the keys that
-///   the saga locks while it runs. By default it locks none.
-/// * `lock = "saga.lock"`: adds a test, `place_order_keeps_its_steps`, which compares the steps
-///   with their fingerprint in this file in the folder of the package's manifest. It fails if the
-///   steps were changed by accident. With `UPDATE_SAGA_LOCK=1` the test writes the file. Commit the
-///   file with the source.
-/// * `crate = "path"`: the path of `consensus_actors`, if it cannot be found through the manifest.
-///
-/// # Options of a step
-/// In `#[step(..)]`, one of these four:
-/// * `undo = release`: the method `release` of this block undoes the step. It returns `Undo`, or a
-///   type that converts into `Undo`: an `Outcome<(), E>`, or the reply of a replicated actor. A
-///   parameter with the name of the step takes its output as an `Option`, because the output may be
-///   unknown, and even whether the step was carried out. Other parameters take the outputs of steps
-///   that this step waits for.
-/// * `no_effect`: the step changes nothing, so there is nothing to undo.
-/// * `pivot`: the step decides the saga. It waits for all steps before it. Once it succeeds, the
-///   saga is completed and no longer undone. A saga has at most one pivot.
-/// * `retriable`: the step comes after the pivot, and is retried until it succeeds.
-///
-/// And any of these:
-/// * `after(reserve, look_up)`: the step also waits for these steps.
-/// * `timeout = "10s"`: how long an attempt may take before its outcome is unknown; 5 s by default.
-/// * `retry(max = 5, backoff = "100ms..10s")`: the maximum number of attempts, and the longest
-///   pause after the first attempt and after any attempt. The defaults are 8 and `"100ms..10s"`.
-/// * `name = "reserve"`: its name in logs; by default the method's. Give the old name to a method
-///   that you rename.
-///
-/// Durations have the unit `ms`, `s` or `m`.
+#[doc = include_str!("saga/options.md")]
 #[proc_macro_attribute]
 pub fn saga(options: TokenStream, item: TokenStream) -> TokenStream {
     saga::expand(options.into(), item.into()).into()

@@ -5,10 +5,10 @@ use syn::Ident;
 use crate::{error::Errors, options};
 
 /// The name of each protocol in attributes, and its variant of `Protocol`.
-const SUPPORTED: [(&str, &str); 3] =
-    [("raft", "Raft"), ("multi_paxos", "MultiPaxos"), ("pbft", "Pbft")];
+const SUPPORTED: [(&str, &str); 4] =
+    [("raft", "Raft"), ("multi_paxos", "MultiPaxos"), ("pbft", "Pbft"), ("eventual", "Eventual")];
 
-const PLANNED: [&str; 3] = ["epaxos", "zab", "eventual"];
+const PLANNED: [&str; 2] = ["epaxos", "zab"];
 
 /// Returns whether `word` names a supported protocol. Reports an error if not.
 pub(crate) fn check(word: &Ident, errors: &mut Errors) -> bool {

@@ -121,7 +121,9 @@ impl Member {
     }
 
     fn node(&self, (id, replication): (u64, Replication), data: &Path) -> NodeBuilder {
-        let node = Node::builder().id(id).data(data.join(id.to_string())).cluster("bench");
+        // Links can be cut only in a cluster named "dev".
+        let cluster = if self.groups == HostedGroups::Eventual { "dev" } else { "bench" };
+        let node = Node::builder().id(id).data(data.join(id.to_string())).cluster(cluster);
         let node = match replication.protocol.is_byzantine() {
             true => replication.configure(node).keys(data.join("keys")),
             false => replication.configure(node),

@@ -5,6 +5,7 @@ use consensus_actors::{Node, Result};
 
 use crate::{
     cluster::host_maps,
+    eventual,
     growth::{
         idle,
         recovery::{self, Log},
@@ -37,6 +38,8 @@ pub(crate) enum HostedGroups {
     Sagas,
     /// Accounts
     Bank,
+    /// The entries of a map, in an eventual family
+    Eventual,
 }
 
 impl HostedGroups {
@@ -51,13 +54,14 @@ impl HostedGroups {
             Self::Copied => node.host::<Copied>(snapshot::NAME).own_thread().await.map(drop),
             Self::Shared => node.host::<Shared>(snapshot::NAME).own_thread().await.map(drop),
             Self::Sagas => sagas::host(node).await.map(drop),
+            Self::Eventual => eventual::host(node).await.map(drop),
             Self::Bank => transfers::host(node).await.map(drop),
         }
     }
 
     /// Returns whether the nodes have an HTTP interface.
     pub(crate) fn has_http(self) -> bool {
-        matches!(self, Self::Map | Self::Copied | Self::Shared | Self::Sagas)
+        matches!(self, Self::Map | Self::Copied | Self::Shared | Self::Sagas | Self::Eventual)
     }
 
     /// Returns the name on the command line.
@@ -73,6 +77,7 @@ impl HostedGroups {
             Self::Shared => "shared",
             Self::Sagas => "sagas",
             Self::Bank => "bank",
+            Self::Eventual => "eventual",
         }
     }
 }

@@ -10,6 +10,7 @@
 mod cluster;
 mod decide;
 mod durable;
+mod eventual;
 mod floor;
 mod growth;
 mod hosted_groups;
@@ -82,7 +83,10 @@ struct Options {
 
 fn protocol(name: &str) -> Result<Protocol, String> {
     let known = || Protocol::SUPPORTED.iter().map(|it| it.name()).collect::<Vec<_>>().join(", ");
-    name.parse().map_err(|()| format!("unknown protocol; the protocols are {}", known()))
+    match name.parse() {
+        Ok(Protocol::Eventual) => Err("the map cannot be merged; use --mode eventual".to_owned()),
+        parsed => parsed.map_err(|()| format!("unknown protocol; the protocols are {}", known())),
+    }
 }
 
 fn placement(name: &str) -> Result<Placement, String> {

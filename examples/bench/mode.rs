@@ -5,7 +5,7 @@ use consensus_actors::Result;
 
 use crate::{
     cluster::Setup,
-    decide, durable, floor, growth,
+    decide, durable, eventual, floor, growth,
     load::VALUE_BYTES,
     map::Level,
     memory, pbft, remote, replica,
@@ -29,6 +29,10 @@ pub(crate) enum Mode {
     ReadLinearizable,
     /// Queries from a lease in the leader's process
     ReadLease,
+    /// Puts and reads at each level of an eventual group, beside those of `--protocol`
+    Eventual,
+    /// The time until three replicas agree after a cut of a minute, with puts on both sides
+    EventualCut,
     /// Values of 1 KiB
     #[value(name = "payload-1k")]
     Payload1K,
@@ -77,8 +81,8 @@ impl Mode {
         match self {
             Self::Mem => &[1, 64, 256, 1024, 4096],
             Self::Durable | Self::DurableRemote => &[1, 64, 256, 1024],
-            Self::Pbft | Self::ReadLinearizable | Self::ReadLease => &[1, 256],
-            Self::Payload1K | Self::Payload64K => &[64],
+            Self::Pbft | Self::Eventual | Self::ReadLinearizable | Self::ReadLease => &[1, 256],
+            Self::EventualCut | Self::Payload1K | Self::Payload64K => &[64],
             Self::Groups100 => &[10],
             Self::Threads => &[1024],
             Self::Replica => &[1, 64],
@@ -98,9 +102,12 @@ impl Mode {
     /// the protocol option.
     pub(crate) fn protocols(self) -> usize {
         match self {
-            Self::Pbft | Self::Decide | Self::FloorDurable | Self::FloorMpsc | Self::FloorActix => {
-                1
-            }
+            Self::Pbft
+            | Self::EventualCut
+            | Self::Decide
+            | Self::FloorDurable
+            | Self::FloorMpsc
+            | Self::FloorActix => 1,
             #[cfg(feature = "postgres")]
             Self::TransfersPostgres => 1,
             _ => usize::MAX,
@@ -113,6 +120,8 @@ impl Mode {
         !matches!(
             self,
             Self::Replica
+                | Self::Eventual
+                | Self::EventualCut
                 | Self::Threads
                 | Self::SagasAlone
                 | Self::Decide
@@ -134,6 +143,8 @@ impl Mode {
                 report.add(durable::reads(setup, "read-linearizable", Level::Linearizable)?)
             }
             Self::ReadLease => report.add(durable::reads(setup, "read-lease", Level::Lease)?),
+            Self::Eventual => eventual::levels(setup, report)?,
+            Self::EventualCut => eventual::cut(setup, report)?,
             Self::Payload1K => report.add(durable::puts(setup, "payload-1k", 1 << 10)?),
             Self::Payload64K => report.add(durable::puts(setup, "payload-64k", 64 << 10)?),
             Self::Groups100 => report.add(durable::groups(setup, 100)?),

@@ -98,6 +98,7 @@ class Tls(Case):
                 found = [node.request(url, method=method.upper(), tls=it)[0] for it in (anonymous, reader, writer)]
                 reads = method == "get" and path != "/v1/config"
                 writes = bool(re.search("/commands/(?!reset)|/decisions/|/transactions$", path))
+                writes = writes or path.endswith(("/state", "/keys/{key}"))
                 expected = [path in ("/livez", "/readyz"), reads, reads or writes]
                 self.assertEqual([it not in (401, 403) for it in found], expected, (method, path))
 

@@ -5,9 +5,12 @@ use consensus_core::{
     Interface, Operation,
     client::Request,
     codec::Decode,
+    eventual::Action,
     operation_name, pbft,
     replica::{Body, Envelope},
 };
+
+use crate::eventual::inbox::remote_request;
 
 /// Returns the names of the operations in a request, each with whether it is a command.
 ///
@@ -27,10 +30,6 @@ pub(crate) fn operations(
         Request::Query { query, .. } => (Vec::new(), vec![query.clone()]),
         Request::Admin(_) => return None,
     };
-    let find = |known: &[Operation], encoded: &Bytes| {
-        let name = operation_name(encoded)?;
-        known.iter().map(|it| it.name).find(|known| *known == name)
-    };
     let mut found = Vec::new();
     for entry in entries {
         match Envelope::decode_all(entry).ok()?.body {
@@ -44,6 +43,23 @@ pub(crate) fn operations(
         found.push((find(interface.queries, &query)?, false));
     }
     Some(found)
+}
+
+/// Returns the operation in a request to an eventual group, as [`operations`] does.
+pub(crate) fn eventual_operation(
+    request: &Request,
+    interface: Interface,
+) -> Option<(&'static str, bool)> {
+    Some(match remote_request(request)?.action {
+        Action::Command(command) => (find(interface.commands, &command)?, true),
+        Action::Query(query) => (find(interface.queries, &query)?, false),
+        Action::Delete => ("delete", true),
+    })
+}
+
+fn find(known: &[Operation], encoded: &Bytes) -> Option<&'static str> {
+    let name = operation_name(encoded)?;
+    known.iter().map(|it| it.name).find(|known| *known == name)
 }
 
 #[cfg(test)]

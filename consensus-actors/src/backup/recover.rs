@@ -10,14 +10,15 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     GroupId, Index, LogConfig, LogProtocol, StoredLog, Token, WallTime,
-    codec::Decode,
+    codec::{Decode, Encode},
     colocated_roles::Entry,
     decisions::Named,
+    eventual::JournalRecord,
     fast_paxos,
     journal::{self, Journal, JournalId, Recovered},
     paxos,
     pbft::ByzantineConfig,
-    replica::Envelope,
+    replica::{Body, Envelope},
     snapshot::{self, Manifest, Store},
 };
 
@@ -28,6 +29,7 @@ use super::{
 };
 use crate::{
     DecisionProtocol, Protocol,
+    eventual::{data_id, seed_commands},
     group::{files, protocols::with_protocol},
     keys::Keys,
     node::{IdentityFile, first_membership, read_families},
@@ -185,7 +187,7 @@ impl GroupCopy {
         )
     }
 
-    fn write(&self, out: &mut FileWriter<'_>) -> io::Result<()> {
+    fn write(&self, additions: &[Bytes], out: &mut FileWriter<'_>) -> io::Result<()> {
         match &self.base {
             Base::Empty => {}
             Base::Snapshot(directory, manifest) => {
@@ -201,7 +203,14 @@ impl GroupCopy {
                 }
             }
         }
-        self.log.entries.iter().try_for_each(|entry| out.put(&Part::Entry(entry.clone())))
+        self.log.entries.iter().try_for_each(|entry| out.put(&Part::Entry(entry.clone())))?;
+        let at = self.time().unwrap_or_default();
+        additions.iter().try_for_each(|command| {
+            let digest = twox_hash::XxHash3_128::oneshot(command);
+            let key = format!("recovered {digest:x}").into();
+            let body = Body::Keyed { key, digest, command: command.clone() };
+            out.put(&Part::Entry(Some(Envelope { at, body }.encoded().into())))
+        })
     }
 }
 
@@ -217,8 +226,12 @@ pub(crate) fn choose(survivors: &[Survivor]) -> BTreeMap<GroupId, Option<&GroupC
 /// Writes the seed of the new cluster into `data`.
 pub(crate) fn recover(survivors: &[Survivor], data: &Path) -> io::Result<()> {
     let chosen = choose(survivors);
-    let index_max =
-        chosen.values().flatten().map(|copy| copy.log.last().0).max().unwrap_or_default();
+    let additions = chosen.keys().map(|group| Ok((*group, eventual_data(survivors, *group)?)));
+    let additions = additions.collect::<io::Result<BTreeMap<_, _>>>()?;
+    let last = |(group, copy): (&GroupId, &Option<&GroupCopy>)| {
+        Some((*copy)?.log.last().0 + additions[group].len() as u64)
+    };
+    let index_max = chosen.iter().filter_map(last).max().unwrap_or_default();
     let mut header = Header { index_max, ..Header::default() };
     for survivor in survivors {
         header.cluster.clone_from(&survivor.identity.cluster);
@@ -241,8 +254,21 @@ pub(crate) fn recover(survivors: &[Survivor], data: &Path) -> io::Result<()> {
         seed.decisions
             .extend(survivors.iter().flat_map(|it| &it.seed).flat_map(|old| old.decisions.clone()));
         let mut usable = chosen.iter().filter_map(|(group, copy)| Some((*group, (*copy)?)));
-        usable.try_for_each(|(group, copy)| seed.add_group(group, |out| copy.write(out)))
+        usable.try_for_each(|(group, copy)| {
+            seed.add_group(group, |out| copy.write(&additions[&group], out))
+        })
     })
+}
+
+/// Returns the commands that carry the data of an eventual group from all disks into the new
+/// cluster, which merges them. Returns none for another group.
+fn eventual_data(survivors: &[Survivor], group: GroupId) -> io::Result<Vec<Bytes>> {
+    let mut records = BTreeSet::new();
+    for survivor in survivors {
+        let journal = decode::<JournalRecord>(survivor.records(data_id(group)))?;
+        records.extend(JournalRecord::latest(journal.into_iter().map(|(_, record)| record)));
+    }
+    Ok(seed_commands(&Vec::from_iter(records)))
 }
 
 /// Returns the value of the highest rank for each decision.

@@ -1,4 +1,4 @@
-//! `call`: calls a command or a query of a group by its name.
+//! `call` and `delete`: call a command or a query of a group by its name, or delete a state.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -31,20 +31,19 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
         None => http::path(&["v1", "groups", group, kind, name]),
     };
     // An unknown name is sent as a command, and the node's error lists the known names.
-    let level = options.level().map_err(|text| Error::new(Code::InvalidArgument, text))?;
+    let mut headers = options.headers().map_err(|text| Error::new(Code::InvalidArgument, text))?;
     let (status, body) = if queries.clone().find(named).is_some() {
-        http::read(addr, &path("queries"), &options.arguments, level.as_deref(), patience)?
-    } else if level.is_some() {
+        if options.write.is_some() {
+            let message = format!("{name:?} is a query, and --write applies to commands only");
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        http::read(addr, &path("queries"), &options.arguments, &headers, patience)?
+    } else if options.read.is_some() {
         let message = format!("{name:?} is not a query, and --read applies to queries only");
         return Err(Error::new(Code::InvalidArgument, message));
     } else {
-        http::command(
-            addr,
-            &path("commands"),
-            &options.arguments,
-            options.idempotency_key.as_deref(),
-            patience,
-        )?
+        headers.extend(options.idempotency_key.clone().map(|key| ("Idempotency-Key", key)));
+        http::command(addr, &path("commands"), &options.arguments, &headers, patience)?
     };
     if status != 200 {
         return Ok(print_error(&body, options.target.output));
@@ -52,6 +51,21 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
     match options.target.output {
         Output::Json => say(&body),
         Output::Table => print_reply(body.get("reply").unwrap_or(&Value::Null)),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Deletes a state. The exit codes are those of [`call`].
+pub(super) fn delete(options: &options::Delete) -> Result<ExitCode> {
+    let path = match &options.key {
+        Some(key) => http::path(&["v1", "groups", &options.group, "keys", key]),
+        None => http::path(&["v1", "groups", &options.group, "state"]),
+    };
+    let (status, body) = http::delete(&options.target.address()?, &path, &[], &options.headers())?;
+    match options.target.output {
+        output if status != 200 => return Ok(print_error(&body, output)),
+        Output::Json => say(&body),
+        Output::Table => say("deleted"),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -134,7 +134,7 @@ impl Request {
             arguments.push(("preview".to_owned(), "true".to_owned()));
         }
         match self.method {
-            "DELETE" => http::delete(addr, &self.path, &arguments),
+            "DELETE" => http::delete(addr, &self.path, &arguments, &[]),
             _ => http::post(addr, &self.path, &arguments),
         }
     }

@@ -15,6 +15,9 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(15);
 /// A node's answer: its HTTP status and the JSON body.
 pub(super) type Answer = (u16, Value);
 
+/// The names and values of a request's headers.
+type Headers = [(&'static str, String)];
+
 /// Returns the URL path of these segments. Special characters are encoded.
 pub(super) fn path(segments: &[&str]) -> String {
     const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -65,12 +68,14 @@ pub(super) fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
     )
 }
 
-/// Reads a JSON response, as all responses of a node are. Adds the commit token of the header, if
+/// Reads a JSON response, as all responses of a node are. Adds the token of the header, if
 /// there is one.
 fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::Error> {
     let status = response.status().as_u16();
     let mut body: Value = response.body_mut().read_json()?;
-    let token = response.headers().get("Commit-Token").and_then(|token| token.to_str().ok());
+    let token =
+        ["Commit-Token", "Session-Token"].into_iter().find_map(|name| response.headers().get(name));
+    let token = token.and_then(|token| token.to_str().ok());
     if let (Some(token), Some(body)) = (token, body.as_object_mut()) {
         body.insert("token".to_owned(), token.into());
     }
@@ -79,24 +84,20 @@ fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer,
 
 /// Sends a GET request to the node at `addr`.
 pub(super) fn get(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Result<Answer> {
-    read(addr, path, query, None, PATIENCE)
+    read(addr, path, query, &[], PATIENCE)
 }
 
-/// Sends a GET request to the node at `addr`, with the level for a query.
+/// Sends a GET request to the node at `addr`, with the headers of a query.
 pub(super) fn read(
     addr: &Endpoint,
     path: &str,
     query: &[(String, String)],
-    level: Option<&str>,
+    headers: &Headers,
     patience: Duration,
 ) -> Result<Answer> {
     let request = addr.agent(patience).get(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    let request = match level {
-        Some(level) => request.header("Consensus-Read", level),
-        None => request,
-    };
-    let response = request.call().map_err(|error| {
+    let response = with_headers(request, headers).call().map_err(|error| {
         let unreachable = || Error::new(Code::Unreachable, no_node_message(addr, &error));
         error_before_sending(addr, &error).unwrap_or_else(unreachable)
     })?;
@@ -114,10 +115,15 @@ pub(super) fn read(
 }
 
 /// Sends a DELETE request to the node at `addr`, with the arguments in the URL.
-pub(super) fn delete(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Result<Answer> {
+pub(super) fn delete(
+    addr: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+    headers: &Headers,
+) -> Result<Answer> {
     let request = addr.agent(PATIENCE).delete(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    let answer = request.call().and_then(read_answer);
+    let answer = with_headers(request, headers).call().and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
 }
 
@@ -148,18 +154,22 @@ pub(super) fn post_json(
     answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
 }
 
-/// Sends a command to a group. With a `key`, the command is applied only once.
+/// Sends a command to a group.
 pub(super) fn command(
     addr: &Endpoint,
     path: &str,
     query: &[(String, String)],
-    key: Option<&str>,
+    headers: &Headers,
     patience: Duration,
 ) -> Result<Answer> {
     let request = addr.agent(patience).post(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
-    let answer = with_key(request, key).send_empty().and_then(read_answer);
+    let answer = with_headers(request, headers).send_empty().and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
+}
+
+fn with_headers<B>(request: ureq::RequestBuilder<B>, headers: &Headers) -> ureq::RequestBuilder<B> {
+    headers.iter().fold(request, |request, (name, value)| request.header(*name, value))
 }
 
 fn with_key<B>(request: ureq::RequestBuilder<B>, key: Option<&str>) -> ureq::RequestBuilder<B> {

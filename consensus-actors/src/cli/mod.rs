@@ -1,11 +1,13 @@
 //! The command line that every application gets through `#[consensus_actors::main]`.
 
 mod admin;
+mod availability;
 mod backup;
 mod call;
 mod change;
 mod check;
 mod config;
+mod cut;
 mod decide;
 mod dev;
 mod doctor;
@@ -40,7 +42,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser};
 
-use self::options::{OperatorVerb, Options, Tool, Tools, Verb};
+use self::options::{Dev, OperatorVerb, Options, Tool, Tools, Verb};
 use crate::{
     error::{Error, Result},
     node::Node,
@@ -76,6 +78,7 @@ where
     let done = match options.verb {
         None => serve::run_single(application, options.configured, run),
         Some(Verb::Serve(serve)) => serve::serve(application, serve, run),
+        Some(Verb::Dev(Dev { verb: Some(verb), base_port, .. })) => cut::run(&verb, base_port),
         Some(Verb::Dev(dev)) => dev::dev(application, dev),
         Some(Verb::Operator(verb)) => operate(verb),
     };
@@ -102,6 +105,8 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Remove(options) => change::remove(&options),
         OperatorVerb::Replace(options) => change::replace(&options),
         OperatorVerb::Call(call) => call::call(&call),
+        OperatorVerb::Delete(options) => call::delete(&options),
+        OperatorVerb::Availability(options) => Ok(availability::availability(&options)),
         OperatorVerb::Decide(decide) => decide::decide(&decide),
         OperatorVerb::Saga(options) => saga::saga(&options),
         OperatorVerb::Tx(options) => tx::tx(&options),

@@ -1,5 +1,6 @@
 //! The subcommands and options of the command line. The doc comments are the help texts.
 
+mod call;
 mod membership;
 
 use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
@@ -10,6 +11,7 @@ use super::{flags, protocol::Simulated};
 use crate::{
     duration::IntoDuration, group::protocols::Protocol, simulation::faults::profile_names,
 };
+pub(super) use call::{Call, Delete};
 pub(super) use membership::{Add, Changing, Demote, Promote, Remove, Replace};
 
 /// A replicated application. Without a command, it runs a single node that needs no configuration.
@@ -69,6 +71,8 @@ pub(super) enum OperatorVerb {
     Replace(Replace),
     /// Calls a command or a query of a group.
     Call(Call),
+    /// Deletes a state of an eventual group.
+    Delete(Delete),
     /// Decides on a value, once for the whole cluster, or shows the decided value.
     Decide(Decide),
     /// Lists and shows sagas, and retries, skips, cancels or abandons them.
@@ -100,6 +104,8 @@ pub(super) enum OperatorVerb {
     /// Checks the evidence against a faulty replica under pbft.
     #[command(subcommand)]
     Evidence(super::keys::EvidenceVerb),
+    /// Computes how often each protocol can serve.
+    Availability(super::availability::Availability),
     /// Shows or checks the configuration.
     Config(Config),
 }
@@ -211,6 +217,8 @@ fn part(text: &str) -> Result<(usize, usize), String> {
 
 #[derive(Debug, Args)]
 pub(super) struct Dev {
+    #[command(subcommand)]
+    pub(super) verb: Option<super::cut::DevVerb>,
     /// The number of nodes. Default: 3, or 4 with pbft.
     #[arg(
         long,
@@ -224,6 +232,7 @@ pub(super) struct Dev {
         long,
         value_name = "PORT",
         default_value_t = 4700,
+        global = true,
         value_parser = clap::value_parser!(u16).range(1..=65_000)
     )]
     pub(super) base_port: u16,
@@ -231,7 +240,7 @@ pub(super) struct Dev {
     /// end.
     #[arg(long, value_name = "DIR")]
     pub(super) data: Option<PathBuf>,
-    /// The protocol of all groups: raft, multi_paxos or pbft.
+    /// The protocol of all groups: raft, multi_paxos, pbft or eventual.
     ///
     /// Default: the protocol in the configuration, then the one that the application sets.
     #[arg(long, value_name = "NAME")]
@@ -307,34 +316,6 @@ pub(super) struct Members {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Call {
-    /// The group.
-    pub(super) group: String,
-    /// The command or query.
-    pub(super) name: String,
-    /// The arguments, such as by=1.
-    #[arg(value_name = "NAME=VALUE", value_parser = argument)]
-    pub(super) arguments: Vec<(String, String)>,
-    /// The key of the state, if the group is a family with a state for each key.
-    #[arg(long, value_name = "KEY")]
-    pub(super) key: Option<String>,
-    /// Applies the command only once, even if it is repeated with this key.
-    #[arg(long, value_name = "KEY")]
-    pub(super) idempotency_key: Option<String>,
-    /// The freshness that a query requires. It overrides the level that the query declares.
-    #[arg(long, value_enum, value_name = "LEVEL")]
-    pub(super) read: Option<Read>,
-    /// The maximum age of the state for --read stale, such as 250ms.
-    #[arg(long, value_name = "DURATION", required_if_eq("read", "stale"))]
-    pub(super) max_lag: Option<String>,
-    /// The commit token for --read after. With --output json, each reply shows its token.
-    #[arg(long, value_name = "TOKEN", required_if_eq("read", "after"))]
-    pub(super) token: Option<String>,
-    #[command(flatten)]
-    pub(super) target: Target,
-}
-
-#[derive(Debug, Args)]
 pub(super) struct Decide {
     /// The name of the decision.
     pub(super) name: String,
@@ -342,36 +323,6 @@ pub(super) struct Decide {
     pub(super) value: Option<String>,
     #[command(flatten)]
     pub(super) target: Target,
-}
-
-/// The level of a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Read {
-    /// Sees everything that was answered before the call.
-    Linearizable,
-    /// Like linearizable, as long as clocks differ by no more than the setting clock_drift.
-    Lease,
-    /// Sees a state that is at most --max-lag old.
-    Stale,
-    /// Sees the effect of the command that returned --token.
-    After,
-}
-
-impl Call {
-    /// Returns the value of the HTTP header for the level, if a level is set.
-    ///
-    /// # Errors
-    /// If `--max-lag` or `--token` is given without the level that it belongs to.
-    pub(super) fn level(&self) -> Result<Option<String>, String> {
-        match (self.read, &self.max_lag, &self.token) {
-            (None, None, None) => Ok(None),
-            (Some(Read::Linearizable), None, None) => Ok(Some("linearizable".to_owned())),
-            (Some(Read::Lease), None, None) => Ok(Some("lease".to_owned())),
-            (Some(Read::Stale), Some(max_lag), None) => Ok(Some(format!("stale {max_lag}"))),
-            (Some(Read::After), None, Some(token)) => Ok(Some(format!("after {token}"))),
-            _ => Err("--max-lag needs --read stale, and --token needs --read after".to_owned()),
-        }
-    }
 }
 
 #[derive(Debug, Args)]

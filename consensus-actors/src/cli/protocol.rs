@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use clap::{ValueEnum, builder::PossibleValue};
 use consensus_core::{
-    LogProtocol, fast_paxos, paxos,
+    fast_paxos, paxos,
     sim::{
         DECISION_FAULTS, Faults, Plan, Report, SAGA_FAULTS, Shrunk, Store, StoreWorkload,
         TRANSACTION_FAULTS,
@@ -26,6 +26,8 @@ pub(super) enum Simulated {
     Paxos,
     /// Decisions of one value each, by Fast Paxos.
     FastPaxos,
+    /// Eventual consistency.
+    Eventual,
     /// Sagas.
     Saga,
     /// Transactions across groups.
@@ -33,8 +35,15 @@ pub(super) enum Simulated {
 }
 
 static ALL: LazyLock<Vec<Simulated>> = LazyLock::new(|| {
-    let others = [Simulated::Paxos, Simulated::FastPaxos, Simulated::Saga, Simulated::Transaction];
-    Protocol::SUPPORTED.iter().copied().map(Simulated::Log).chain(others).collect()
+    let others = [
+        Simulated::Eventual,
+        Simulated::Paxos,
+        Simulated::FastPaxos,
+        Simulated::Saga,
+        Simulated::Transaction,
+    ];
+    let logs = Protocol::SUPPORTED.iter().copied().filter(|it| *it != Protocol::Eventual);
+    logs.map(Simulated::Log).chain(others).collect()
 });
 
 impl ValueEnum for Simulated {
@@ -45,6 +54,7 @@ impl ValueEnum for Simulated {
     fn to_possible_value(&self) -> Option<PossibleValue> {
         let what = match self {
             Self::Log(protocol) => protocol.description().trim_end_matches('.'),
+            Self::Eventual => Protocol::Eventual.description().trim_end_matches('.'),
             Self::Paxos => "Basic Paxos: decisions of one value each, one after the other",
             Self::FastPaxos => {
                 "Fast Paxos: decisions of one value each, sent directly to the acceptors"
@@ -66,6 +76,7 @@ impl Simulated {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Log(protocol) => protocol.name(),
+            Self::Eventual => Protocol::Eventual.name(),
             Self::Paxos => "paxos",
             Self::FastPaxos => "fast_paxos",
             Self::Saga => "saga",
@@ -87,7 +98,8 @@ impl Simulated {
     pub(super) fn faults(self, profile: &str) -> Faults {
         let all = simulation::faults::profile(profile).expect("the command line has checked it");
         match self {
-            Self::Log(protocol) => with_protocol!(protocol, P => all.within(P::faults())),
+            Self::Log(protocol) => all.within(protocol.faults()),
+            Self::Eventual => all.within(Protocol::Eventual.faults()),
             Self::Paxos | Self::FastPaxos => all.within(DECISION_FAULTS.into_iter().collect()),
             Self::Saga => all.within(SAGA_FAULTS.into_iter().collect()),
             Self::Transaction => all.within(TRANSACTION_FAULTS.into_iter().collect()),
@@ -105,6 +117,7 @@ impl Simulated {
             }
             Self::Paxos => Ok(simulation::decide::<paxos::Role>(plan)),
             Self::FastPaxos => Ok(simulation::decide::<fast_paxos::Role>(plan)),
+            Self::Eventual => simulation::run_eventual(plan, None),
             Self::Saga => Ok(simulation::sagas(plan)),
             Self::Transaction => Ok(simulation::transactions(plan)),
         }
@@ -121,6 +134,7 @@ impl Simulated {
             }
             Self::Paxos => Ok(simulation::shrink_decisions::<paxos::Role>(plan)),
             Self::FastPaxos => Ok(simulation::shrink_decisions::<fast_paxos::Role>(plan)),
+            Self::Eventual => Ok(simulation::shrink_eventual(plan, None)),
             Self::Saga => Ok(simulation::shrink_sagas(plan)),
             Self::Transaction => Ok(simulation::shrink_transactions(plan)),
         }
@@ -129,12 +143,13 @@ impl Simulated {
     /// Returns the known bugs that runs of this protocol can show.
     #[cfg(feature = "mutants")]
     pub(super) fn bugs(self) -> Vec<consensus_core::mutants::Bug> {
-        use consensus_core::mutants::Bug;
+        use consensus_core::{LogProtocol, mutants::Bug};
 
         match self {
             Self::Log(protocol) => with_protocol!(protocol, P => P::bugs()),
             Self::Paxos => Bug::of_paxos().collect(),
             Self::FastPaxos => Bug::of_fast_paxos().collect(),
+            Self::Eventual => Bug::of_eventual().collect(),
             Self::Saga => Bug::of_sagas().collect(),
             Self::Transaction => Bug::of_transactions().collect(),
         }

@@ -7,12 +7,13 @@ use serde_json::Value;
 
 use super::{
     http,
+    json::{items, plain_text},
     options::{self, Output},
     say,
 };
 use crate::error::{Code, Error, Result};
 
-/// Shows the state of the groups. Returns exit code 0 if each has a leader, else 1.
+/// Shows the state of the groups. Returns exit code 0 if each has a leader or needs none, else 1.
 pub(super) fn status(options: &options::Status) -> Result<ExitCode> {
     let addr = &options.target.address()?;
     let (code, body) = http::get(addr, "/v1/status", &[])?;
@@ -24,8 +25,7 @@ pub(super) fn status(options: &options::Status) -> Result<ExitCode> {
         Output::Json => say(&body),
         Output::Table => print_table(&body, groups),
     }
-    let led =
-        groups.iter().all(|group| group.get("leader").is_some_and(|leader| !leader.is_null()));
+    let led = groups.iter().all(|it| !it["leader"].is_null() || !it["eventual"].is_null());
     Ok(if led { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -74,6 +74,7 @@ fn print_table(body: &Value, groups: &[Value]) {
     }
     say(table);
     for group in groups {
+        print_eventual(group, body);
         for evidence in group["pbft"]["evidence"].as_array().into_iter().flatten() {
             say(format_args!(
                 "\nfaulty replica in {}: {}",
@@ -88,5 +89,32 @@ fn print_table(body: &Value, groups: &[Value]) {
             let name = text(group, "name");
             say(format_args!("\nthis node has stopped applying commands to {name}: {reason}"));
         }
+    }
+}
+
+/// Prints the state of the data, if the group is an eventual one.
+fn print_eventual(group: &Value, node: &Value) {
+    let Some(data) = group.get("eventual") else { return };
+    let (name, digest) = (plain_text(&group["name"]), plain_text(&data["digest"]));
+    say(format_args!(
+        "\n{name} takes writes without a leader: {} keys, digest {digest}",
+        data["keys"]
+    ));
+    if data["is_counted"] != true {
+        say("  this node does not count for quorums: it is no voter, or still copies the data");
+    }
+    for (peer, keys) in
+        data["hints"].as_object().into_iter().flatten().filter(|(_, keys)| **keys != 0)
+    {
+        let phi = node["suspected"].get(peer).map(|phi| format!(", and is suspected (phi {phi})"));
+        say(format_args!("  n{peer} may lack {keys} keys{}", phi.unwrap_or_default()));
+    }
+    for peer in items(data, "clocks_ahead") {
+        say(format_args!(
+            "  the clock of n{peer} is far ahead, so its concurrent writes win; correct it"
+        ));
+    }
+    if data["mismatches"] != 0 {
+        say("  a peer has other data under the same version; see the log, and check the disks");
     }
 }

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use consensus_core::{
     CommitToken, GroupId, Outcome, ReadLevel,
     client::{Answered, Ask, CallError},
+    eventual::SessionToken,
 };
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -26,6 +27,7 @@ use crate::{
     },
     duration::IntoDuration,
     error::{Code, Error, Result},
+    eventual::request::EventualOptions,
     trace::Parent,
 };
 
@@ -34,6 +36,8 @@ use crate::{
 pub(crate) struct Answer {
     pub(crate) reply: Bytes,
     pub(crate) token: Option<CommitToken>,
+    /// The token of an eventual group, which has no commit tokens.
+    pub(crate) session: Option<Box<SessionToken>>,
 }
 
 impl Answer {
@@ -44,7 +48,7 @@ impl Answer {
         name: &str,
     ) -> Result<Self> {
         let Answered { reply, index } = result.map_err(|error| Error::of_call(&error, name))?;
-        Ok(Self { reply, token: index.map(|index| CommitToken::new(group, index)) })
+        Ok(Self { reply, token: index.map(|index| CommitToken::new(group, index)), session: None })
     }
 }
 
@@ -67,8 +71,9 @@ pub(crate) fn check_token(token: Option<CommitToken>, group: GroupId, name: &str
 }
 
 /// The options that a caller sets for a call.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct CallOptions {
+    pub(crate) eventual: EventualOptions,
     pub(crate) deadline: Option<Duration>,
     pub(crate) consistency: Option<ReadConsistency>,
 }
@@ -195,6 +200,11 @@ impl<R, K> Call<R, K> {
         self.with(Ok(consistency), |options, consistency| options.consistency = consistency)
     }
 
+    pub(crate) fn with_eventual(mut self, set: impl FnOnce(&mut EventualOptions)) -> Self {
+        set(&mut self.options.eventual);
+        self
+    }
+
     /// Requests a commit token with the reply. A read [`after`](Call::after) this token, on any
     /// node, sees the effect of the command. After the token of a query, a read sees at least what
     /// the query saw.
@@ -209,11 +219,21 @@ impl<R, K> Call<R, K> {
 
     /// Sends the call. Returns the channel for the answer.
     pub(crate) fn send(self) -> Result<oneshot::Receiver<Result<Answer>>> {
-        let Self { sink, ask, options: CallOptions { deadline, consistency }, .. } = self;
+        let Self {
+            sink, ask, options: CallOptions { mut eventual, deadline, consistency }, ..
+        } = self;
         let mut ask = ask?;
+        eventual.has_read_level = matches!(consistency, Some(ReadConsistency::At(_)));
         let after = consistency.and_then(|consistency| consistency.apply(&mut ask));
         let (answer, answered) = oneshot::channel();
-        sink.accept(PendingCall { ask, after, deadline, answer, parent: Parent::current() });
+        sink.accept(PendingCall {
+            ask,
+            after,
+            eventual,
+            deadline,
+            answer,
+            parent: Parent::current(),
+        });
         Ok(answered)
     }
 
@@ -346,7 +366,7 @@ impl<R: DeserializeOwned + Send + 'static, K: 'static> IntoFuture for WithToken<
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Answer { reply, token } = self.call.encoded_answer().await?;
+            let Answer { reply, token, .. } = self.call.encoded_answer().await?;
             Ok((decode(&reply)?, token.ok_or_else(Error::without_token)?))
         })
     }

@@ -72,6 +72,7 @@ use actix::{Addr, ArbiterHandle, Context, ResponseFuture};
 use consensus_core::{
     Keyed, NodeId, StateMachine,
     client::{Admin, Ask},
+    eventual::Mergeable,
 };
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -81,7 +82,7 @@ use crate::{
         call::{Call, Reads, await_answer},
         encoding::{command_request, decode, keyed_command_request, query_request},
         key_sink::KeySink,
-        pending_call::{CallSender, CallSink},
+        pending_call::CallSink,
         remote::Connecting,
     },
     error::{Code, Error, Result},
@@ -174,7 +175,12 @@ impl<S: StateMachine> Client<S> {
 
     /// Creates the client of one state of a family.
     pub(crate) fn for_key(group: &Client<Keyed<S>>, key: String) -> Self {
-        Self { sink: Arc::new(KeySink::new(Arc::clone(&group.sink), &key)), inbox: None }
+        Self::of_sink(group.with_key(&key).sink)
+    }
+
+    /// Returns a client that puts `key` before each operation.
+    pub(crate) fn with_key(&self, key: &str) -> Self {
+        Self::of_sink(Arc::new(KeySink::new(Arc::clone(&self.sink), key)))
     }
 
     /// Returns the receiver of calls.
@@ -187,8 +193,9 @@ impl<S: StateMachine> Client<S> {
         Transaction::new(Home::Group(Arc::clone(&self.sink)))
     }
 
-    pub(crate) fn remote(sender: Arc<CallSender>) -> Self {
-        Self { sink: sender, inbox: None }
+    /// Creates a client without a replica of a log in this process.
+    pub(crate) fn of_sink(sink: Arc<dyn CallSink>) -> Self {
+        Self { sink, inbox: None }
     }
 
     /// Returns the address of this node's replica, which accepts the group's commands and queries
@@ -196,13 +203,13 @@ impl<S: StateMachine> Client<S> {
     ///
     /// # Panics
     /// If the client is remote, because the replicas then run in other processes, or if it is for a
-    /// key of a family, because a replica then holds many keys.
+    /// key of a family, because a replica then holds many keys. Also for an eventual group.
     pub fn addr(&self) -> Addr<Replica<S>> {
         match &self.inbox {
             Some(inbox) => inbox.replica().clone(),
             None => panic!(
-                "there is no replica in this process for a remote client, or for a key of a family: \
-                 call the client's methods"
+                "there is no replica in this process for a remote client, for a key of a family, \
+                 or for an eventual group: call the client's methods"
             ),
         }
     }
@@ -251,6 +258,18 @@ impl<S: StateMachine> Client<S> {
     /// The same key with another command is refused.
     pub fn command_once<C: Command<State = S>>(&self, key: &str, command: C) -> Call<C::Reply> {
         self.start(keyed_command_request(key, &command.into()))
+    }
+
+    /// Deletes the state in an eventual group: see [`Delete`](crate::eventual::Delete).
+    pub fn delete(&self) -> Call<()>
+    where
+        S: Mergeable,
+    {
+        self.start_delete()
+    }
+
+    pub(crate) fn start_delete<R>(&self) -> Call<R> {
+        self.start(Ok(Ask::Command(bytes::Bytes::new()))).with_eventual(|it| it.is_delete = true)
     }
 
     /// Transfers the group's leadership to node `to`, or to the most suitable node if `to` is

@@ -8,6 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use crate::{
     client::call::Answer,
     error::{Error, Result},
+    eventual::request::EventualOptions,
     trace::Parent,
     transaction::HostedGroupInfo,
 };
@@ -20,12 +21,25 @@ pub(crate) struct PendingCall {
     pub(crate) ask: Ask,
     /// The commit token for a query that must be answered after it.
     pub(crate) after: Option<CommitToken>,
+    pub(crate) eventual: EventualOptions,
     pub(crate) parent: Parent,
     pub(crate) deadline: Option<Duration>,
     pub(crate) answer: oneshot::Sender<Result<Answer>>,
 }
 
 impl PendingCall {
+    /// Creates a call without options.
+    pub(crate) fn new(ask: Ask, answer: oneshot::Sender<Result<Answer>>, parent: Parent) -> Self {
+        Self {
+            ask,
+            after: None,
+            eventual: EventualOptions::default(),
+            parent,
+            deadline: None,
+            answer,
+        }
+    }
+
     pub(crate) fn refuse(self, error: Error) {
         self.answer.send(Err(error)).ok();
     }

@@ -98,8 +98,8 @@ settings! {
     /// `election_timeout`.
     HEARTBEAT: Duration = Key::node("heartbeat").default("100ms").dev("60ms");
 
-    /// The protocol that replicates the group: raft, multi_paxos or pbft. All members must use the
-    /// same one. It cannot be changed while the group has data.
+    /// The protocol that replicates the group: raft, multi_paxos, pbft or eventual. All members
+    /// must use the same one. It cannot be changed while the group has data.
     PROTOCOL: Protocol = Key::group("protocol").default("raft").check(choice::<Protocol>);
 
     /// The number of groups of a family, up to 1024. The keys of the family are spread over them.

@@ -136,6 +136,12 @@ pub enum Code {
     Forbidden,
     /// CX139: a backup cannot be taken or read.
     Backup,
+    /// CX104: fewer replicas of an eventual group answered than the call's level needs.
+    TooFewReplicas,
+    /// CX119: the group's protocol does not have this level or kind of call.
+    WrongProtocol,
+    /// CX142: a command replaced a mergeable field by a value without its history.
+    FieldReplaced,
 }
 
 impl Code {
@@ -145,6 +151,9 @@ impl Code {
             Self::NoLeader => "CX101",
             Self::Deadline => "CX102",
             Self::SessionExpired => "CX103",
+            Self::TooFewReplicas => "CX104",
+            Self::WrongProtocol => "CX119",
+            Self::FieldReplaced => "CX142",
             Self::Busy => "CX110",
             Self::StorageFull => "CX111",
             Self::TooLarge => "CX112",

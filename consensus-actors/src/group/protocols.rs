@@ -3,7 +3,13 @@
 
 use std::str::FromStr;
 
-use crate::keys::NODES_MIN;
+use consensus_core::{
+    LogProtocol,
+    eventual::Machine,
+    sim::{Faults, eventual_faults},
+};
+
+use crate::{Replicated, keys::NODES_MIN};
 
 /// Generates [`Protocol`] and `with_protocol!` from a list of protocols. The first argument is a
 /// dollar sign, which the generated macro needs.
@@ -63,12 +69,38 @@ protocols! { $
     MultiPaxos = "multi_paxos", consensus_core::multi_paxos::MultiPaxos,
         "Multi-Paxos: a leader, quorums of two sizes, crash faults.";
     Pbft = "pbft", consensus_core::pbft::Pbft, "PBFT: a primary, signatures, nodes that may lie.";
+    // The process is that of the small log beside the data.
+    Eventual = "eventual", consensus_core::raft::Raft,
+        "Eventual consistency: no leader, writes on any node, states that merge.";
 }
 
 impl Protocol {
-    /// The protocols that run on any cluster, without keys. [`Self::SUPPORTED`] also has the
-    /// others.
+    /// The protocols that run any state on any cluster, without keys. [`Self::SUPPORTED`] also has
+    /// the others.
     pub const ALL: [Self; 2] = [Self::Raft, Self::MultiPaxos];
+
+    /// Returns the faults that a simulation of the protocol can have.
+    pub(crate) fn faults(self) -> Faults {
+        if self == Self::Eventual {
+            eventual_faults()
+        } else {
+            with_protocol!(self, P => P::faults())
+        }
+    }
+
+    /// Returns the mergeable form of `S` if the protocol needs it, or an error if there is none.
+    pub(crate) fn machine_of<S: Replicated>(self) -> Result<Option<Machine>, String> {
+        match S::MERGE {
+            _ if self != Self::Eventual => Ok(None),
+            Some(machine) => Ok(Some(machine)),
+            None => Err(format!(
+                "eventual needs a state that can be merged, and {:?} is not one; use another \
+                 protocol, or give it fields of `consensus_actors::eventual` and mark it \
+                 `#[replica(protocol = eventual)]`",
+                S::NAME
+            )),
+        }
+    }
 
     /// Checks that the protocol can replicate a state on so many nodes. `trusted` is a field of the
     /// state that is marked `trust`.

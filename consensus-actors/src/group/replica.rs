@@ -25,7 +25,7 @@ mod snapshots;
 mod stamping;
 mod standby;
 
-pub(crate) use backup::{CopyAt, StateCopy};
+pub(crate) use backup::{CopyAt, CopyState, StateCopy};
 pub(crate) use digests::{DigestFn, PeerDigest};
 pub(crate) use inbox::Inbox;
 pub(crate) use locks::{ReportTransactions, TransactionReport};
@@ -61,7 +61,7 @@ use standby::Standby;
 
 use crate::{
     client::{
-        call::{Answer, check_token, lacks_leader},
+        call::{Answer, lacks_leader},
         pending_call::PendingCall,
     },
     error::Error,
@@ -195,11 +195,7 @@ impl<S: StateMachine> Replica<S> {
     /// Starts a call that arrived in the actor's mailbox.
     pub(crate) fn call(&mut self, ask: Ask, answer: Caller, ctx: &mut Context<Self>) {
         let (now, wall) = self.read_clocks();
-        self.start_call(
-            PendingCall { ask, after: None, deadline: None, answer, parent: Parent::default() },
-            now,
-            wall,
-        );
+        self.start_call(PendingCall::new(ask, answer, Parent::default()), now, wall);
         // Other messages that wait in the mailbox go into the same batch.
         if !self.is_flush_scheduled {
             self.is_flush_scheduled = true;
@@ -209,8 +205,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Starts a call. Its answer is sent by the deadline.
     fn start_call(&mut self, call: PendingCall, now: Time, wall: WallTime) {
-        let PendingCall { ask, after, deadline, answer, parent } = call;
-        let checked = check_token(after, self.context.group, &self.context.name);
+        let PendingCall { mut ask, after, eventual, deadline, answer, parent } = call;
+        let checked =
+            eventual.apply_to_log((&mut ask, after), self.context.group, &self.context.name);
         if let Err(error) = checked.and_then(|()| self.check_call(&ask)) {
             answer.send(Err(error)).ok();
             return;

@@ -7,9 +7,10 @@ pub(crate) fn group_of(key: &str, groups: usize) -> usize {
 }
 
 /// Returns the name of a group of a family. Nodes with different numbers of groups never share one,
-/// since they would look for the same key in different groups.
+/// since they would look for the same key in different groups. An eventual family has the number 0,
+/// and one group with its own name.
 pub(crate) fn group_name(family: &str, number: usize, groups: usize) -> String {
-    format!("{family}.{}-of-{groups}", number + 1)
+    if groups == 0 { family.to_owned() } else { format!("{family}.{}-of-{groups}", number + 1) }
 }
 
 /// Returns the family to which a group belongs, by its name.

@@ -156,7 +156,7 @@ async fn carry_out(
         return Err(Error::new(Code::BadChange, message));
     }
     let affected = check_change(node, &change_request, arguments.group.as_deref()).await?;
-    let effect = describe(&change_request, &affected);
+    let effect = describe(&change_request, &affected) + &warn_of_loss(&change_request, &affected);
     if arguments.preview == Some(true) {
         let done = affected.iter().all(|it| it.effect.is_none());
         return Ok(HttpResponse::Ok().json(json!({ "done": done, "effect": effect })));
@@ -269,6 +269,24 @@ fn describe(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> S
             let each = each.map(|(effect, names)| format!("{effect} (in {})", names.join(", ")));
             format!("{change_request} {}", each.collect::<Vec<_>>().join("; "))
         }
+    }
+}
+
+/// Says which data a member that leaves may take with it.
+fn warn_of_loss(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
+    let (MembershipRequest::Remove { node } | MembershipRequest::Replace { dead: node, .. }) =
+        change_request
+    else {
+        return String::new();
+    };
+    let eventual = affected.iter().filter(|it| it.effect.is_some() && it.group.is_eventual());
+    match &eventual.map(|it| it.name.as_str()).collect::<Vec<_>>()[..] {
+        [] => String::new(),
+        names => format!(
+            "; changes to {} that only {node} has stored are lost, because a removed node never \
+             merges again",
+            names.join(", ")
+        ),
     }
 }
 

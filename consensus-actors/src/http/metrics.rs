@@ -69,10 +69,13 @@ fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) 
         1,
     );
     gauges.set("disk_full", "Whether the journal cannot be written.", node.records.is_disk_full());
-    let mut peers = 0;
+    let (mut peers, suspicion) = (0, node.identity.failure_detector.suspicion());
     for peer in node.identity.addresses().into_keys().filter(|peer| *peer != node.id) {
         let is_up = node.identity.failure_detector.is_present(peer);
         gauges.with("peer", peer.number()).set("peer_up", "Whether the peer is heard.", is_up);
+        if let Some(phi) = suspicion.get(&peer) {
+            gauges.with("peer", peer.number()).set("peer_suspicion", "Phi of the peer.", *phi);
+        }
         peers += usize::from(is_up);
     }
     for (kind, count) in
@@ -123,7 +126,14 @@ fn read_group(node: &Shared, group: &dyn Group, gauges: &Gauges<'_>) {
     let (index, verdict) =
         group.comparison().unwrap_or_else(|| (Default::default(), Verdict::Agrees));
     gauges.set("compared_index", "The index of the last comparison of states.", index.0 as f64);
-    gauges.set("divergence", "Whether the state differs from others.", verdict != Verdict::Agrees);
+    let data = group.eventual().map(|data| data.status());
+    let differs = verdict != Verdict::Agrees || data.as_ref().is_some_and(|it| it.mismatches > 0);
+    gauges.set("divergence", "Whether the state differs from others.", differs);
+    if let Some(data) = data {
+        let hints: usize = data.hints.values().sum();
+        gauges.set("eventual_hints", "Keys that peers may lack.", hints as f64);
+        gauges.set("eventual_pending_keys", "Keys with marks.", data.pending_keys as f64);
+    }
 }
 
 async fn read_as_leader(node: &Shared, (name, group): (&str, &dyn Group), gauges: &Gauges<'_>) {

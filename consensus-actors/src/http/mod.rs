@@ -12,14 +12,18 @@
 //! * `?read=stale&max_lag=1s`: a query accepts a state of this age.
 //! * `Consensus-Read: stale 1s` (header): sets the level like the URL parameters. It also works for
 //!   queries that have arguments with these names.
+//! * `Consensus-Write`, `Consensus-Read`: `one`, `quorum` or `all` in an eventual group. Its
+//!   answers have a `Session-Token`, and a request with this header sees at least that state.
 
 mod admin;
 mod auth;
 mod backup;
 mod changes;
 mod connections;
+mod cut;
 mod decisions;
 mod encoding;
+mod levels;
 mod members;
 mod metrics;
 mod openapi;
@@ -128,6 +132,9 @@ fn add_routes(config: &mut web::ServiceConfig) {
         .service(page("/v1/sagas/{group}/{id}/{order}", web::post().to(sagas::order)))
         .service(page("/v1/groups", get().to(status::groups)))
         .service(page("/v1/groups/{group}", get().to(status::group)))
+        .service(page("/v1/groups/{group}/state", web::delete().to(delete)))
+        .service(page("/v1/groups/{group}/keys/{key}", web::delete().to(delete_key)))
+        .service(page("/v1/dev/cut", web::post().to(cut::cut)))
         .service(page("/v1/groups/{group}/commands/{name}", web::post().to(command)))
         .service(page("/v1/groups/{group}/queries/{name}", get().to(query)))
         .service(page(
@@ -200,8 +207,38 @@ async fn call_command(
         Arguments::Json(json_body(&body)?)
     };
     let key = header(request, "Idempotency-Key", Code::InvalidKey)?;
-    let call = NamedCall { state, name, arguments };
+    let call = NamedCall { state, name, arguments, eventual: levels::of_write(request)? };
     reply(&group.command(call, key, deadline(request)?)?.await?)
+}
+
+async fn delete(
+    node: web::Data<Shared>,
+    group: web::Path<String>,
+    request: HttpRequest,
+) -> Result<HttpResponse> {
+    call_delete(&node, (&group, None), &request).await
+}
+
+async fn delete_key(
+    node: web::Data<Shared>,
+    path: web::Path<(String, String)>,
+    request: HttpRequest,
+) -> Result<HttpResponse> {
+    call_delete(&node, (&path.0, Some(&path.1)), &request).await
+}
+
+async fn call_delete(
+    node: &Shared,
+    (group, state): (&str, Option<&str>),
+    request: &HttpRequest,
+) -> Result<HttpResponse> {
+    node.authorize(&auth::principal(request), group, ("delete", true))?;
+    let group = node.group_of(group, state)?;
+    node.check_membership()?;
+    let key = header(request, "Idempotency-Key", Code::InvalidKey)?;
+    let (arguments, eventual) = (Arguments::Text(Vec::new()), levels::of_write(request)?);
+    let call = NamedCall { state, name: "delete", arguments, eventual };
+    reply(&group.delete(call, key, deadline(request)?)?.await?)
 }
 
 fn read_body(body: Body) -> Result<web::Bytes> {
@@ -242,8 +279,12 @@ async fn call_query(
     let mut arguments = url_arguments(request)?;
     let queries = group.interface().queries;
     let operation = queries.iter().find(|operation| operation.name == name);
-    let reading = reading::take_read_level(request, operation, &mut arguments)?;
-    let call = NamedCall { state, name, arguments: Arguments::Text(arguments) };
+    let eventual = levels::of_read(request, operation, &mut arguments)?;
+    let reading = match eventual.level {
+        Some(_) => None,
+        None => reading::take_read_level(request, operation, &mut arguments)?,
+    };
+    let call = NamedCall { state, name, arguments: Arguments::Text(arguments), eventual };
     reply(&group.query(call, reading, deadline(request)?)?.await?)
 }
 
@@ -251,6 +292,9 @@ fn reply(replied: &Replied) -> Result<HttpResponse> {
     let mut response = HttpResponse::Ok();
     if let Some(token) = replied.token {
         response.insert_header(("Commit-Token", token.to_string()));
+    }
+    if let Some(token) = &replied.session {
+        response.insert_header((levels::SESSION_TOKEN, token.to_string()));
     }
     Ok(response.json(json!({ "reply": replied.reply })))
 }

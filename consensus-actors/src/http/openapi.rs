@@ -7,7 +7,10 @@ use consensus_core::Operation;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::routes::{ROUTES, RouteInfo};
+use super::{
+    levels::SESSION_TOKEN,
+    routes::{ROUTES, RouteInfo},
+};
 use crate::{
     error::{Error, Result},
     group::sharding::family_of,
@@ -97,6 +100,9 @@ impl Document {
                 );
                 let mut described = self.describe_call(operation, method == "POST");
                 described["tags"] = json!([name]);
+                if group.is_eventual() {
+                    add_levels(&mut described, method != "GET");
+                }
                 self.add((method, &path), format!("{name}_{}", operation.name), described);
             }
         }
@@ -132,6 +138,14 @@ impl Document {
         described["parameters"] = parameters.into();
         described
     }
+}
+
+/// Adds the headers of a call to an eventual group.
+fn add_levels(described: &mut Value, is_write: bool) {
+    described["responses"]["200"]["headers"] = json!({ SESSION_TOKEN: { "schema": text() } });
+    let headers = is_write.then_some("Consensus-Write").into_iter().chain([SESSION_TOKEN]);
+    let parameters = described["parameters"].as_array_mut().expect("each operation has the list");
+    parameters.extend(headers.map(|name| parameter(name, "header")));
 }
 
 /// Returns the schema of an argument in a URL, where lists and structs are texts of JSON.
@@ -179,6 +193,9 @@ fn describe_route(route: &RouteInfo) -> Value {
         described["requestBody"] = json!({ "required": true, "content": content(JSON, body) });
     }
     described["parameters"] = parameters.into();
+    if route.name.starts_with("delete_") {
+        add_levels(&mut described, true);
+    }
     described
 }
 

@@ -16,9 +16,11 @@ impl ResponseError for Error {
             | Code::UnknownTransaction
             | Code::Undecided => StatusCode::NOT_FOUND,
             Code::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
-            Code::ForeignToken | Code::InvalidArgument | Code::MalformedBody | Code::InvalidKey => {
-                StatusCode::BAD_REQUEST
-            }
+            Code::WrongProtocol
+            | Code::ForeignToken
+            | Code::InvalidArgument
+            | Code::MalformedBody
+            | Code::InvalidKey => StatusCode::BAD_REQUEST,
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::ForeignOrigin | Code::Forbidden => StatusCode::FORBIDDEN,
             Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
@@ -48,6 +50,7 @@ impl ResponseError for Error {
             | Code::Deadline
             | Code::TooStale
             | Code::Behind
+            | Code::TooFewReplicas
             | Code::SessionExpired
             | Code::Stopping
             | Code::Starting
@@ -56,6 +59,7 @@ impl ResponseError for Error {
                 Outcome::Applied | Outcome::Unknown => StatusCode::GATEWAY_TIMEOUT,
             },
             Code::Panicked
+            | Code::FieldReplaced
             | Code::SnapshotFailed
             | Code::Undecodable
             | Code::Unreachable

@@ -16,7 +16,8 @@ use crate::{
 
 /// The header that sets the level.
 const HEADER: &str = "Consensus-Read";
-const LEVELS: &str = "linearizable, lease, stale with a max_lag such as 250ms, after with a token";
+const LEVELS: &str = "linearizable, lease, stale with a max_lag such as 250ms, after with a token; \
+                      in an eventual group: one, quorum, all";
 
 /// Returns the level that a request sets, if any, and removes it from the parameters.
 pub(super) fn take_read_level(

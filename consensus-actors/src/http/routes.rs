@@ -32,8 +32,8 @@ macro_rules! routes {
 routes! {
     /// Answers while the process runs.
     livez(): GET "/livez", None;
-    /// Answers 200 while the node serves all its groups.
-    readyz(): GET "/readyz", None;
+    /// Answers 200 while the node serves all its groups, or the given group or family.
+    readyz("group"): GET "/readyz", None;
     /// Returns metrics for Prometheus.
     metrics(): GET "/metrics", Some(Read);
     /// Describes this interface.
@@ -69,6 +69,12 @@ routes! {
     command_for_key(): POST "/v1/groups/{group}/keys/{key}/commands/{name}", Some(Write);
     /// Answers a query to a state of a family.
     query_for_key(): GET "/v1/groups/{group}/keys/{key}/queries/{name}", Some(Read);
+    /// Deletes the state of an eventual group.
+    delete_state(): DELETE "/v1/groups/{group}/state", Some(Write);
+    /// Deletes a state of an eventual family.
+    delete_key(): DELETE "/v1/groups/{group}/keys/{key}", Some(Write);
+    /// Cuts a node of a `dev` cluster off from these peers, and from no others.
+    cut_links("peers"): POST "/v1/dev/cut", Some(Operate);
     /// Transfers the leadership.
     transfer_leader("to"): POST "/v1/groups/{group}/transfer", Some(Operate);
     /// Skips an entry that cannot be read.

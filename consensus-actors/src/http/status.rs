@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use actix_web::{HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions};
 use serde_json::{Value, json};
 
@@ -10,7 +10,8 @@ use super::changes;
 use crate::{
     config::Choice,
     error::Result,
-    group::status::ByzantineStatus,
+    eventual::inbox::Inbox,
+    group::{sharding::family_of, status::ByzantineStatus},
     node::{Group, Shared},
     sync::lock,
     transport::{REMOVED, Standing, external_client::CLIENTS_MAX},
@@ -21,23 +22,36 @@ pub(super) async fn livez() -> &'static str {
     "ok\n"
 }
 
-/// Answers with 200 if the node serves all its groups, otherwise with 503 and the reason.
-pub(super) async fn readyz(node: web::Data<Shared>) -> HttpResponse {
-    match find_unready_reason(&node) {
+/// Answers with 200 if the node serves all its groups, otherwise with 503 and the reason. With
+/// `?group=NAME`, only that group or family counts.
+pub(super) async fn readyz(node: web::Data<Shared>, request: HttpRequest) -> HttpResponse {
+    let arguments = super::url_arguments(&request).unwrap_or_default();
+    let only = arguments.iter().find(|(name, _)| name == "group").map(|(_, group)| group.as_str());
+    match find_unready_reason(&node, only) {
         None => HttpResponse::Ok().body("ok\n"),
         Some(reason) => HttpResponse::ServiceUnavailable().body(format!("not ready: {reason}\n")),
     }
 }
 
 /// Returns why a node does not serve all its groups, or `None` if it does.
-fn find_unready_reason(node: &Shared) -> Option<String> {
+fn find_unready_reason(node: &Shared, only: Option<&str>) -> Option<String> {
     if node.request_gate.is_closed() {
         return Some("the node is stopping".to_owned());
     }
-    let groups = node.groups();
+    let mut groups = node.groups().clone();
+    groups.retain(|name, _| only.is_none_or(|only| name == only || family_of(name) == Some(only)));
     if groups.is_empty() {
-        return Some("no group is hosted yet".to_owned());
+        let which = if only.is_some() { "no such group" } else { "no group" };
+        return Some(format!("{which} is hosted yet"));
     }
+    // An eventual group needs no leader.
+    let eventual = groups.extract_if(.., |_, group| group.is_eventual());
+    let without_data = eventual.filter(|(_, group)| {
+        let status = group.eventual().map(Inbox::status).unwrap_or_default();
+        !status.is_replica || !status.is_counted && status.voters.contains(&node.id)
+    });
+    let without_data =
+        without_data.last().map(|(name, _)| format!("this node has not copied {name}"));
     let stopped = groups.iter().find_map(|(name, group)| Some((name, group.release().stopped?)));
     if let Some((name, reason)) = stopped {
         return Some(format!("this node has stopped applying commands to {name}: {reason}"));
@@ -55,7 +69,7 @@ fn find_unready_reason(node: &Shared) -> Option<String> {
         Standing::Member | Standing::Refused(_) => {
             let full = "the disk is full: free space; until then, other nodes lead its groups";
             let is_full = node.records.is_disk_full().then(|| full.to_owned());
-            is_full.or_else(|| find_groups_behind(&groups))
+            is_full.or(without_data).or_else(|| find_groups_behind(&groups))
         }
     }
 }
@@ -74,6 +88,8 @@ pub(super) async fn status(node: web::Data<Shared>) -> HttpResponse {
     let groups = node.groups();
     let groups: Vec<Value> =
         groups.iter().map(|(name, group)| describe_status(node.id, name, group.as_ref())).collect();
+    let mut suspected = node.identity.failure_detector.suspicion();
+    suspected.retain(|peer, _| node.identity.failure_detector.is_silent(*peer));
     let standing = node.identity.peer_table.standing();
     HttpResponse::Ok().json(json!({
         "node": node.id.number(),
@@ -84,6 +100,7 @@ pub(super) async fn status(node: web::Data<Shared>) -> HttpResponse {
         "version": env!("CARGO_PKG_VERSION"),
         "stopping": node.request_gate.is_closed(),
         "clients": { "connected": node.client_limit.count(), "max": CLIENTS_MAX },
+        "suspected": suspected,
         "disk_full": node.records.is_disk_full(),
         "tls": node.security.tls.as_ref().map(|tls| json!({
             "mode": tls.mode.name(),
@@ -136,6 +153,11 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
         "versions": versions,
         "members": status.membership.members().map(NodeId::number).collect::<Vec<_>>(),
     });
+    if let Some(data) = group.eventual() {
+        let status = data.status();
+        described["version"] = status.version.into();
+        described["eventual"] = json!(status);
+    }
     if let Some(status) = group.byzantine() {
         described["pbft"] = describe_byzantine(&status);
     }
@@ -196,7 +218,8 @@ pub(super) async fn group(
             let mut described =
                 json!({ "name": operation.name, "arguments": arguments, "doc": operation.doc });
             if are_queries {
-                described["read"] = group.read_level(operation.name).to_string().into();
+                let level = group.read_level(operation.name).to_string();
+                described["read"] = if group.is_eventual() { "one".into() } else { level.into() };
             }
             described
         };

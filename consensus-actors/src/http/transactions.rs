@@ -72,7 +72,7 @@ pub(super) async fn run(
             true => Arguments::Json(it.arguments),
             false => Arguments::Text(it.texts.into_iter().collect()),
         };
-        let named = NamedCall { state, name: &it.call, arguments };
+        let named = NamedCall { state, name: &it.call, arguments, eventual: Default::default() };
         let call = node.group_of(&it.group, state).and_then(|group| {
             let is_command = group.interface().queries.iter().all(|query| query.name != it.call);
             node.authorize(&super::auth::principal(&request), &it.group, (&it.call, is_command))?;

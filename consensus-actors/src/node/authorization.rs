@@ -98,7 +98,11 @@ impl Shared {
             return Ok(());
         }
         let group = self.group(name)?;
-        match requests::operations(request, group.interface(), group.byzantine().is_some()) {
+        let operations = match group.is_eventual() {
+            true => requests::eventual_operation(request, group.interface()).map(|it| vec![it]),
+            false => requests::operations(request, group.interface(), group.byzantine().is_some()),
+        };
+        match operations {
             Some(operations) => {
                 operations.into_iter().try_for_each(|it| self.authorize(principal, name, it))
             }

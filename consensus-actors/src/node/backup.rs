@@ -25,6 +25,7 @@ use crate::{
         peers::BackupPeers,
     },
     error::{Code, Error, Result},
+    eventual::seed_commands,
     group::replica::StateCopy,
     journal::FileDisk,
 };
@@ -208,7 +209,11 @@ async fn copy_states(
     }
     let mut states = Vec::new();
     for ((name, group), index) in groups.iter().zip(indexes) {
-        states.push((name.clone(), *index, group.copy_at(*index).await.ok()?));
+        let additions = match group.eventual() {
+            Some(data) => seed_commands(&data.records().await?),
+            None => Vec::new(),
+        };
+        states.push((name.clone(), *index, group.copy_at(*index, additions).await.ok()?));
     }
     Some(states)
 }

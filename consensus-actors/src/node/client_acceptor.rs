@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use consensus_core::{
     Interface, Operation, SubmitError,
     client::{Attempted, ClusterInfo, Failure, Response},
+    eventual,
     pbft::{Keyring, PublicKey},
 };
 use tokio::sync::broadcast;
@@ -14,6 +15,7 @@ use super::Shared;
 use crate::{
     access::Principal,
     error::Code,
+    eventual::inbox,
     suggest::listed,
     tls::{PeerCertificate, Tls},
     transport::{
@@ -55,6 +57,10 @@ impl ClientAcceptor for Shared {
         {
             return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
         }
+        if group.is_eventual() && !greeting.knows_eventual() {
+            let reason = "the group is an eventual one; build the client from its mergeable type";
+            return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
+        }
         let accepted = group.interface().accepted(|operation| group.optional_arguments(operation));
         match find_mismatch(greeting, group.machine(), group.interface(), &accepted) {
             Some(reason) => Err(Refusal { ground: Ground::OtherType, reason }),
@@ -84,7 +90,9 @@ impl ClientEndpoint for AuthorizedEndpoint {
             let is_allowed = principal
                 .as_ref()
                 .is_ok_and(|it| self.node.authorize_request(it, &self.name, request).is_ok());
-            if !is_allowed {
+            if !is_allowed && self.is_eventual() {
+                client.answer(inbox::response(*attempt, Err(eventual::Failure::Forbidden)));
+            } else if !is_allowed {
                 client.answer(Response {
                     attempt: *attempt,
                     result: Err(Failure::Refused(SubmitError::Forbidden)),
@@ -93,6 +101,10 @@ impl ClientEndpoint for AuthorizedEndpoint {
             is_allowed
         });
         self.group.handle_requests(client, requests);
+    }
+
+    fn is_eventual(&self) -> bool {
+        self.group.is_eventual()
     }
 
     fn cluster_info(&self) -> ClusterInfo {

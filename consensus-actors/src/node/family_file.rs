@@ -1,13 +1,15 @@
 //! `families.json` in the data directory: the number of groups of each family. It never changes,
-//! because keys would be looked for in other groups.
+//! because keys would be looked for in other groups. An eventual family has the number 0: its one
+//! group has the family's own name.
 
 use std::{collections::BTreeMap, fs, io, path::Path, sync::Arc};
 
 use consensus_core::{NodeId, Outcome};
 use tokio::sync::oneshot;
 
-use super::Shared;
+use super::{Shared, start_group::other_protocol_error};
 use crate::{
+    Protocol,
     config::{Layers, table::GROUPS},
     durable_file::replace_file,
     error::{Code, Error, Result},
@@ -29,7 +31,7 @@ impl Shared {
     pub(crate) async fn found_family(
         self: &Arc<Self>,
         name: &str,
-        groups: Option<u64>,
+        (groups, protocol): (Option<u64>, Protocol),
     ) -> Result<usize> {
         let (configured, is_default, data) = {
             let mut settings = lock(&self.settings);
@@ -41,6 +43,7 @@ impl Shared {
             let family = settings.group(name);
             (family.get(&GROUPS), family.is_default(&GROUPS), settings.data.clone())
         };
+        let configured = if protocol == Protocol::Eventual { 0 } else { configured };
         if configured > GROUPS_MAX {
             let message = format!(
                 "the family {name:?} is configured with {configured} groups, but the limit is \
@@ -61,6 +64,9 @@ impl Shared {
                 None => (configured, String::new()),
             },
         };
+        if (founded == 0) != (configured == 0) {
+            return Err(other_protocol_error(name, protocol));
+        }
         if founded != configured && !is_default {
             let message = format!(
                 "the family {name:?} was founded with {founded} groups {place}, but `groups` is \

@@ -2,27 +2,32 @@
 
 use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use consensus_core::{
-    CommitToken, Index, Interface, NodeId, Operation, Outcome, ReadLevel, StateMachine, Status,
+    CommitToken, Index, Interface, NodeId, Outcome, ReadLevel, StateMachine, Status,
     client::{Admin, Ask, Attempted, ClusterInfo},
     codec::Encode,
     divergence::Verdict,
+    eventual::SessionToken,
     replica::GroupCommand,
     snapshot::{Manifest, Saved},
     transaction::TransactionQuery,
 };
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{broadcast, oneshot};
 
+use super::{
+    Started,
+    named_call::{NamedCall, find_operation, parse},
+};
 use crate::{
-    Protocol,
-    arguments::{self, OperationName},
+    Protocol, arguments,
     client::{
         self, Client,
         call::{self, Call, ReadConsistency},
     },
     error::{Code, Error, Result},
+    eventual::{inbox::Inbox, request::EventualOptions},
     group::{
         replica::{
             CopyAt, FollowerProgress, NotifyWhenIdle, Origin, ReportTransactions, Requests, Resign,
@@ -32,7 +37,7 @@ use crate::{
     },
     lock::Schemas,
     replicated::Replicated,
-    suggest::{did_you_mean, listed},
+    suggest::listed,
     transaction::PlannedCall,
     transport::{
         Identity,
@@ -40,29 +45,11 @@ use crate::{
     },
 };
 
-/// The arguments of a command or query, as a tool sends them.
-#[derive(Clone, Debug)]
-pub(crate) enum Arguments {
-    /// A JSON object.
-    Json(serde_json::Map<String, Value>),
-    /// Names and texts, as in a URL. Each text is read as the type that the operation expects.
-    Text(Vec<(String, String)>),
-}
-
-/// A call as a tool sends it.
-#[derive(Clone, Debug)]
-pub(crate) struct NamedCall<'a> {
-    /// The key of the state, if the group belongs to a family.
-    pub(crate) state: Option<&'a str>,
-    /// The command or query.
-    pub(crate) name: &'a str,
-    pub(crate) arguments: Arguments,
-}
-
 /// The reply of a group as JSON, and the token of the state that it comes from.
 pub(crate) struct Replied {
     pub(crate) reply: Value,
     pub(crate) token: Option<CommitToken>,
+    pub(crate) session: Option<Box<SessionToken>>,
 }
 
 /// The future answer of a group.
@@ -88,6 +75,18 @@ pub(crate) trait Group: ClientEndpoint {
         reading: Option<ReadConsistency>,
         deadline: Option<Duration>,
     ) -> Result<Answer>;
+
+    /// Deletes the state that `call` names, in an eventual group.
+    fn delete(
+        &self,
+        call: NamedCall<'_>,
+        key: Option<&str>,
+        deadline: Option<Duration>,
+    ) -> Result<Answer>;
+
+    /// Returns the replica of the data, if the group is an eventual one. The group's status is then
+    /// that of the small log beside the data.
+    fn eventual(&self) -> Option<&Inbox>;
 
     /// Returns a call as a part of a transaction.
     fn planned(&self, call: NamedCall<'_>) -> Result<PlannedCall>;
@@ -129,8 +128,8 @@ pub(crate) trait Group: ClientEndpoint {
     /// Returns an applied index that includes all that was committed before the call.
     fn read_index(&self) -> Pin<Box<dyn Future<Output = Result<Index>>>>;
 
-    /// Copies the state, if this node's replica is at `index`.
-    fn copy_at(&self, index: Index) -> oneshot::Receiver<StateCopy>;
+    /// Copies the state, if this node's replica is at `index`. Applies `additions` to the copy.
+    fn copy_at(&self, index: Index, additions: Vec<Bytes>) -> oneshot::Receiver<StateCopy>;
 
     /// Returns the result of the last comparison of states.
     fn comparison(&self) -> Option<(Index, Verdict)>;
@@ -167,44 +166,39 @@ pub(crate) trait Group: ClientEndpoint {
     fn status(&self) -> (&'static str, Status, Index);
 }
 
-/// A hosted group of the state machine `S`.
-pub(super) struct HostedGroup<S: Replicated> {
+/// A hosted group of the state machine `S`. Its log has the state `L`, which is `S` unless the
+/// group is an eventual one.
+pub(super) struct HostedGroup<S: Replicated, L: Replicated> {
     name: String,
     protocol: Protocol,
     client: Client<S>,
+    eventual: Option<Arc<Inbox>>,
+    log: Client<L>,
     group_status: Arc<GroupStatus>,
     identity: Identity,
 }
 
-impl<S: Replicated> HostedGroup<S> {
+impl<S: Replicated, L: Replicated> HostedGroup<S, L> {
     pub(super) fn new(
         (name, protocol): (String, Protocol),
-        client: Client<S>,
-        group_status: Arc<GroupStatus>,
+        (client, eventual): (Client<S>, Option<Arc<Inbox>>),
+        (log, group_status): Started<L>,
         identity: Identity,
     ) -> Self {
-        Self { name, protocol, client, group_status, identity }
-    }
-
-    fn answer(
-        &self,
-        ask: Ask,
-        reading: Option<ReadConsistency>,
-        deadline: Option<Duration>,
-    ) -> Answer {
-        let call: Call<bytes::Bytes> = self.client.start(Ok(ask)).with_consistency(reading);
-        let call = match deadline {
-            Some(deadline) => call.deadline(deadline),
-            None => call,
-        };
-        Box::pin(async move {
-            let call::Answer { reply, token } = call.encoded_answer().await?;
-            Ok(Replied { reply: arguments::to_json(&reply)?, token })
-        })
+        Self { name, protocol, client, eventual, log, group_status, identity }
     }
 }
 
-impl<S: Replicated> Group for HostedGroup<S> {
+/// Sends a call, and returns its reply as JSON.
+fn answer(call: Call<Bytes>, deadline: Option<Duration>) -> Answer {
+    let call = deadline.into_iter().fold(call, Call::deadline);
+    Box::pin(async move {
+        let call::Answer { reply, token, session } = call.encoded_answer().await?;
+        Ok(Replied { reply: arguments::to_json(&reply)?, token, session })
+    })
+}
+
+impl<S: Replicated, L: Replicated> Group for HostedGroup<S, L> {
     fn command(
         &self,
         call: NamedCall<'_>,
@@ -213,12 +207,13 @@ impl<S: Replicated> Group for HostedGroup<S> {
     ) -> Result<Answer> {
         let Interface { commands, queries } = S::INTERFACE;
         let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
+        let options = call.eventual.clone();
         let command: S::Command = parse(operation, call)?;
         let ask = match key {
             Some(key) => client::encoding::keyed_command_request(key, &command)?,
             None => client::encoding::command_request(&command)?,
         };
-        Ok(self.answer(ask, None, deadline))
+        Ok(answer(self.client.start(Ok(ask)).with_eventual(|it| *it = options), deadline))
     }
 
     fn query(
@@ -229,10 +224,33 @@ impl<S: Replicated> Group for HostedGroup<S> {
     ) -> Result<Answer> {
         let Interface { commands, queries } = S::INTERFACE;
         let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
+        let options = call.eventual.clone();
         let query: S::Query = parse(operation, call)?;
-        let answer = self.answer(client::encoding::query_request::<S>(&query)?, reading, deadline);
+        let call = self.client.start(client::encoding::query_request::<S>(&query));
+        let answer =
+            answer(call.with_consistency(reading).with_eventual(|it| *it = options), deadline);
         // Queries change nothing, so a failed one has certainly not been applied.
         Ok(Box::pin(async { answer.await.map_err(|e| e.with_outcome(Outcome::NotApplied)) }))
+    }
+
+    fn delete(
+        &self,
+        call: NamedCall<'_>,
+        key: Option<&str>,
+        deadline: Option<Duration>,
+    ) -> Result<Answer> {
+        let delete = match call.state {
+            Some(state) => self.client.with_key(state),
+            None => self.client.clone(),
+        };
+        let delete = delete
+            .start_delete()
+            .with_eventual(|it| *it = EventualOptions { is_delete: true, ..call.eventual });
+        Ok(answer(key.into_iter().fold(delete, Call::key), deadline))
+    }
+
+    fn eventual(&self) -> Option<&Inbox> {
+        self.eventual.as_deref()
     }
 
     fn planned(&self, call: NamedCall<'_>) -> Result<PlannedCall> {
@@ -264,29 +282,32 @@ impl<S: Replicated> Group for HostedGroup<S> {
 
     fn transactions(&self) -> oneshot::Receiver<TransactionReport> {
         let (report, reported) = oneshot::channel();
-        self.client.addr().do_send(ReportTransactions(report));
+        self.log.addr().do_send(ReportTransactions(report));
         reported
     }
 
     fn admin(&self, admin: Admin, deadline: Option<Duration>) -> Answer {
-        self.answer(Ask::Admin(admin), None, deadline)
+        answer(self.log.start(Ok(Ask::Admin(admin))), deadline)
     }
 
     fn resign(&self) -> oneshot::Receiver<bool> {
         let (resigned, settled) = oneshot::channel();
-        self.client.addr().do_send(Resign(resigned));
+        self.log.addr().do_send(Resign(resigned));
         settled
     }
 
     fn idle(&self) -> oneshot::Receiver<()> {
+        if let Some(data) = &self.eventual {
+            return data.idle();
+        }
         let (waits, idle) = oneshot::channel();
-        self.client.addr().do_send(NotifyWhenIdle(waits));
+        self.log.addr().do_send(NotifyWhenIdle(waits));
         idle
     }
 
     fn followers(&self) -> oneshot::Receiver<Vec<(NodeId, Index)>> {
         let (answer, answered) = oneshot::channel();
-        self.client.addr().do_send(FollowerProgress(answer));
+        self.log.addr().do_send(FollowerProgress(answer));
         answered
     }
 
@@ -311,7 +332,7 @@ impl<S: Replicated> Group for HostedGroup<S> {
     }
 
     fn take_snapshot(&self) -> SnapshotResult {
-        let client = self.client.clone();
+        let client = self.log.clone();
         let (node, name) = (self.identity.node, self.name.clone());
         let is_witness = self.group_status.read().0.membership.is_witness(node);
         Box::pin(async move {
@@ -333,16 +354,16 @@ impl<S: Replicated> Group for HostedGroup<S> {
         // Every group answers this query, and no lock delays it.
         let query = TransactionQuery::IsUnchanged { since: Index::ZERO, queries: Vec::new() };
         let call: Call<()> = self
-            .client
+            .log
             .start(Ok(Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable }));
         Box::pin(async {
             Ok(call.encoded_answer().await?.token.ok_or_else(Error::without_token)?.index())
         })
     }
 
-    fn copy_at(&self, index: Index) -> oneshot::Receiver<StateCopy> {
+    fn copy_at(&self, index: Index, additions: Vec<Bytes>) -> oneshot::Receiver<StateCopy> {
         let (answer, copied) = oneshot::channel();
-        self.client.addr().do_send(CopyAt(index, answer));
+        self.log.addr().do_send(CopyAt { index, additions, answer });
         copied
     }
 
@@ -389,7 +410,7 @@ impl<S: Replicated> Group for HostedGroup<S> {
         // The command has a key, since a group that has stopped opens no session.
         let key = format!("pass over {index}").into_bytes().into();
         let command = GroupCommand::PassOver { index }.encoded().into();
-        let answer = self.answer(Ask::Keyed { key, command }, None, deadline);
+        let answer = answer(self.log.start(Ok(Ask::Keyed { key, command })), deadline);
         let name = self.name.clone();
         Box::pin(async move {
             answer.await.map_err(|error| match error.code() {
@@ -411,9 +432,16 @@ impl<S: Replicated> Group for HostedGroup<S> {
     }
 }
 
-impl<S: Replicated> ClientEndpoint for HostedGroup<S> {
+impl<S: Replicated, L: Replicated> ClientEndpoint for HostedGroup<S, L> {
     fn handle_requests(&self, client: ExternalClient, requests: Vec<Attempted>) {
-        self.client.addr().do_send(Requests(Origin::ExternalClient(client), requests));
+        match &self.eventual {
+            Some(data) => data.handle_requests(&client, requests),
+            None => self.log.addr().do_send(Requests(Origin::ExternalClient(client), requests)),
+        }
+    }
+
+    fn is_eventual(&self) -> bool {
+        self.eventual.is_some()
     }
 
     fn cluster_info(&self) -> ClusterInfo {
@@ -427,60 +455,4 @@ impl<S: Replicated> ClientEndpoint for HostedGroup<S> {
     fn follow(&self) -> broadcast::Receiver<()> {
         self.group_status.follow()
     }
-}
-
-/// Finds an operation by name. If there is none, the error lists the known operations.
-fn find_operation(
-    group: &str,
-    kind: &str,
-    name: &str,
-    operations: &'static [Operation],
-    others: &'static [Operation],
-) -> Result<&'static Operation> {
-    if let Some(operation) = operations.iter().find(|operation| operation.name == name) {
-        return Ok(operation);
-    }
-    let message = if others.iter().any(|operation| operation.name == name) {
-        let (other, way) = match kind {
-            "command" => ("query", format!("GET /v1/groups/{group}/queries/{name}")),
-            _ => ("command", format!("POST /v1/groups/{group}/commands/{name}")),
-        };
-        format!("{name:?} is a {other} of {group:?}, not a {kind}; use {way}")
-    } else {
-        // The caller may have meant an operation of the other kind.
-        let names = |of: &'static [Operation]| of.iter().map(|operation| operation.name);
-        let meant = did_you_mean(name, names(operations).chain(names(others)));
-        let (known, known_others) = (listed(names(operations)), listed(names(others)));
-        let (kinds, other_kinds) = match kind {
-            "command" => ("commands", "queries"),
-            _ => ("queries", "commands"),
-        };
-        format!(
-            "{group:?} has no {kind} {name:?}{meant}; its {kinds}: {known}; its {other_kinds}: \
-             {known_others}"
-        )
-    };
-    Err(Error::new(Code::UnknownOperation, message))
-}
-
-/// Builds a command or query from its name and arguments.
-fn parse<T: DeserializeOwned>(
-    operation: &Operation,
-    NamedCall { state, arguments, .. }: NamedCall<'_>,
-) -> Result<T> {
-    let name = OperationName { name: operation.name, key: state };
-    let parsed = match arguments {
-        Arguments::Json(json) => arguments::from_json(name, json),
-        Arguments::Text(pairs) => arguments::from_text(name, pairs),
-    };
-    parsed.map_err(|reason| {
-        let wanted: Vec<_> = operation
-            .arguments
-            .iter()
-            .map(|argument| format!("{}: {}", argument.name, argument.kind))
-            .collect();
-        let wanted = if wanted.is_empty() { "no arguments".to_owned() } else { wanted.join(", ") };
-        let message = format!("{reason}; {:?} takes {wanted}", operation.name);
-        Error::new(Code::InvalidArgument, message)
-    })
 }

@@ -13,11 +13,12 @@ use consensus_core::{
 
 use super::{
     Shared,
-    group::HostedGroup,
+    group::{Group, HostedGroup},
+    start_eventual::StartedEventual,
     start_group::{StartGroup, Started},
 };
 use crate::{
-    Placement, Protocol,
+    Client, Placement, Protocol,
     abort::AbortOnPanic,
     archive::{Archive, Workers},
     backup::{pause::WritePause, seed::Seed},
@@ -99,6 +100,23 @@ impl<S: Replicated> Hosting<S> {
         self.set(&SNAPSHOT_STANDBY, true)
     }
 
+    /// Returns the settings that the code and the state's attribute set.
+    fn all_layers(&self) -> Result<Layers> {
+        let (mut layers, name) = (self.layers.clone()?, &self.name);
+        layers.set_from_attribute(name, S::SETTINGS)?;
+        if S::PROTOCOL != Protocol::Raft {
+            layers.set_from_attribute(name, &[(PROTOCOL.key.name, S::PROTOCOL.name())])?;
+        }
+        Ok(layers)
+    }
+
+    /// Returns the protocol that the group would get.
+    pub(crate) fn chosen_protocol(&self) -> Result<Protocol> {
+        let mut settings = self.shared.settings();
+        settings.add(&self.name, self.all_layers()?)?;
+        Ok(settings.group(&self.name).get(&PROTOCOL))
+    }
+
     fn set<T: Typed>(mut self, setting: &'static Setting<T>, value: T) -> Self {
         if let Ok(layers) = &mut self.layers
             && let Err(error) = layers.set_for_group(&self.name, setting, value)
@@ -121,7 +139,8 @@ impl<S: Replicated> IntoFuture for Hosting<S> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let Self { shared, name, layers, arbiter, .. } = self;
+            let layers = self.all_layers();
+            let Self { shared, name, arbiter, .. } = self;
             if name.is_empty()
                 || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
             {
@@ -131,11 +150,7 @@ impl<S: Replicated> IntoFuture for Hosting<S> {
                 );
                 return Err(Error::new(Code::Config, message));
             }
-            let mut layers = layers?;
-            layers.set_from_attribute(&name, S::SETTINGS)?;
-            if S::PROTOCOL != Protocol::Raft {
-                layers.set_from_attribute(&name, &[(PROTOCOL.key.name, S::PROTOCOL.name())])?;
-            }
+            let layers = layers?;
             let host = Host::<S> {
                 name: name.clone(),
                 layers: layers.clone(),
@@ -143,12 +158,26 @@ impl<S: Replicated> IntoFuture for Hosting<S> {
                 state: PhantomData,
             };
             let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
-            let (client, group_status) = shared.actor.send(host).await.map_err(|_| stopped())??;
+            let started = shared.actor.send(host).await.map_err(|_| stopped())??;
             shared.configure(&name, layers)?;
             let protocol = shared.protocol_of(&name);
-            let (label, identity) = (name.clone(), shared.identity.clone());
-            let group = HostedGroup::new((label, protocol), client.clone(), group_status, identity);
-            shared.groups().insert(name, Arc::new(group));
+            let (label, identity) = ((name.clone(), protocol), shared.identity.clone());
+            let (client, group): (Client<S>, Arc<dyn Group>) = match started {
+                StartedGroup::Log(log) => {
+                    let client = log.0.clone();
+                    (
+                        client.clone(),
+                        Arc::new(HostedGroup::new(label, (client, None), log, identity)),
+                    )
+                }
+                StartedGroup::Eventual(StartedEventual { inbox, log, seeded }) => {
+                    seeded.await.ok();
+                    let client = Client::of_sink(Arc::clone(&inbox) as _);
+                    let calls = (client.clone(), Some(inbox));
+                    (client, Arc::new(HostedGroup::new(label, calls, log, identity)))
+                }
+            };
+            shared.groups().insert(name, group);
             Ok(S::Client::from(client))
         })
     }
@@ -208,8 +237,13 @@ struct Host<S> {
     state: PhantomData<fn() -> S>,
 }
 
+enum StartedGroup<S: Replicated> {
+    Log(Started<S>),
+    Eventual(StartedEventual),
+}
+
 impl<S: Replicated> Message for Host<S> {
-    type Result = Result<Started<S>>;
+    type Result = Result<StartedGroup<S>>;
 }
 
 /// Ends the groups' actors.
@@ -224,7 +258,7 @@ impl Actor for NodeActor {
 }
 
 impl<S: Replicated> Handler<Host<S>> for NodeActor {
-    type Result = Result<Started<S>>;
+    type Result = Result<StartedGroup<S>>;
 
     fn handle(&mut self, host: Host<S>, _: &mut Self::Context) -> Self::Result {
         let _guard = AbortOnPanic("node");
@@ -243,12 +277,20 @@ impl<S: Replicated> Handler<Host<S>> for NodeActor {
             |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
         config.byzantine = self.byzantine_config::<S>(&name, group).map_err(invalid)?;
         let settings = self.settings.group(&name);
-        let placement = settings.get(&PLACEMENT);
-        with_protocol!(settings.get(&PROTOCOL), P => {
+        let (placement, protocol) = (settings.get(&PLACEMENT), settings.get(&PROTOCOL));
+        let machine = protocol.machine_of::<S>().map_err(invalid)?;
+        self.check_eventual_data(&name, group, protocol)?;
+        if let Some(machine) = machine {
+            let started =
+                self.start_eventual((machine, S::HAS_KEYS), config, (name, group), host.arbiter);
+            return started.map(StartedGroup::Eventual);
+        }
+        with_protocol!(protocol, P => {
             self.begin_at_seed::<P>(&mut config).map_err(invalid)?;
             let config = P::configure(&config).map_err(|error| invalid(error.to_string()))?;
             P::start_group::<S>(self, config, placement, (name, group), host.arbiter)
         })
+        .map(StartedGroup::Log)
     }
 }
 
@@ -318,7 +360,10 @@ impl NodeActor {
     }
 
     /// Lets the log of a restored group begin at its seed.
-    fn begin_at_seed<P: LogProtocol>(&mut self, config: &mut LogConfig) -> Result<(), String> {
+    pub(super) fn begin_at_seed<P: LogProtocol>(
+        &mut self,
+        config: &mut LogConfig,
+    ) -> Result<(), String> {
         let Some(seed) = &self.seed else { return Ok(()) };
         if P::BYZANTINE
             && let Some((keys, old)) = self.keys.as_ref().zip(seed.key_epoch)

@@ -16,11 +16,13 @@ mod identity_file;
 pub(crate) mod launch;
 mod membership_request;
 mod missing_journal;
+mod named_call;
 mod open_journal;
 mod peer_disk_file;
 pub(crate) mod security;
 mod seeding;
 mod shutdown;
+mod start_eventual;
 mod start_group;
 
 use std::{
@@ -44,12 +46,13 @@ pub use builder::NodeBuilder;
 pub(crate) use deciding::check_decision_name;
 pub use deciding::{Decided, Deciding};
 pub(crate) use family_file::{FILE as FAMILIES_FILE, read_all as read_families};
-pub(crate) use group::{Arguments, Group, NamedCall, Replied};
+pub(crate) use group::{Group, Replied};
 pub use host::Hosting;
 pub(crate) use host::{NodeActor, first_membership};
 pub(crate) use identity_file::{IdentityFile, has_joined};
 pub(crate) use membership_request::{Effect, MemberRole, MembershipRequest};
 pub(crate) use missing_journal::is_empty as is_empty_directory;
+pub(crate) use named_call::{Arguments, NamedCall};
 pub(crate) use shutdown::{RequestGate, RunningRequest};
 pub(crate) use start_group::{GroupName, StartGroup, Started};
 

@@ -23,6 +23,7 @@ use crate::group::{
     wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
 };
 use crate::{
+    Protocol,
     archive::Open,
     client::Client,
     clock,
@@ -72,7 +73,7 @@ pub(crate) trait StartGroup: HostedLog {
 }
 
 /// Returns the highest version of the program that the group may be raised to.
-fn version_max(set: Option<u64>) -> u32 {
+pub(super) fn version_max(set: Option<u64>) -> u32 {
     set.map_or(u32::MAX, |version| u32::try_from(version).unwrap_or(u32::MAX))
 }
 
@@ -83,12 +84,23 @@ fn digest_function<S: Replicated>() -> Option<DigestFn<S>> {
 }
 
 /// Returns the error for a group whose records in the journal are damaged.
-fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
+pub(super) fn damaged_journal_error(group: &str, reason: impl std::fmt::Display) -> Error {
     let message = format!(
         "the journal's records of group {group:?} are damaged: {reason}; keep the data directory, \
          and replace this node with a new one"
     );
     Error::new(Code::JournalCorrupt, message)
+}
+
+/// Returns the error for a group whose data does not belong to its protocol.
+pub(super) fn other_protocol_error(name: &str, protocol: Protocol) -> Error {
+    let message = format!(
+        "the data of group {name:?} was written by another protocol than {}; set `protocol` to its \
+         previous value, since a group with data keeps its protocol, or host the state under \
+         another name",
+        protocol.name()
+    );
+    Error::new(Code::Config, message)
 }
 
 fn recover_error(group: &str, error: &RecoverError) -> Error {
@@ -109,13 +121,7 @@ impl NodeActor {
         // refuses any other.
         let first = self.recovered.records.get(&group).and_then(|records| records.first());
         if first.is_some_and(|(_, bytes)| !P::has_written(bytes)) {
-            let message = format!(
-                "the data of group {name:?} was written by another protocol than {}; set \
-                 `protocol` to its previous value, since a group with data keeps its protocol, or \
-                 host the state under another name",
-                self.settings.group(name).get(&PROTOCOL).name()
-            );
-            return Err(Error::new(Code::Config, message));
+            return Err(other_protocol_error(name, self.settings.group(name).get(&PROTOCOL)));
         }
         Ok(())
     }

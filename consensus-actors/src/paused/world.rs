@@ -326,7 +326,7 @@ impl World {
         tokio::task::spawn_local(courier.run(called, (found, Duration::from_secs(60))));
         let found = finding.await.expect("the connection task is running");
         found.expect("a node accepts the client");
-        CallTarget { client: Client::remote(calls), run_state: None }
+        CallTarget { client: Client::of_sink(calls), run_state: None }
     }
 
     fn slot<T>(&self, node: u64, act: impl FnOnce(&mut NodeSlot) -> T) -> T {

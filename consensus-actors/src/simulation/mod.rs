@@ -6,6 +6,7 @@
 
 mod arbitrary;
 mod describe;
+mod eventual;
 pub(crate) mod faults;
 mod fleet;
 mod generator;
@@ -23,15 +24,16 @@ mod tests;
 
 use consensus_core::{
     LogProtocol, StateMachine,
-    sim::{Deciding, Flaw, Plan, Report, Shrunk, Workload},
+    sim::{Deciding, Flaw, Plan, Report, Shrunk, Subject, Workload},
 };
 
-pub(crate) use self::{
-    fleet::in_order, history::write as write_history, timeline::page, trace::write as write_trace,
-};
 pub use self::{
+    eventual::check_merge_laws,
     generator::{Generator, Whole},
     sim::{Checked, Sim},
+};
+pub(crate) use self::{
+    fleet::in_order, history::write as write_history, timeline::page, trace::write as write_trace,
 };
 
 /// The run that a timeline shows.
@@ -106,6 +108,20 @@ pub(crate) fn transactions(plan: &Plan) -> Report {
 /// Shrinks the run of a plan of transactions, as [`shrink_decisions`] does for decisions.
 pub(crate) fn shrink_transactions(plan: &Plan) -> Option<Shrunk> {
     shrink_quietly(|| consensus_core::sim::shrink_transactions(plan))
+}
+
+/// Runs an eventual group without printing panics, as [`run`] does.
+pub(crate) fn run_eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Result<Report, String> {
+    let (report, location) =
+        quiet::without_panic_output(|| consensus_core::sim::eventual(plan, subject));
+    let mut report = report?;
+    add_panic_location(&mut report, location);
+    Ok(report)
+}
+
+/// Shrinks the run of an eventual group, as [`shrink_decisions`] does for decisions.
+pub(crate) fn shrink_eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Option<Shrunk> {
+    shrink_quietly(|| consensus_core::sim::shrink_eventual(plan, subject))
 }
 
 fn run_quietly(run: impl FnOnce() -> Report) -> Report {

@@ -7,8 +7,11 @@ use consensus_core::{
     sim::{Counts, Plan, Report, Shrunk},
 };
 
-use super::{fleet::in_order, operations::Operations};
-use crate::group::protocols::{Protocol, with_protocol};
+use super::{eventual::EventualSubject, fleet::in_order, operations::Operations};
+use crate::{
+    Replicated,
+    group::protocols::{Protocol, with_protocol},
+};
 
 /// What all runs have in common. Only the seed differs.
 pub(super) struct Runs<'a, S: StateMachine> {
@@ -37,7 +40,7 @@ impl Totals {
     }
 }
 
-impl<S: StateMachine> Runs<'_, S> {
+impl<S: Replicated> Runs<'_, S> {
     /// Runs the seeds below `count` on all cores, up to the lowest one that fails.
     ///
     /// # Errors
@@ -80,10 +83,21 @@ impl<S: StateMachine> Runs<'_, S> {
     /// As [`run_all`](Self::run_all).
     pub(super) fn shrink(&self, seed: u64) -> Result<Option<Shrunk>, String> {
         let plan = self.plan.with_seed(seed);
+        if let Some(subject) = self.eventual() {
+            return Ok(super::shrink_eventual(&plan, Some(&subject)));
+        }
         with_protocol!(self.protocol, P => super::shrink::<P, S>(&plan, self.operations))
     }
 
     fn run(&self, plan: &Plan) -> Result<Report, String> {
+        if let Some(subject) = self.eventual() {
+            return super::run_eventual(plan, Some(&subject));
+        }
         with_protocol!(self.protocol, P => super::run::<P, S>(plan, self.operations))
+    }
+
+    fn eventual(&self) -> Option<EventualSubject<'_, S>> {
+        let machine = S::MERGE.filter(|_| self.protocol == Protocol::Eventual)?;
+        Some(EventualSubject { machine, operations: self.operations })
     }
 }

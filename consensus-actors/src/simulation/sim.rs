@@ -2,10 +2,7 @@
 
 use std::{env, fmt, io::Write as _, panic::Location, thread, time::Duration};
 
-use consensus_core::{
-    LogProtocol,
-    sim::{Counts, Faults, Plan, PlanError},
-};
+use consensus_core::sim::{Counts, Faults, Plan, PlanError};
 
 use super::{
     About, faults,
@@ -14,7 +11,7 @@ use super::{
     report,
     runs::{Runs, Totals},
 };
-use crate::{Protocol, Replicated, group::protocols::with_protocol};
+use crate::{Protocol, Replicated};
 
 /// The environment variable that names the only seed to run.
 const SEED: &str = "CONSENSUS_SEED";
@@ -35,6 +32,9 @@ const RUNS_FOR_ALL_FAULTS: u64 = 50;
 /// must also be deterministic: copies of it, one of which was restored from a snapshot, must give
 /// the same answers. The expected results are those that the struct itself gives for the commands
 /// in the order of the log.
+///
+/// Under `protocol = eventual`, the checks are others. Replicas that have the same changes must be
+/// equal, no acknowledged change may vanish, and each level must keep its promise.
 ///
 /// Commands marked `#[command(tx)]` are also sent in transactions with several calls.
 ///
@@ -291,6 +291,7 @@ impl<S: Replicated> Sim<S> {
         let mut totals = Totals::default();
         for protocol in &self.protocols {
             let checked = protocol.check_group(self.nodes, S::TRUSTED_FIELD);
+            let checked = checked.and_then(|()| protocol.machine_of::<S>().map(drop));
             checked.map_err(|reason| format!("{}: {reason}", self.title()))?;
             let runs = Runs { protocol: *protocol, plan: &plan, operations: &self.operations };
             match one {
@@ -358,7 +359,7 @@ impl<S: Replicated> Sim<S> {
         // How often a fault happens depends on the state. For example, writes of long commands are
         // often torn, those of short ones hardly ever. Only a fault that never happened breaks the
         // promise. Some faults need a feature that not every protocol has.
-        let possible = self.protocols.iter().map(|it| with_protocol!(*it, P => P::faults()));
+        let possible = self.protocols.iter().map(|protocol| protocol.faults());
         let requested = self.faults.within(possible.fold(Faults::NONE, Faults::union));
         let missing: Vec<_> =
             requested.iter().filter(|fault| totals.counts.of(*fault) == 0).collect();

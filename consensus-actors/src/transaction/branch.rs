@@ -168,9 +168,10 @@ fn group_sink(info: &HostedGroupInfo) -> Result<Arc<dyn CallSink>> {
     sink.ok_or_else(|| Error::stopping(consensus_core::Outcome::NotApplied))
 }
 
-fn foreign_call() -> Error {
+pub(super) fn foreign_call() -> Error {
     let message = "a transaction needs calls of clients that `node.host` or `node.family` has \
-                   returned; from another program, send the transaction to a node over HTTP";
+                   returned, of groups that are not eventual; from another program, \
+                   send the transaction to a node over HTTP";
     Error::new(Code::InvalidArgument, message)
 }
 

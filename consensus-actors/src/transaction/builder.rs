@@ -346,9 +346,10 @@ async fn run_without_group(
     let stopping = || Error::stopping(consensus_core::Outcome::NotApplied);
     let services = match home {
         Home::Node(services) => services,
-        Home::Group(sink) => {
-            sink.group().map(|info| Arc::clone(&info.services)).ok_or_else(stopping)?
-        }
+        Home::Group(sink) => sink
+            .group()
+            .map(|info| Arc::clone(&info.services))
+            .ok_or_else(super::branch::foreign_call)?,
     };
     let coordinator = services.coordinator().ok_or_else(stopping)?;
     let (answer, answered) = oneshot::channel();

@@ -182,7 +182,7 @@ pub(super) async fn ask(
     deadline: Option<Duration>,
 ) -> Result<(Answer, consensus_core::Index)> {
     let (answer, answered) = oneshot::channel();
-    sink.accept(PendingCall { ask, after: None, deadline, answer, parent: Parent::current() });
+    sink.accept(PendingCall { deadline, ..PendingCall::new(ask, answer, Parent::current()) });
     let answer = await_answer(answered).await?;
     let index = answer.token.map(|token| token.index()).unwrap_or_default();
     decode_answer(answer.reply).map(|answer| (answer, index))

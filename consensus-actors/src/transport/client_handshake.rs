@@ -23,6 +23,9 @@ pub(super) const MAGIC: &str = "consensus-client";
 /// lacks.
 const KEY_ANSWERS: &str = "key_answers";
 
+/// The feature of clients that can call an eventual group.
+const EVENTUAL: &str = "eventual";
+
 /// The greatest length of an answer to a greeting.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
@@ -101,6 +104,16 @@ impl Greeting {
         self.features.iter().any(|feature| feature == KEY_ANSWERS)
     }
 
+    /// Returns the same greeting for a client that can call an eventual group.
+    pub(crate) fn knowing_eventual(mut self) -> Self {
+        self.features.push(EVENTUAL.to_owned());
+        self
+    }
+
+    pub(crate) fn knows_eventual(&self) -> bool {
+        self.features.iter().any(|feature| feature == EVENTUAL)
+    }
+
     /// Returns the same greeting for a client that insists on this cluster.
     pub(crate) fn for_cluster(mut self, cluster: Option<String>) -> Self {
         self.cluster = cluster;
@@ -111,7 +124,12 @@ impl Greeting {
 /// The node's answer.
 #[derive(Debug, Serialize, Deserialize)]
 enum Answer {
-    Admitted { cluster: String, node: NodeId },
+    Admitted {
+        cluster: String,
+        node: NodeId,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_eventual: bool,
+    },
     Refused(Refusal),
 }
 
@@ -170,6 +188,8 @@ impl Ground {
 pub(crate) struct Host {
     pub(crate) cluster: String,
     pub(crate) node: NodeId,
+    /// Whether the group is an eventual one.
+    pub(crate) is_eventual: bool,
 }
 
 /// Greets a node as a client. The inner error is the node's refusal.
@@ -184,9 +204,9 @@ pub(crate) async fn call(
     handshake::send(&mut stream.write, greeting).await?;
     let answer = handshake::receive(&mut stream.read, ANSWER_BYTES_MAX).await?;
     Ok(match handshake::parse(&answer)? {
-        Answer::Admitted { cluster, node } => {
+        Answer::Admitted { cluster, node, is_eventual } => {
             stream.check_node(node).map_err(io::Error::other)?;
-            Ok(Host { cluster, node })
+            Ok(Host { cluster, node, is_eventual })
         }
         Answer::Refused(refusal) => Err(refusal),
     })
@@ -229,9 +249,11 @@ pub(super) fn check_cluster(
 }
 
 /// Accepts a client.
-pub(super) async fn admit(stream: &mut Stream, cluster: &str, node: NodeId) -> io::Result<()> {
-    let cluster = cluster.to_owned();
-    handshake::send(&mut stream.write, &Answer::Admitted { cluster, node }).await
+pub(super) async fn admit(
+    stream: &mut Stream,
+    Host { cluster, node, is_eventual }: Host,
+) -> io::Result<()> {
+    handshake::send(&mut stream.write, &Answer::Admitted { cluster, node, is_eventual }).await
 }
 
 /// Refuses a client, and sends it the reason.

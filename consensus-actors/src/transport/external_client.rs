@@ -118,6 +118,9 @@ pub(crate) trait ClientEndpoint: Send + Sync {
     /// Takes the requests of one frame, in order.
     fn handle_requests(&self, client: ExternalClient, requests: Vec<Attempted>);
 
+    /// Returns whether the group is an eventual one, whose requests have another form.
+    fn is_eventual(&self) -> bool;
+
     /// Returns the leader, and the addresses of the members.
     fn cluster_info(&self) -> ClusterInfo;
 

@@ -280,6 +280,10 @@ impl Link {
             true => self.queue.fill(&mut frame),
             false => self.queue.fill_with(SENT_BEFORE_CLEARANCE, &mut frame),
         }
+        if self.identity.failure_detector.is_cut(self.peer) {
+            self.connection = Connection::Idle(stream, frame);
+            return self.write_waiting(ctx);
+        }
         // The report comes last, so that its count of durable batches includes all that the items
         // before it depend on.
         if self.identity.features.has(self.peer, Feature::Reports) == Some(true) {

@@ -21,7 +21,7 @@ use tokio::{
 
 use super::{
     Dispatch, FRAME_BYTES_MAX,
-    client_handshake::{self, Ground, Refusal},
+    client_handshake::{self, Ground, Host, Refusal},
     external_client::{CLIENTS_MAX, ClientAcceptor, ClientConnection},
     frame,
     handshake::{self, Caller, Identity},
@@ -215,7 +215,12 @@ impl Port {
         });
         match received {
             Ok((group, knows_key_answers, endpoint)) => {
-                client_handshake::admit(&mut stream, cluster, *node).await?;
+                let host = Host {
+                    cluster: cluster.to_string(),
+                    node: *node,
+                    is_eventual: endpoint.is_eventual(),
+                };
+                client_handshake::admit(&mut stream, host).await?;
                 let client = (group, knows_key_answers);
                 let answers = Arc::clone(&self.answers);
                 let distrusted = tls_stream::distrusted(&stream);
@@ -242,7 +247,9 @@ impl Port {
             if self.identity.clearance.is_excluded() {
                 return Err(io::Error::other("this node is excluded from its cluster"));
             }
-            self.identity.failure_detector.record_frame(peer);
+            if !self.identity.failure_detector.record_frame(peer) {
+                continue;
+            }
             let delivered = self.dispatch.deliver(peer, body, &self.identity.reports);
             delivered.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         }

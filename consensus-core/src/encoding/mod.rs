@@ -25,7 +25,7 @@ use serde::{Serialize, de::DeserializeOwned};
 pub(crate) use comparing::{compare, is_reordered};
 pub use error::EncodeError;
 pub(crate) use flat::read_flat;
-pub(crate) use nesting::{is_deeper, is_wholly_known};
+pub(crate) use nesting::{first_value, is_deeper, is_wholly_known};
 pub(crate) use nils::Nils;
 
 use self::serializer::encode;

@@ -35,6 +35,17 @@ pub(crate) fn is_deeper(encoded: &[u8], limit: u16) -> bool {
     false
 }
 
+/// Returns the first whole value of `encoded`.
+pub(crate) fn first_value(encoded: &[u8]) -> Option<&[u8]> {
+    let (mut rest, mut left) = (encoded, 1_u64);
+    while left > 0 {
+        let (item, after) = Item::read(rest)?;
+        rest = after;
+        left = left - 1 + if let Item::Items(count) = item { count } else { 0 };
+    }
+    encoded.get(..encoded.len() - rest.len())
+}
+
 /// Returns whether a command has known arguments only, and none with fields that could be unknown.
 /// This is true of most commands, and they can be read without a search for ignored fields.
 #[inline]

@@ -197,7 +197,7 @@ fn long_bytes(reply: &Reply) -> usize {
 
 /// Returns the content of a key that is written as a quoted string of an HTTP header (RFC 9651,
 /// section 3.3.3), and any other key unchanged.
-pub(super) fn unquoted(key: &[u8]) -> Cow<'_, [u8]> {
+pub(crate) fn unquoted(key: &[u8]) -> Cow<'_, [u8]> {
     let [b'"', quoted @ .., b'"'] = key else { return Cow::Borrowed(key) };
     let (mut plain, mut rest) = (Vec::with_capacity(quoted.len()), quoted.iter());
     while let Some(byte) = rest.next() {

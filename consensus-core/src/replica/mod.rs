@@ -39,6 +39,7 @@ use bytes::Bytes;
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef};
 pub use group_command::GroupCommand;
+pub(crate) use keys::unquoted;
 pub use keys::{KEY_BYTES_MAX, KEY_LIFETIME, KEYS_MAX, LONG_REPLIES_BYTES_MAX, SHORT_REPLY_BYTES};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
@@ -55,7 +56,7 @@ pub use transactions::TRANSACTIONS_FROM;
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
 use self::{
-    keys::{Keys, unquoted},
+    keys::Keys,
     sessions::{RequestCheck, Sessions},
 };
 use crate::{
@@ -178,6 +179,16 @@ impl<S: StateMachine> Replica<S> {
     /// Returns the known bug that is enabled. It may be a bug of the replica's host.
     pub(crate) fn bugs(&self) -> Bugs<Mutant> {
         self.bugs
+    }
+
+    /// Applies an encoded command that no log has, to a copy for a backup.
+    ///
+    /// # Panics
+    /// If the bytes are not a command of `S`.
+    #[doc(hidden)]
+    pub fn apply_outside_log(&mut self, command: &[u8]) {
+        let command = rmp_serde::from_slice(command).expect("the host has encoded the command");
+        self.machine.apply(&mut Cx::new(self.group, self.applied, self.now), command);
     }
 
     /// Returns the last index applied.

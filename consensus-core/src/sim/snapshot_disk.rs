@@ -83,7 +83,8 @@ impl SnapshotDisk {
                 | Bug::Transaction(_)
                 | Bug::PaxosCommit(_)
                 | Bug::ThreePhaseCommit(_)
-                | Bug::Pbft(_),
+                | Bug::Pbft(_)
+                | Bug::Eventual(_),
             )
             | None => None,
         };

@@ -98,6 +98,7 @@ fn test(bug: Bug) -> fn() {
         Bug::Raft(_) | Bug::Paxos(_) | Bug::MultiPaxos(_) | Bug::FastPaxos(_) => {
             panic!("scripts pin the rules of protocols")
         }
+        Bug::Eventual(_) => panic!("`tests/eventual` finds the bugs of eventual groups"),
         Bug::Pbft(_) => panic!("`tests/pbft` finds the bugs of PBFT"),
         Bug::PaxosCommit(_) | Bug::ThreePhaseCommit(_) => {
             panic!("`tests/atomic_commit` finds the bugs of atomic commit")

@@ -18,6 +18,8 @@ pub(crate) struct Options {
     pub(crate) settings: Vec<(String, String)>,
     /// Whether floating point is allowed in fields.
     pub(crate) floats: bool,
+    /// Whether the state is mergeable, although its protocol need not be `eventual`.
+    merge: bool,
     /// The version, and the functions that convert states of earlier versions.
     pub(crate) versions: Versions,
     /// The word `simulate`, if the option is given. Errors point at it.
@@ -30,13 +32,22 @@ pub(crate) struct Options {
 
 /// The known options of both derives. One type may have both derives, and they read the same
 /// attribute.
-const KNOWN: [&str; 11] = [
+const KNOWN: [&str; 12] = [
     "protocol", "name", "keyed", "version", "upcast", "lock", "snapshot", "settings", "floats",
-    "simulate", "crate",
+    "simulate", "merge", "crate",
 ];
-const PLANNED: [&str; 5] = ["read", "shards", "merge", "commands", "queries"];
+const PLANNED: [&str; 4] = ["read", "shards", "commands", "queries"];
 
 impl Options {
+    /// Returns whether all fields must be mergeable.
+    pub(crate) fn is_mergeable(&self) -> bool {
+        self.merge || self.is_eventual()
+    }
+
+    pub(crate) fn is_eventual(&self) -> bool {
+        self.protocol.as_ref().is_some_and(|protocol| protocol == "eventual")
+    }
+
     /// Parses the options among `attributes`.
     pub(crate) fn parse(attributes: &[Attribute], errors: &mut Errors) -> Self {
         let mut options = Self::default();
@@ -45,6 +56,7 @@ impl Options {
         for entry in entries {
             match &*entry.key.unraw().to_string() {
                 "floats" => options.floats = errors.take(entry.flag()).is_some(),
+                "merge" => options.merge = errors.take(entry.flag()).is_some(),
                 "simulate" => {
                     options.simulate = errors.take(entry.flag()).map(|()| entry.key.clone());
                 }

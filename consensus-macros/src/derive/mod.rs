@@ -1,4 +1,4 @@
-//! `#[derive(Replicated)]` and `#[derive(Deterministic)]`.
+//! `#[derive(Replicated)]`, `#[derive(Deterministic)]` and `#[derive(Mergeable)]`.
 
 use proc_macro2::TokenStream;
 use quote::quote;
@@ -11,12 +11,13 @@ mod ast;
 mod attr;
 mod expand;
 mod fields;
+mod merge;
 mod state;
 mod trust;
 mod valid;
 mod versions;
 
-/// One of the two derive macros.
+/// One of the derive macros that check fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Derive {
     /// `#[derive(Replicated)]`
@@ -35,6 +36,18 @@ pub(crate) fn deterministic(item: TokenStream) -> TokenStream {
     derive(item, Derive::Deterministic)
 }
 
+/// Derives `Mergeable`.
+pub(crate) fn mergeable(item: TokenStream) -> TokenStream {
+    let item: DeriveInput = match syn::parse2(item) {
+        Ok(item) => item,
+        Err(error) => return error.into_compile_error(),
+    };
+    let mut errors = Errors::default();
+    let code = Input::read(&item, &mut errors).map(|input| merge::mergeable(&input, &mut errors));
+    let errors = errors.into_tokens();
+    quote!(#code #errors)
+}
+
 fn derive(item: TokenStream, derive: Derive) -> TokenStream {
     let item: DeriveInput = match syn::parse2(item) {
         Ok(item) => item,
@@ -50,7 +63,9 @@ fn derive(item: TokenStream, derive: Derive) -> TokenStream {
             Derive::Deterministic => expand::deterministic(&input, &checked),
         };
         let warnings = expand::warnings(&input);
-        quote!(#code #warnings)
+        let is_merged = derive == Derive::Replicated && input.options.is_mergeable();
+        let merge = is_merged.then(|| merge::state(&input, &mut errors));
+        quote!(#code #merge #warnings)
     });
     let errors = errors.into_tokens();
     quote!(#code #errors)

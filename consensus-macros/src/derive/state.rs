@@ -27,6 +27,12 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
         let option = quote!(::core::option::Option);
         quote!(const TRUSTED_FIELD: #option<&'static str> = #option::Some(#name);)
     });
+    let is_merged = input.options.is_mergeable() && input.item.generics.params.is_empty();
+    let texts = format_ident!("{}", if is_merged { "AnyText" } else { "OnlyStrings" });
+    let merge = is_merged.then(|| {
+        let (option, machine) = (quote!(::core::option::Option), quote!(#private::Machine));
+        quote!(const MERGE: #option<#machine> = #option::Some(#machine::of::<Self>());)
+    });
     let former = former(versions, private);
     let field_trust = super::trust::of_state(input, private);
     let Encoded { names, optional, .. } = &input.encoded;
@@ -39,6 +45,8 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
         #[automatically_derived]
         #[allow(deprecated, private_bounds, unused_variables, clippy::all, clippy::pedantic)]
         impl #generics #private::Declared for #ident #types #clause {
+            type Texts = #private::#texts;
+
             const NAME: &'static str = #name;
             const PROTOCOL: #private::Protocol = #private::Protocol::#protocol;
             const SETTINGS: &'static [(&'static str, &'static str)] = &[#(#settings),*];
@@ -47,6 +55,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             const FIELDS: &'static [&'static str] = &[#(#names),*];
             const IS_KEYED: bool = #is_keyed;
             #trusted
+            #merge
 
             #former
 

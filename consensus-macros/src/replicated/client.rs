@@ -1,13 +1,13 @@
 //! The typed client: a method for each command and query.
 
 use proc_macro2::TokenStream;
-use quote::{ToTokens, quote, quote_spanned};
+use quote::{ToTokens, format_ident, quote, quote_spanned};
 use syn::{FnArg, ImplItemFn, ReturnType, Type};
 
 use super::{
     ast::{self, Kind, Operation},
     context::{Context, located},
-    transactions, valid,
+    state, transactions, valid,
 };
 use crate::tokens;
 
@@ -22,6 +22,17 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     );
     let (plain, types, plain_clause) = context.generics.split_for_impl();
     let (generics, _, clause) = context.replicated.split_for_impl();
+    // The compiler does not check a bound with `for` until the implementation is used.
+    let delete = context.generics.params.is_empty().then(|| {
+        quote! {
+            #[automatically_derived]
+            impl #private::Delete for #client where for<'a> #state: #private::Mergeable {
+                fn delete(&self) -> #private::Call<()> {
+                    self.0.delete()
+                }
+            }
+        }
+    });
     quote_spanned! {located(block.ident.span())=>
         #[doc = #doc]
         pub struct #client #plain (#private::Client<#state>) #plain_clause;
@@ -68,6 +79,8 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             #(#methods)*
             #(#stubs)*
         }
+
+        #delete
     }
 }
 
@@ -77,7 +90,23 @@ fn method(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
     let docs = context.docs(operation, &format!("Sends the {} `{name}`.", kind.noun()));
     let (cfgs, method) = (operation.cfgs(), operation.method());
     let names: Vec<_> = arguments.iter().map(|argument| argument.ident).collect();
-    let kinds = arguments.iter().map(|argument| context.moved(&argument.kind));
+    let (mut kinds, mut parameters, mut bounds, mut conversions) = (vec![], vec![], vec![], vec![]);
+    // The client of a mergeable state takes `&str` for `String`. Its commands all need a `Cx`.
+    let may_merge =
+        context.generics.params.is_empty() && context.block.operations.iter().any(|it| it.takes_cx);
+    for (place, argument) in arguments.iter().enumerate() {
+        let (name, kind) = (argument.ident, context.moved(&argument.kind));
+        if !may_merge || kind.to_string() != "String" {
+            kinds.push(kind);
+            continue;
+        }
+        let (parameter, declared) = (format_ident!("Text{place}"), state::declared(context));
+        let accepts = quote!(#private::Accepts<#parameter, #kind>);
+        bounds.push(quote!(#declared::Texts: #accepts));
+        conversions.push(quote!(let #name = <#declared::Texts as #accepts>::convert(#name);));
+        kinds.push(parameter.to_token_stream());
+        parameters.push(parameter);
+    }
     let reply = context.moved(&operation.reply);
     let message = match context.marker() {
         Some(_) => {
@@ -98,7 +127,8 @@ fn method(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
     quote_spanned! {located(method.span())=>
         #docs
         #(#cfgs)*
-        pub fn #method(&self, #(#names: #kinds),*) -> #call {
+        pub fn #method<#(#parameters),*>(&self, #(#names: #kinds),*) -> #call where #(#bounds),* {
+            #(#conversions)*
             self.0.#send(#message)
         }
     }

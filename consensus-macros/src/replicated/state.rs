@@ -19,6 +19,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let (checked, _, checked_clause) = context.deterministic.split_for_impl();
     let declared = declared(context);
     let (digest, replies) = (digest_method(context), replies_method(context));
+    let merge = merge_checks(context);
     let (since, bodies, defaults) = (since_checks(context), bodies(context), defaults(context));
     quote_spanned! {located(block.ident.span())=>
         #state_machine
@@ -38,6 +39,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const SETTINGS: &'static [(&'static str, &'static str)] = #declared::SETTINGS;
             const IS_KEYED: bool = #declared::IS_KEYED;
             const TRUSTED_FIELD: ::core::option::Option<&'static str> = #declared::TRUSTED_FIELD;
+            const MERGE: ::core::option::Option<#private::Machine> = #declared::MERGE;
 
             #digest
 
@@ -45,12 +47,13 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
         }
 
         #since
+        #merge
     }
 }
 
 /// Returns the path of the `Declared` implementation, which the derive generates. It has the span
 /// of the state's name, where the compiler reports a missing derive.
-fn declared(context: &Context<'_>) -> TokenStream {
+pub(super) fn declared(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, .. } = context;
     tokens::at(block.ident.span(), &quote!(<#state as #private::Declared>))
 }
@@ -197,6 +200,30 @@ fn since_checks(context: &Context<'_>) -> TokenStream {
             #(#cfgs)*
             const _: () = ::core::assert!(#since <= #declared::VERSION, #message);
         }
+    });
+    checks.collect()
+}
+
+/// Returns code that does not compile if a mergeable state has an operation that needs a log.
+fn merge_checks(context: &Context<'_>) -> TokenStream {
+    let operations = context.block.operations.iter().filter(|_| context.generics.params.is_empty());
+    let checks = operations.filter_map(|operation| {
+        let message = match operation {
+            Operation { transactional: true, .. } => {
+                "an eventual group takes no part in transactions: remove `tx`, or use a protocol \
+                 with a log"
+            }
+            Operation { read: Some(_), .. } => {
+                "an eventual group has no linearizable, lease or stale reads: remove `read`, and \
+                 call `.read(Level::Quorum)` where one replica is not enough"
+            }
+            _ => return None,
+        };
+        let (cfgs, declared) = (operation.cfgs(), declared(context));
+        Some(quote_spanned! {located(operation.method().span())=>
+            #(#cfgs)*
+            const _: () = ::core::assert!(#declared::MERGE.is_none(), #message);
+        })
     });
     checks.collect()
 }

@@ -46,10 +46,14 @@ fn calls(options: &Options, private: &TokenStream) -> TokenStream {
 }
 
 /// Returns the test for a state with the option `simulate`.
-pub(crate) fn test_of_state(state: &Ident, private: &TokenStream) -> TokenStream {
+pub(crate) fn test_of_state(
+    (state, is_eventual): (&Ident, bool),
+    private: &TokenStream,
+) -> TokenStream {
     let snake = names::snake_case(&state.unraw().to_string());
     let module = format_ident!("{snake}_simulation");
-    let name = format_ident!("{snake}_is_linearizable");
+    let name =
+        format_ident!("{snake}_{}", if is_eventual { "converges" } else { "is_linearizable" });
     let title = name.to_string();
     let doc = format!("The simulation of [`{state}`].");
     quote! {

@@ -1,6 +1,7 @@
 //! Tests of whole programs: real processes on loopback, called over HTTP and ended by signals.
 
 mod bank;
+mod cart;
 mod cluster;
 mod command_line;
 mod configuration;

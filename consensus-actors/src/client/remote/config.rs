@@ -10,10 +10,7 @@ use tokio::sync::oneshot;
 
 use super::connection::ConnectError;
 use crate::{
-    client::{
-        call::{Answer, check_token},
-        pending_call::PendingCall,
-    },
+    client::{call::Answer, pending_call::PendingCall},
     clock::NodeClock,
     error::{Code, Error, Result},
     transport::{Network, client_handshake::Greeting},
@@ -27,7 +24,7 @@ pub(super) const PATIENCE: Patience =
     Patience { retry_after: Duration::from_secs(1), pause: Duration::from_millis(100) };
 
 /// The deadline of calls for which none is set.
-const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
+pub(super) const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The parts that the task is created from.
 pub(crate) struct ClientConfig {
@@ -48,9 +45,9 @@ impl ClientConfig {
     pub(super) fn start_call(
         &self,
         client: &mut Client<Caller>,
-        PendingCall { ask, after, deadline, answer, .. }: PendingCall,
+        PendingCall { mut ask, after, eventual, deadline, answer, .. }: PendingCall,
     ) {
-        if let Err(error) = check_token(after, self.group, &self.name) {
+        if let Err(error) = eventual.apply_to_log((&mut ask, after), self.group, &self.name) {
             answer.send(Err(error)).ok();
             return;
         }

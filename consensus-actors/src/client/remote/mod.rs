@@ -5,7 +5,8 @@
 //! it works with any runtime and in a plain `main`, and the clients of a program share nothing. On
 //! request, the task runs on the caller's runtime instead. The core ([`consensus_core::client`])
 //! decides how calls are sent, as in a node. This module provides the connection, the clock and the
-//! channels to callers. A client with a key runs the task in `signing_task.rs` instead.
+//! channels to callers. A client with a key runs the task in `signing_task.rs` instead, and a
+//! client of an eventual group that in `eventual_task.rs`.
 //!
 //! # The connection
 //!
@@ -34,6 +35,7 @@
 mod config;
 mod connection;
 mod connection_task;
+mod eventual_task;
 mod replica_link;
 mod signing_task;
 
@@ -45,16 +47,20 @@ use std::{
 use consensus_core::GroupId;
 use tokio::{runtime::Handle, sync::oneshot};
 
-use self::signing_task::SigningTask;
 pub(crate) use self::{config::ClientConfig, connection_task::ConnectionTask};
+use self::{eventual_task::EventualTask, signing_task::SigningTask};
 use crate::{
-    client::{Client, pending_call::CallSender},
+    Family,
+    client::{
+        Client,
+        pending_call::{CallReceiver, CallSender},
+    },
     clock::{MachineTimeSource, NodeClock},
     config::table::{TLS_DIR, TLS_NODE_NAME},
     duration::IntoDuration,
     error::{Code, Error, Result},
     keys::{CLIENT_KEY, Keys},
-    replicated::Replicated,
+    replicated::{KeyedState, Replicated},
     tls::{NODE_NAME_DEFAULT, NodeNames, Tls},
     transport::{client_handshake::Greeting, tls_stream},
 };
@@ -169,7 +175,7 @@ impl<S: Replicated> Connecting<S> {
     }
 
     /// Starts the thread of a client, and waits until it has found its group.
-    async fn connect(self) -> Result<Client<S>> {
+    async fn connect(self, is_family: bool) -> Result<Arc<CallSender>> {
         let network = tls_stream::network(self.read_certificates()?.as_ref());
         let (keys, deadline) = (self.read_keys()?, self.deadline?);
         if self.addresses.is_empty() {
@@ -195,6 +201,10 @@ impl<S: Replicated> Connecting<S> {
         };
         let run = async move {
             match keys {
+                None if S::MERGE.is_some() => {
+                    run_mergeable(config(), (S::IS_KEYED, is_family), receiver, (found, deadline))
+                        .await;
+                }
                 None => ConnectionTask::new(config()).run(receiver, (found, deadline)).await,
                 Some(keys) => {
                     SigningTask::new(config(), keys).run(receiver, (found, deadline)).await
@@ -215,8 +225,52 @@ impl<S: Replicated> Connecting<S> {
         }
         let ended = || Error::new(Code::Application, "the client's thread has failed; report it");
         result.await.unwrap_or_else(|_| Err(ended()))?;
-        Ok(Client::remote(calls))
+        Ok(calls)
     }
+}
+
+impl<S: KeyedState> Connecting<S> {
+    /// Connects to an eventual family: `CartClient::connect(addresses, "carts").family().await?`.
+    ///
+    /// # Errors
+    /// [`Code::OtherType`] if the family has another protocol, and the errors of
+    /// [`Client::connect`].
+    pub async fn family(self) -> Result<Family<S>> {
+        if S::MERGE.is_none() || self.key_file.is_some() {
+            return Err(not_an_eventual_family());
+        }
+        Ok(Family::of_groups(vec![Client::of_sink(self.connect(true).await?)]))
+    }
+}
+
+fn not_an_eventual_family() -> Error {
+    Error::new(Code::OtherType, "`family()` connects to families under `protocol = eventual` only")
+}
+
+/// Runs the client of a mergeable state, with the task that the group's protocol needs.
+async fn run_mergeable(
+    mut config: ClientConfig,
+    (is_keyed, is_family): (bool, bool),
+    calls: CallReceiver,
+    (found, deadline): (oneshot::Sender<Result>, Duration),
+) {
+    config.greeting = config.greeting.knowing_eventual();
+    let error = match eventual_task::find_node(&mut config, deadline).await {
+        Err(error) => error,
+        Ok((_, host)) if is_family && !host.is_eventual => not_an_eventual_family(),
+        Ok((connection, host)) if !host.is_eventual => {
+            drop(connection);
+            return ConnectionTask::new(config).run(calls, (found, deadline)).await;
+        }
+        Ok(_) if is_keyed && !is_family => {
+            Error::new(Code::OtherType, "the group has a state for each key; add `.family()`")
+        }
+        Ok(node) => {
+            found.send(Ok(())).ok();
+            return EventualTask::new(config, is_family, node).run(calls).await;
+        }
+    };
+    found.send(Err(error)).ok();
 }
 
 impl<S> std::fmt::Debug for Connecting<S> {
@@ -234,6 +288,6 @@ impl<S: Replicated> IntoFuture for Connecting<S> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async { self.connect().await.map(S::Client::from) })
+        Box::pin(async { Ok(Client::of_sink(self.connect(false).await?).into()) })
     }
 }

@@ -1,6 +1,8 @@
 //! The replica's part in a backup: it holds back commands during the pause, and copies its state.
 
-use actix::{Context, Handler, Message};
+use std::marker::PhantomData;
+
+use actix::{Context, Handler, Message, MessageResult};
 use bytes::Bytes;
 use consensus_core::{
     Index, StateMachine, Ticket,
@@ -19,8 +21,29 @@ use crate::abort::AbortOnPanic;
 pub(crate) type StateCopy =
     Box<dyn FnOnce(&mut dyn Disk) -> Result<Manifest, SnapshotError> + Send>;
 
+/// Requests a copy of the user's state.
+pub(crate) struct CopyState<S>(pub(crate) PhantomData<S>);
+
+impl<S: StateMachine> Message for CopyState<S> {
+    type Result = S;
+}
+
+impl<S: StateMachine> Handler<CopyState<S>> for Replica<S> {
+    type Result = MessageResult<CopyState<S>>;
+
+    fn handle(&mut self, _: CopyState<S>, _: &mut Context<Self>) -> Self::Result {
+        let _guard = AbortOnPanic("replica");
+        MessageResult(self.replica.machine().clone())
+    }
+}
+
 /// Requests a copy of the state. There is no answer unless the replica is at this index.
-pub(crate) struct CopyAt(pub(crate) Index, pub(crate) oneshot::Sender<StateCopy>);
+pub(crate) struct CopyAt {
+    pub(crate) index: Index,
+    /// Encoded commands that are applied to the copy.
+    pub(crate) additions: Vec<Bytes>,
+    pub(crate) answer: oneshot::Sender<StateCopy>,
+}
 
 impl Message for CopyAt {
     type Result = ();
@@ -29,15 +52,16 @@ impl Message for CopyAt {
 impl<S: StateMachine> Handler<CopyAt> for Replica<S> {
     type Result = ();
 
-    fn handle(&mut self, CopyAt(index, answer): CopyAt, _: &mut Context<Self>) {
+    fn handle(&mut self, CopyAt { index, additions, answer }: CopyAt, _: &mut Context<Self>) {
         let _guard = AbortOnPanic("replica");
         if self.replica.applied() != index || self.is_stopped() || self.is_restoring {
             return;
         }
-        let (group, copy) = (self.context.group, self.replica.clone());
+        let (group, mut copy) = (self.context.group, self.replica.clone());
         let cut = Cut { index, term: 1, membership: self.context.group_status.membership() };
         answer
             .send(Box::new(move |disk| {
+                additions.iter().for_each(|command| copy.apply_outside_log(command));
                 Draft::begin(disk, group, cut, CHUNK_BYTES_MAX)?.save_and_drop(copy)
             }))
             .ok();

@@ -1,0 +1,180 @@
+//! Starts an eventual group: the replica of its data, and the small Raft log beside it.
+
+use std::{
+    marker::PhantomData,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use actix::{Actor, Arbiter, ArbiterHandle};
+use consensus_core::{
+    GroupId, Index, LogConfig, LogProtocol,
+    codec::Decode,
+    eventual::{Config, Effect, Input, JournalRecord, Machine, Metadata, Replica, Writer},
+    raft::Raft,
+};
+use tokio::{sync::oneshot, time::sleep};
+
+use super::{
+    host::{NodeActor, RunningGroup},
+    start_group::{GroupName, Started, damaged_journal_error, other_protocol_error, version_max},
+};
+use crate::{
+    Client, Protocol, clock,
+    config::table::{
+        CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, THREADS,
+        VERSION_MAX,
+    },
+    error::{Code, Error, Result},
+    eventual::{
+        actor::{EventualReplica, Services, Stop},
+        data_id,
+        inbox::Inbox,
+        request::Addressee,
+    },
+    group::replica::CopyState,
+};
+
+/// An eventual group that has started.
+pub(super) struct StartedEventual {
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) log: Started<Metadata>,
+    /// Ready when the replica has the data that a restored cluster begins with, if there is any.
+    pub(super) seeded: oneshot::Receiver<()>,
+}
+
+impl NodeActor {
+    /// Checks that a group's data is that of an eventual group if, and only if, its protocol is.
+    pub(super) fn check_eventual_data(
+        &self,
+        name: &str,
+        group: GroupId,
+        protocol: Protocol,
+    ) -> Result {
+        let has_records = |id| self.recovered.records.get(&id).is_some_and(|it| !it.is_empty());
+        let is_other = match protocol {
+            Protocol::Eventual => has_records(group) && !has_records(data_id(group)),
+            _ => has_records(data_id(group)),
+        };
+        if is_other { Err(other_protocol_error(name, protocol)) } else { Ok(()) }
+    }
+
+    /// Starts an eventual group. `has_keys` says whether it belongs to a family.
+    pub(super) fn start_eventual(
+        &mut self,
+        (machine, has_keys): (Machine, bool),
+        mut config: LogConfig,
+        (name, id): GroupName,
+        arbiter: Option<ArbiterHandle>,
+    ) -> Result<StartedEventual> {
+        let invalid =
+            |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
+        self.begin_at_seed::<Raft>(&mut config).map_err(invalid)?;
+        let seed_index = config.restored_index;
+        let config = Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
+        let recovered = self.recover_data(machine, &name, id)?;
+        let (inbox, log_slot) = self.start_data(recovered, (&name, id, has_keys), arbiter);
+        let log = self.start_on_one_slot::<Metadata, Raft>(config, (name, id), None)?;
+        log_slot.set(log.0.clone()).ok();
+        let (has_seed, seeded) = oneshot::channel();
+        actix_rt::spawn(follow_log(log.clone(), Arc::clone(&inbox), (seed_index, has_seed)));
+        Ok(StartedEventual { inbox, log, seeded })
+    }
+
+    /// Starts the replica of the data. Also returns the place for the client of its log.
+    fn start_data(
+        &mut self,
+        (core, effects): (Replica, Vec<Effect>),
+        (name, id, has_keys): (&str, GroupId, bool),
+        arbiter: Option<ArbiterHandle>,
+    ) -> (Arc<Inbox>, Arc<OnceLock<Client<Metadata>>>) {
+        let log = Arc::default();
+        let (settings, data) = (self.settings.group(name), data_id(id));
+        let deadline = settings.get(&DEADLINE);
+        let group = Addressee { id, name: name.into(), has_keys, deadline };
+        let services = Services {
+            group: group.clone(),
+            data,
+            clock: self.time.clone(),
+            records: self.records.clone(),
+            links: self.links.clone(),
+            peer_table: self.peer_table.clone(),
+            log: Arc::clone(&log),
+        };
+        let (actor, shared) = EventualReplica::new(core, services);
+        let own_thread = || settings.get(&OWN_THREAD).then(|| Arbiter::new().handle());
+        let threads = self.settings.get(&THREADS) as usize;
+        let actor = match arbiter.or_else(own_thread).or_else(|| self.threads.assign(threads)) {
+            Some(arbiter) => EventualReplica::start_in_arbiter(&arbiter, move |_| actor),
+            None => actor.start(),
+        };
+
+        let inbox = Arc::new(Inbox { group, actor: actor.clone(), shared });
+        self.records.register(data, Arc::clone(&inbox) as _);
+        // The first record of the data precedes that of the log: see `check_eventual_data`.
+        let first = effects.into_iter().map(|effect| match effect {
+            Effect::Persist { token, record } => (token, record),
+            _ => unreachable!("a recovery only writes"),
+        });
+        if let Some(durable) = self.records.append(data, first.collect(), false) {
+            inbox.send(Input::Persisted(durable));
+        }
+        self.dispatch.add(data, Arc::clone(&inbox) as _);
+        self.failure_detector.report_silent_peers(&*inbox);
+        self.clock.do_send(clock::Register(Arc::clone(&inbox) as _));
+        let end_actors = Box::new(move || actor.do_send(Stop));
+        self.hosted.push(RunningGroup { id: data, name: name.to_owned(), end_actors });
+        (inbox, log)
+    }
+
+    /// Rebuilds the replica from its records in the journal. Also returns its first effects.
+    fn recover_data(
+        &mut self,
+        machine: Machine,
+        name: &str,
+        group: GroupId,
+    ) -> Result<(Replica, Vec<Effect>)> {
+        let mut config = Config::new(self.settings.id, group, Writer(self.draw()?), machine);
+        let settings = self.settings.group(name);
+        config.founders = self.founders.keys().copied().collect();
+        config.retry_after = settings.get(&ELECTION_TIMEOUT) / 4;
+        config.sync_every = settings.get(&ELECTION_TIMEOUT);
+        config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
+        config.keys_max =
+            usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
+        config.version_max = version_max(settings.find(&VERSION_MAX));
+
+        let data = data_id(group);
+        let found = self.recovered.records.get(&data).into_iter().flatten();
+        let records =
+            found.map(|(token, bytes)| Ok((*token, JournalRecord::decode_all(bytes.clone())?)));
+        let records = records.collect::<Result<_, consensus_core::codec::DecodeError>>();
+        let records = records.map_err(|error| damaged_journal_error(name, error))?;
+        self.recovered.records.remove(&data);
+        let (clocks, mut effects) = ((self.time.now(), self.time.wall()), Vec::new());
+        Ok((Replica::recover(config, clocks, records, &mut effects), effects))
+    }
+}
+
+/// Passes the state and the members of the group's log to the replica whenever they change. Drops
+/// `has_seed` once it has passed the state at `seed_index`, or the log cannot be read.
+async fn follow_log(
+    (log, status): Started<Metadata>,
+    inbox: Arc<Inbox>,
+    (seed_index, has_seed): (Index, oneshot::Sender<()>),
+) {
+    let (mut applied, mut members) = (status.follow_applied(), status.follow());
+    let mut has_seed = Some(has_seed);
+    loop {
+        let is_seeded = status.read().1 >= seed_index || status.release().stopped.is_some();
+        let Ok(metadata) = log.addr().send(CopyState(PhantomData)).await else { return };
+        inbox.send(Input::Metadata(Box::new(metadata), (&status.membership()).into()));
+        has_seed.take_if(|_| is_seeded);
+        tokio::select! {
+            biased;
+            _ = applied.recv() => {}
+            _ = members.recv() => {}
+            () = sleep(Duration::from_millis(100)), if has_seed.is_some() => {}
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Eventual groups: scripted clusters for the known pitfalls, and simulated ones for the rest.
+
+mod cluster;
+mod pitfalls;
+mod simulated;

@@ -1,0 +1,31 @@
+//! Simulated clusters. `consensus sim --protocol eventual` runs many more seeds.
+
+use std::time::Duration;
+
+use consensus_core::{
+    mutants::Bug,
+    sim::{Builder, Failure, Plan, eventual, eventual_faults},
+};
+
+fn run(builder: &Builder, seed: u64) -> Option<Failure> {
+    let builder = builder.clone().nodes(3 + seed % 2 * 2).operations(400).faults(eventual_faults());
+    let plan = builder.duration(Duration::from_secs(20)).build().unwrap();
+    eventual(&plan.with_seed(seed), None).unwrap().failure
+}
+
+// Goal: replicas converge, and keep their promises, under all faults.
+#[test]
+fn seeds_pass() {
+    for seed in 0..20 {
+        assert_eq!(run(&Plan::builder(), seed), None, "seed {seed}");
+    }
+}
+
+// Goal: the checks see each known bug. Method: seeds until the first failure.
+#[test]
+fn bugs_are_caught() {
+    for bug in Bug::of_eventual() {
+        let builder = Plan::builder().bug(bug);
+        assert!((0..2_000).any(|seed| run(&builder, seed).is_some()), "{bug} is not caught");
+    }
+}

@@ -1,0 +1,188 @@
+//! The carts of an eventual group, in a `dev` cluster whose links are cut.
+
+use std::{fs, path::Path, process::Stdio};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::{
+    cluster::PATIENCE,
+    http::{self, Http},
+    process::{
+        CommandOutput, Process, cart_command, counter_command, eventually, free_base, kill,
+        loopback, run,
+    },
+};
+
+/// A running `cart dev`.
+struct Carts {
+    dev: Process,
+    base: u16,
+    dir: TempDir,
+}
+
+impl Carts {
+    fn start(flags: &[&str]) -> Self {
+        let (dir, base) = (tempfile::tempdir().expect("a temporary directory"), free_base());
+        let mut command = cart_command();
+        command.current_dir(dir.path()).stdin(Stdio::null());
+        command.args(["dev", "--data", ".", "--base-port", &base.to_string()]).args(flags);
+        let carts = Self { dev: Process::start(&mut command, dir.path(), "dev"), base, dir };
+        (1..=3).for_each(|id| carts.await_ready(id));
+        carts
+    }
+
+    fn await_ready(&self, id: u16) {
+        eventually(&format!("node {id} is ready"), PATIENCE, || {
+            let answer = Http::new().get(loopback(self.base + id), "/readyz?group=carts", &[]);
+            answer.ok().filter(|it| it.status == 200)
+        });
+    }
+
+    /// Runs a command line that is written for the default ports.
+    fn run(&self, line: &str) -> CommandOutput {
+        let port = |id: u16| (format!(":{}", 4700 + id), format!(":{}", self.base + id));
+        let line =
+            (1..=4).map(port).fold(line.to_owned(), |line, (old, new)| line.replace(&old, &new));
+        let mut command = cart_command();
+        command
+            .current_dir(self.dir.path())
+            .env("CONSENSUS_ADDR", format!("127.0.0.1:{}", self.base + 1));
+        command.args(line.split_whitespace());
+        if line.starts_with("dev ") {
+            command.args(["--base-port", &self.base.to_string()]);
+        }
+        run(&mut command)
+    }
+
+    #[track_caller]
+    fn ok(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert_eq!(output.code, Some(0), "{line}: {output:?}");
+        output.out.trim().to_owned()
+    }
+
+    fn items(&self, id: u16, query: &str) -> Value {
+        let path = format!("/v1/groups/carts/keys/alice/queries/items{query}");
+        http::get(loopback(self.base + id), &path).reply()
+    }
+
+    fn data(&self, id: u16) -> Value {
+        http::get(loopback(self.base + id), "/v1/status").json()["groups"][0]["eventual"].clone()
+    }
+
+    fn kill(&self, id: u16) {
+        let out = self.dev.out();
+        let line = out
+            .lines()
+            .rfind(|line| line.starts_with(&format!("node {id} ")) && line.contains("pid"));
+        kill(line.and_then(|line| line.split("pid ").nth(1)?.parse().ok()).expect("a process id"));
+    }
+
+    /// Starts a node of the cluster by hand.
+    fn serve(&self, id: u16, flags: &str) -> Process {
+        let flags =
+            format!("serve --cluster dev --id {id} --http 127.0.0.1:{} {flags}", self.base + id);
+        let mut command = cart_command();
+        command.current_dir(self.dir.path()).args(flags.split_whitespace());
+        Process::start(&mut command, self.dir.path(), &format!("node-{id}"))
+    }
+}
+
+// Goal: the commands of `docs/choosing.md` print what the page shows. Then the same cluster shows
+// what each level does during a cut, and that deleted carts leave no marks.
+#[test]
+fn both_sides_of_a_cut_take_writes() {
+    let carts = Carts::start(&[]);
+    let page =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/choosing.md"));
+    let page = page.expect("the page is there");
+    let script = page.split("```console\n").find(|block| block.contains("dev heal"));
+    let script =
+        script.and_then(|block| block.split("```").next()).expect("the page has the script");
+    for step in script.split("$ cart ").skip(1) {
+        let (line, shown) = step.split_once('\n').expect("a line ends");
+        assert_eq!(carts.ok(line), shown.trim(), "{line}");
+    }
+
+    carts.ok("dev cut 1 2,3");
+    let (node, put) =
+        (loopback(carts.base + 1), "/v1/groups/carts/keys/alice/commands/put?item=cap");
+    let headers = [("Consensus-Write", "quorum"), ("Consensus-Deadline", "300ms")];
+    let problem = Http::new().send("POST", node, put, &headers, "").expect("an answer").problem();
+    assert_eq!((&*problem.code, &*problem.outcome), ("CX104", "unknown"));
+    assert!(problem.detail.contains("1 of the 2"), "{problem:?}");
+    for level in ["linearizable", "lease", "stale --max-lag 1s"] {
+        let refused = carts.run(&format!("call carts items --key alice --read {level}"));
+        assert!(refused.code == Some(1) && refused.err.contains("CX119"), "{refused:?}");
+    }
+    eventually("node 1 has no leader, and a hint", PATIENCE, || {
+        let status = carts.ok("status");
+        (status.contains("none") && status.contains("n2 may lack 1 keys")).then_some(())
+    });
+    assert_eq!(http::get(node, "/readyz?group=carts").status, 200);
+    assert_eq!(http::get(node, "/readyz?group=other").status, 503);
+
+    for addr in ["127.0.0.1:4701", "127.0.0.1:4702"] {
+        carts.ok(&format!("call carts visit --key bob --idempotency-key first --addr {addr}"));
+    }
+    let answer: Value =
+        carts.ok("call carts put item=map --key alice --output json").parse().expect("JSON");
+    let after = format!(
+        "call carts items --key alice --addr 127.0.0.1:4703 --token {}",
+        answer["token"].as_str().expect("a token")
+    );
+    carts.ok("dev heal");
+    assert_eq!(carts.ok(&after), r#"["cap","ink","map","pen"]"#);
+    assert!(carts.ok("call carts show --key bob --read all").contains(r#""visits":1"#));
+
+    carts.ok("delete carts --key alice --write all");
+    assert_eq!(carts.items(3, ""), json!([]));
+    eventually("only the cart of bob is left", 3 * PATIENCE, || {
+        (1..=3).all(|id| carts.data(id)["keys"] == 1).then_some(())
+    });
+}
+
+// Goal: a node that replaces one with a lost disk gets all carts. A backup has them too, and so has
+// a cluster that is recovered from one disk.
+#[test]
+fn carts_outlive_their_disks() {
+    let mut carts = Carts::start(&["--no-restart"]);
+    carts.ok("call carts put item=pen --key alice --write all");
+    carts.kill(3);
+    carts.ok("call carts put item=ink --key alice --write quorum");
+    let (join, listen) = (loopback(carts.base + 101), loopback(carts.base + 104));
+    let new = carts.serve(4, &format!("--data node-4 --join {join} --listen {listen}"));
+    let replaced = eventually("node 4 can replace node 3", PATIENCE, || {
+        Some(carts.run(&format!("replace 3 4 {listen} --yes"))).filter(|it| it.code == Some(0))
+    });
+    assert!(replaced.out.contains("only n3 has stored are lost"), "{replaced:?}");
+    eventually("node 4 counts", PATIENCE, || (carts.data(4)["is_counted"] == true).then_some(()));
+    assert_eq!(carts.items(4, ""), json!(["ink", "pen"]));
+    carts.ok("call carts put item=cap --key alice --write all --addr 127.0.0.1:4704");
+
+    carts.ok("backup save carts.backup");
+    carts.ok("backup restore carts.backup restored");
+    drop(new);
+    carts.dev.kill();
+    eventually("the nodes have ended", PATIENCE, || {
+        (carts.run("recover node-2 --into recovered --confirm dev").code == Some(0)).then_some(())
+    });
+    for data in ["restored", "recovered"] {
+        let _node = carts.serve(5, &format!("--data {data}"));
+        carts.await_ready(5);
+        assert_eq!(carts.items(5, "?read=all"), json!(["cap", "ink", "pen"]), "{data}");
+    }
+}
+
+// Goal: a state that cannot be merged is refused, with the remedy.
+#[test]
+fn a_counter_is_not_eventual() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut command = counter_command();
+    command
+        .args(["serve", "--id", "1", "--cluster", "c", "--protocol", "eventual", "--data"])
+        .arg(dir.path());
+    let refused = run(&mut command);
+    assert!(refused.code == Some(2) && refused.err.contains("can be merged"), "{refused:?}");
+}
