@@ -70,6 +70,15 @@ pub trait Declared: Sized {
 }
 
 /// The uses of a mergeable field. They share a trait, so that a wrong field causes one error.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be merged, which `protocol = eventual` needs of every field",
+    label = "two nodes could change this at the same time",
+    note = "use `Counter` for a number that counts, `LastWrite<{Self}>` to keep the last write, \
+    `Versions<{Self}>` to keep all concurrent ones, `AddWinsSet` or `AddWinsMap`, all in \
+    `consensus_actors::eventual`",
+    note = "or write your own rule with `impl Merge`, or derive `Mergeable` for a struct of such \
+    fields"
+)]
 pub trait MergeableField: Sized {
     /// [`FieldReader::field`].
     fn read(reader: &FieldReader<'_>, name: &'static str) -> Result<Self, FieldError>;
@@ -81,6 +90,7 @@ pub trait MergeableField: Sized {
     fn check(check: &mut impl LawCheck);
 }
 
+#[diagnostic::do_not_recommend]
 impl<T: Mergeable> MergeableField for T {
     fn read(reader: &FieldReader<'_>, name: &'static str) -> Result<Self, FieldError> {
         reader.field(name)
