@@ -150,7 +150,8 @@ pub(super) fn post_json(
     key: Option<&str>,
 ) -> Result<Answer> {
     let request = addr.agent(PATIENCE).post(addr.url(path));
-    let answer = with_key(request, key).send_json(body).and_then(read_answer);
+    let key = key.map(|key| ("Idempotency-Key", key.to_owned()));
+    let answer = with_headers(request, key.as_slice()).send_json(body).and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
 }
 
@@ -170,13 +171,6 @@ pub(super) fn command(
 
 fn with_headers<B>(request: ureq::RequestBuilder<B>, headers: &Headers) -> ureq::RequestBuilder<B> {
     headers.iter().fold(request, |request, (name, value)| request.header(*name, value))
-}
-
-fn with_key<B>(request: ureq::RequestBuilder<B>, key: Option<&str>) -> ureq::RequestBuilder<B> {
-    match key {
-        Some(key) => request.header("Idempotency-Key", key),
-        None => request,
-    }
 }
 
 /// An operator's request may be repeated, because it takes effect only once.

@@ -28,7 +28,8 @@ impl<R> Call<R, Reads> {
     /// Sets how many replicas of an eventual group the query asks and merges. The default is
     /// [`Level::One`].
     ///
-    /// A protocol with a log answers linearizably, and refuses [`Level::All`].
+    /// A protocol with a log answers at the level that the query declares, or after the session
+    /// token. It refuses [`Level::All`].
     pub fn read(self, level: Level) -> LevelCall<R, Reads> {
         LevelCall(self.with_eventual(|options| options.level = Some(level)))
     }

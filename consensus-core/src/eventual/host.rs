@@ -19,7 +19,7 @@ use crate::{
     members::NodeId,
     mutation::Bugs,
     process::{GroupId, Ticket, Token},
-    replica::{KEY_LIFETIME, KEYS_MAX},
+    replica::KEYS_MAX,
 };
 
 /// The configuration of a replica.
@@ -50,7 +50,6 @@ pub struct Config {
     pub checkpoint_bytes: usize,
     /// The size of the journal's files.
     pub segment_bytes: usize,
-    pub(crate) key_lifetime: Duration,
     pub(crate) bugs: Bugs<Mutant>,
 }
 
@@ -70,7 +69,6 @@ impl Config {
             version_max: u32::MAX,
             checkpoint_bytes: 16 << 20,
             segment_bytes: 16 << 20,
-            key_lifetime: KEY_LIFETIME,
             bugs: Bugs::default(),
         }
     }

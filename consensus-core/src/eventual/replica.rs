@@ -358,11 +358,6 @@ impl Replica {
         self.progress_token
     }
 
-    /// Returns whether no caller waits.
-    pub fn is_quiet(&self) -> bool {
-        self.calls == 0
-    }
-
     /// Returns all keys and records, for a backup.
     pub fn records(&self) -> Vec<(Bytes, Bytes)> {
         self.store
