@@ -263,7 +263,9 @@ pub fn command<C: Command>(
     command: C,
     ctx: &mut actix::Context<Replica<C::State>>,
 ) -> actix::ResponseFuture<Result<C::Reply, Error>> {
-    client::respond(replica, client::encoding::command_request(&command.into()), ctx)
+    let command = command.into();
+    let may_batch = <C::State as StateMachine>::may_batch(&command);
+    client::respond(replica, (client::encoding::command_request(&command), may_batch), ctx)
 }
 
 /// Serves a query that was sent to a replica's address.
@@ -272,7 +274,11 @@ pub fn query<Q: Query>(
     query: Q,
     ctx: &mut actix::Context<Replica<Q::State>>,
 ) -> actix::ResponseFuture<Result<Q::Reply, Error>> {
-    client::respond(replica, client::encoding::query_request::<Q::State>(&query.into()), ctx)
+    client::respond(
+        replica,
+        (client::encoding::query_request::<Q::State>(&query.into()), false),
+        ctx,
+    )
 }
 
 /// A serializer that accepts the `Err` of a `Result`, and refuses all other values.

@@ -8,9 +8,9 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
+    vec::Drain,
 };
 
-use actix::Recipient;
 use bytes::Bytes;
 use consensus_core::{
     Address, GroupId, Input, Members, NodeId, Process, Status, Submission, SubmitError, Ticket,
@@ -27,7 +27,7 @@ use crate::{
     clock::TickReceiver,
     group::{
         role::{Decision, EffectSink, Hosted, RoleActor, RoleContext},
-        role_slot::{Delivery, InputSink, RoleSlot},
+        role_slot::{InputSink, RoleSlot},
     },
     journal::{Durability, Records},
     sync::lock,
@@ -135,25 +135,21 @@ impl DecisionRole for fast_paxos::Role {
 pub(crate) type Chosen = Result<Option<Bytes>, SubmitError>;
 
 impl<R: DecisionRole> Hosted for Decisions<R> {
-    fn start(
-        role: Colocated,
-        post: Box<RoleContext<Self>>,
-        first: bool,
-    ) -> Recipient<Delivery<Self>> {
+    fn start(role: Colocated, post: Box<RoleContext<Self>>, first: bool) {
         RoleActor::<Self, Colocated>::launch(role, post, first)
     }
 }
 
 impl<R: DecisionRole> Durability for RoleSlot<Decisions<R>> {
     fn persisted(&self, upto: Token) {
-        self.send(vec![Input::Persisted { upto }]);
+        self.send([Input::Persisted { upto }]);
     }
 
     /// Does nothing: requests that wait for disk space continue when there is space.
     fn storage_full(&self, _: bool) {}
 
     fn make_room(&self) {
-        self.send(vec![Input::Control(Control::MakeRoom)]);
+        self.send([Input::Control(Control::MakeRoom)]);
     }
 }
 
@@ -168,7 +164,7 @@ pub(crate) trait DecisionRequests: Send + Sync {
 
 impl<R: DecisionRole> DecisionRequests for RoleSlot<Decisions<R>> {
     fn request(&self, control: Control) {
-        self.send(vec![Input::Control(control)]);
+        self.send([Input::Control(control)]);
     }
 
     fn close(&self) {
@@ -307,7 +303,7 @@ impl<R: DecisionRole> GroupReceiver for DecisionInput<R> {
 impl<R: DecisionRole> TickReceiver for DecisionInput<R> {
     fn tick(&self) {
         if !self.slot.is_at_rest() {
-            self.slot.send(vec![Input::Tick]);
+            self.slot.send([Input::Tick]);
         }
     }
 }
@@ -345,14 +341,14 @@ pub(crate) struct DecisionEffectSink {
 impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
     fn persist(
         &mut self,
-        records: Vec<(Token, <Decisions<R> as Process>::Record)>,
+        records: &[(Token, <Decisions<R> as Process>::Record)],
         awaited: bool,
     ) -> Option<Token> {
         self.waiters.add_names(records.iter().map(|(_, record)| &record.name));
         self.records.append(R::PROTOCOL.group(), records, awaited)
     }
 
-    fn send(&mut self, messages: Vec<(Address, <Decisions<R> as Process>::Message)>) {
+    fn send(&mut self, messages: Drain<'_, (Address, <Decisions<R> as Process>::Message)>) {
         send_all(&self.links, &mut self.arena, R::PROTOCOL.group(), messages);
     }
 

@@ -31,10 +31,10 @@ impl<T> DeferredDrop<T> {
         }
     }
 
-    /// Frees some values, since a new one was added to the state.
-    pub(crate) fn on_insert(&mut self) {
+    /// Frees some values, since `count` new ones were added to the state.
+    pub(crate) fn on_insert(&mut self, count: usize) {
         if !self.0.is_empty() {
-            self.drop_some(PER_NEW);
+            self.drop_some(PER_NEW * count);
         }
     }
 
@@ -102,9 +102,9 @@ mod tests {
         let many = |count| std::iter::repeat_n(Rc::clone(&thing), count).collect::<VecDeque<_>>();
         let mut discarded = DeferredDrop::default();
         discarded.add(many(100));
-        discarded.on_insert();
+        discarded.on_insert(1);
         assert_eq!(Rc::strong_count(&thing), 1 + 100 - PER_NEW);
-        (1..50).for_each(|_| discarded.on_insert());
+        discarded.on_insert(49);
         assert_eq!(Rc::strong_count(&thing), 1);
 
         discarded.add(many(1_000));

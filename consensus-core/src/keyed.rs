@@ -86,6 +86,10 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
         S::read_level(query)
     }
 
+    fn may_batch(ForKey(_, command): &Self::Command) -> bool {
+        S::may_batch(command)
+    }
+
     fn keys_kept(&self, now: WallTime) -> usize {
         // Most states keep no keys, so their number is not counted each time.
         let _ = now;

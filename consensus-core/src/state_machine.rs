@@ -74,6 +74,16 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         ReadLevel::Linearizable
     }
 
+    /// Returns whether a command may share an entry of the log with others; no command by default.
+    ///
+    /// That is faster with many callers. But these commands get the same [`Cx`], so return true
+    /// only for a command that uses neither its index nor its random numbers. `#[replicated]`
+    /// returns true for the commands without a `Cx`.
+    fn may_batch(command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
     /// Returns how many keys the state itself stores at this time. Each was added by a command
     /// ([`brings_key`](Self::brings_key)). They count towards the limit of idempotency keys.
     #[doc(hidden)]

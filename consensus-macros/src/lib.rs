@@ -265,6 +265,7 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 ///
 ///         fn answer(&self, message: CounterQuery) -> CounterAnswer { /* .. */ }
 ///
+///         // If a command has no `Cx`, also may_batch.
 ///         // If there is a `#[command(tx)]`, also is_transactional and refuses.
 ///     }
 ///     impl Commands for Counter {

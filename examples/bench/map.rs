@@ -7,7 +7,7 @@ use consensus_actors::{Calling, Reads, prelude::*};
 use crate::load;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(protocol = raft, snapshot(every = 500_000))]
+#[replica(protocol = raft)]
 pub(crate) struct Map {
     map: BTreeMap<String, String>,
 }

@@ -1,13 +1,12 @@
 //! Finds the operations in the request of a remote client.
 
-use bytes::Bytes;
 use consensus_core::{
     Interface, Operation,
     client::Request,
     codec::Decode,
     eventual::Action,
     operation_name, pbft,
-    replica::{Body, Envelope},
+    replica::{Batch, Body, Envelope},
 };
 
 use crate::eventual::inbox::remote_request;
@@ -35,7 +34,11 @@ pub(crate) fn operations(
         match Envelope::decode_all(entry).ok()?.body {
             Body::Open => {}
             Body::InSession { command, .. } | Body::Keyed { command, .. } => {
-                found.push((find(interface.commands, &command)?, true))
+                let batch = Batch::in_command(&command);
+                let single = batch.is_none().then_some(&*command);
+                for command in batch.into_iter().flatten().chain(single) {
+                    found.push((find(interface.commands, command)?, true));
+                }
             }
         }
     }
@@ -57,7 +60,7 @@ pub(crate) fn eventual_operation(
     })
 }
 
-fn find(known: &[Operation], encoded: &Bytes) -> Option<&'static str> {
+fn find(known: &[Operation], encoded: &[u8]) -> Option<&'static str> {
     let name = operation_name(encoded)?;
     known.iter().map(|it| it.name).find(|known| *known == name)
 }
@@ -86,6 +89,9 @@ mod tests {
         assert_eq!(find(b"\x81\xa3add\x80"), Some(vec![("add", true)]));
         assert_eq!(find(b"\x81\x00\x80"), None);
         assert_eq!(find(b"\x81\xa4plus\x80"), None);
+        let batch = |second| Batch::encode(&[&b"\x81\xa3add\x80"[..], second].map(Into::into));
+        assert_eq!(find(&batch(b"\x81\xa3add\x80")), Some(vec![("add", true); 2]));
+        assert_eq!(find(&batch(b"\x81\xa4plus\x80")), None);
         assert_eq!(find(&GroupCommand::PassOver { index: Index(1) }.encoded()), None);
     }
 }

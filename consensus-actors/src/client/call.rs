@@ -13,7 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    CommitToken, GroupId, Outcome, ReadLevel,
+    CommitToken, GroupId, Outcome, ReadLevel, StateMachine,
     client::{Answered, Ask, CallError},
     eventual::SessionToken,
 };
@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     client::{
-        encoding::{decode, idempotency_key},
+        encoding::{command_request, decode, idempotency_key},
         pending_call::{CallSink, PendingCall},
     },
     duration::IntoDuration,
@@ -170,12 +170,22 @@ pub struct Call<R, K = Writes> {
     sink: Arc<dyn CallSink>,
     ask: Result<Ask>,
     options: CallOptions,
+    /// Whether the command may share an entry of the log with others, if only its reply is needed.
+    may_batch: bool,
     reply: PhantomData<fn() -> (R, K)>,
 }
 
 impl<R, K> Call<R, K> {
     pub(crate) fn new(sink: Arc<dyn CallSink>, ask: Result<Ask>) -> Self {
-        Self { sink, ask, options: CallOptions::default(), reply: PhantomData }
+        Self { sink, ask, options: CallOptions::default(), may_batch: false, reply: PhantomData }
+    }
+
+    /// Creates the call of a command.
+    pub(crate) fn of_command<S: StateMachine>(
+        sink: Arc<dyn CallSink>,
+        command: &S::Command,
+    ) -> Self {
+        Self { may_batch: S::may_batch(command), ..Self::new(sink, command_request(command)) }
     }
 
     fn with<T>(mut self, value: Result<T>, set: impl FnOnce(&mut CallOptions, T)) -> Self {
@@ -217,8 +227,12 @@ impl<R, K> Call<R, K> {
         (self.sink, self.ask)
     }
 
-    /// Sends the call. Returns the channel for the answer.
+    /// Sends the call. Returns the channel for the answer, whose commit token no other command has.
     pub(crate) fn send(self) -> Result<oneshot::Receiver<Result<Answer>>> {
+        self.send_as(false)
+    }
+
+    fn send_as(self, may_batch: bool) -> Result<oneshot::Receiver<Result<Answer>>> {
         let Self {
             sink, ask, options: CallOptions { mut eventual, deadline, consistency }, ..
         } = self;
@@ -230,6 +244,7 @@ impl<R, K> Call<R, K> {
             ask,
             after,
             eventual,
+            may_batch,
             deadline,
             answer,
             parent: Parent::current(),
@@ -341,7 +356,8 @@ impl<R: DeserializeOwned, K> Future for Calling<R, K> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<R>> {
         if let Some(call) = self.call.take() {
-            match call.send() {
+            let may_batch = call.may_batch;
+            match call.send_as(may_batch) {
                 Ok(answered) => self.answered = Some(answered),
                 Err(error) => return Poll::Ready(Err(error)),
             }

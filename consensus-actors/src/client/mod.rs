@@ -8,7 +8,7 @@
 //! * **Commands** go to the leader's replica, over the connection between the two nodes if this
 //!   node does not lead. The reply comes back the same way. Without a reply, the request is sent
 //!   again with the same session and request number, so the command is applied once. Commands that
-//!   are sent together have their envelopes in one buffer (`client/sending.rs`).
+//!   wait together share a request and an entry, if they can (`replica/batch.rs`).
 //! * **Queries** go to the protocol's role on the called node, whether it leads or not. A leader
 //!   confirms with a round of heartbeats that it still leads. A follower asks the leader for the
 //!   index that a read must see, with one request for all reads that wait
@@ -80,14 +80,15 @@ use tokio::sync::oneshot;
 use crate::{
     client::{
         call::{Call, Reads, await_answer},
-        encoding::{command_request, decode, keyed_command_request, query_request},
+        encoding::{decode, keyed_command_request, query_request},
         key_sink::KeySink,
-        pending_call::CallSink,
+        pending_call::{CallSink, PendingCall},
         remote::Connecting,
     },
     error::{Code, Error, Result},
     group::replica::{Inbox, Replica},
     replicated::{Command, Query, Replicated},
+    trace::Parent,
     transaction::{Home, HostedGroupInfo, Transaction},
 };
 
@@ -222,13 +223,13 @@ impl<S: StateMachine> Client<S> {
 
     /// Applies a command that `#[replicated]` generated.
     pub fn command<C: Command<State = S>>(&self, command: C) -> Call<C::Reply> {
-        self.start(command_request(&command.into()))
+        Call::of_command::<S>(self.sink(), &command.into())
     }
 
     /// Applies a command that can be part of a transaction. `K` is the marker of its call.
     #[doc(hidden)]
     pub fn transactional<C: Command<State = S>, K>(&self, command: C) -> Call<C::Reply, K> {
-        self.start(command_request(&command.into()))
+        Call::of_command::<S>(self.sink(), &command.into())
     }
 
     /// Answers a query that `#[replicated]` generated.
@@ -241,7 +242,7 @@ impl<S: StateMachine> Client<S> {
     where
         S: StateMachine<Reply: DeserializeOwned>,
     {
-        self.start(command_request(command))
+        Call::of_command::<S>(self.sink(), command)
     }
 
     /// Answers a query of a state machine that was written by hand.
@@ -297,12 +298,15 @@ impl<S: StateMachine> Client<S> {
 /// Handles a command or query that was sent to a replica's address.
 pub(crate) fn respond<S: StateMachine, R: DeserializeOwned + 'static>(
     replica: &mut Replica<S>,
-    ask: Result<Ask>,
+    (ask, may_batch): (Result<Ask>, bool),
     ctx: &mut Context<Replica<S>>,
 ) -> ResponseFuture<Result<R>> {
     let (answer, answered) = oneshot::channel();
     match ask {
-        Ok(ask) => replica.call(ask, answer, ctx),
+        Ok(ask) => replica.call(
+            PendingCall { may_batch, ..PendingCall::new(ask, answer, Parent::default()) },
+            ctx,
+        ),
         Err(error) => {
             answer.send(Err(error)).ok();
         }

@@ -22,6 +22,8 @@ pub(crate) struct PendingCall {
     /// The commit token for a query that must be answered after it.
     pub(crate) after: Option<CommitToken>,
     pub(crate) eventual: EventualOptions,
+    /// Whether the command may share an entry of the log with others.
+    pub(crate) may_batch: bool,
     pub(crate) parent: Parent,
     pub(crate) deadline: Option<Duration>,
     pub(crate) answer: oneshot::Sender<Result<Answer>>,
@@ -34,6 +36,7 @@ impl PendingCall {
             ask,
             after: None,
             eventual: EventualOptions::default(),
+            may_batch: false,
             parent,
             deadline: None,
             answer,

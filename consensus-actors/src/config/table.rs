@@ -222,6 +222,7 @@ settings! {
     /// it. The snapshot is taken up to a quarter earlier, at a different entry on each node,
     /// because it delays the replica. After a snapshot of more than 1MiB, the next one waits until
     /// as many bytes of commands have been committed, but at most four times `snapshot.bytes`.
+    /// Commands that share an entry count as one.
     SNAPSHOT_EVERY: u64 = Key::group("snapshot.every").default("100000").check(above_zero);
 
     /// The number of bytes of commands after which a replica takes a snapshot, however few entries

@@ -132,7 +132,7 @@ impl EventualReplica {
             }
         }
         items.into_iter().for_each(|(peer, items)| links.send(peer, items));
-        let durable = records.append(*data, written, is_awaited);
+        let durable = records.append(*data, &written, is_awaited);
         compacted.into_iter().for_each(|before| records.compact(*data, before));
         durable
     }

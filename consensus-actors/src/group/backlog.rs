@@ -3,11 +3,12 @@
 
 use std::collections::VecDeque;
 
-use consensus_core::Decided;
+use consensus_core::{Decided, replica::Batch};
 
 use crate::group::role::Decision;
 
-/// The maximum number of waiting entries. With more, the protocol must accept no new commands.
+/// The maximum number of waiting entries. With more, the protocol must accept no new commands. A
+/// batch counts as much as its commands.
 const ENTRIES_MAX: usize = 1 << 18;
 
 /// The maximum number of bytes of waiting commands.
@@ -32,7 +33,7 @@ impl Backlog {
     pub(crate) fn extend(&mut self, decisions: Vec<Decision>) {
         for decision in &decisions {
             if let Decision::Apply(decided) = decision {
-                self.entries += decided.len();
+                self.entries += decided.as_slice().iter().map(weight).sum::<usize>();
                 self.bytes += decided.as_slice().iter().map(size).sum::<usize>();
             }
         }
@@ -51,7 +52,7 @@ impl Backlog {
 
     /// Subtracts an entry that is about to be applied.
     pub(crate) fn on_apply(&mut self, entry: &Decided) {
-        self.entries -= 1;
+        self.entries -= weight(entry);
         self.bytes -= size(entry);
     }
 
@@ -64,6 +65,12 @@ impl Backlog {
         let was_behind = std::mem::replace(&mut self.is_behind, is_behind);
         (was_behind != is_behind).then_some(is_behind)
     }
+}
+
+/// Returns the number of commands in a batch, and 1 for any other entry.
+pub(crate) fn weight(entry: &Decided) -> usize {
+    let batch = entry.command.as_deref().and_then(Batch::in_entry);
+    batch.map_or(1, |batch| batch.commands_left().max(1))
 }
 
 fn size(entry: &Decided) -> usize {

@@ -3,7 +3,7 @@
 //! `FAULTY_NODE` in the environment has the id of the node. `FAULTY_LIES` may list the kinds of
 //! lie, separated by commas; by default the node tells all.
 
-use std::env;
+use std::{env, vec::Drain};
 
 use consensus_core::{
     Address, NodeId, Status, Token,
@@ -59,16 +59,16 @@ struct FaultySink<P: HostedLog> {
 }
 
 impl<P: HostedLog> EffectSink<P> for FaultySink<P> {
-    fn send(&mut self, messages: Vec<(Address, P::Message)>) {
+    fn send(&mut self, messages: Drain<'_, (Address, P::Message)>) {
         for (Address { node, seat }, message) in messages {
             let mut told = Vec::new();
             self.liar.send(node, message, &mut told);
-            self.sink
-                .send(told.into_iter().map(|(node, it)| (Address { node, seat }, it)).collect());
+            let told = told.into_iter().map(|(node, it)| (Address { node, seat }, it));
+            self.sink.send(told.collect::<Vec<_>>().drain(..));
         }
     }
 
-    fn persist(&mut self, records: Vec<(Token, P::Record)>, awaited: bool) -> Option<Token> {
+    fn persist(&mut self, records: &[(Token, P::Record)], awaited: bool) -> Option<Token> {
         self.sink.persist(records, awaited)
     }
 

@@ -1,6 +1,6 @@
 //! Multi-Paxos's roles as actors. By default, one actor has all roles of a node.
 
-use actix::{ArbiterHandle, Recipient};
+use actix::ArbiterHandle;
 use consensus_core::{
     colocated_roles::Colocated,
     multi_paxos::{Config, MultiPaxos},
@@ -11,7 +11,6 @@ use crate::{
     group::{
         placement::Placement,
         role::{Hosted, HostedLog, RoleActor, RoleContext},
-        role_slot::Delivery,
     },
     node::{GroupName, NodeActor, StartGroup, Started},
     replicated::Replicated,
@@ -23,11 +22,7 @@ pub(crate) type Roles = RoleActor<MultiPaxos, Colocated>;
 impl Hosted for MultiPaxos {
     const COLLECTS_ENTRIES: bool = true;
 
-    fn start(
-        role: Colocated,
-        context: Box<RoleContext<Self>>,
-        first: bool,
-    ) -> Recipient<Delivery<Self>> {
+    fn start(role: Colocated, context: Box<RoleContext<Self>>, first: bool) {
         Roles::launch(role, context, first)
     }
 }

@@ -1,16 +1,12 @@
 //! PBFT's roles as actors.
 
-use actix::Recipient;
 use consensus_core::{
     Input,
     pbft::{self, Config, Control, Pbft, Request, Role, Signer, State},
 };
 
 use crate::{
-    group::{
-        role::{Decision, Hosted, HostedLog, RoleActor, RoleContext},
-        role_slot::Delivery,
-    },
+    group::role::{Decision, Hosted, HostedLog, RoleActor, RoleContext},
     node::StartGroup,
 };
 
@@ -24,11 +20,7 @@ pub(crate) type Backup = RoleActor<Pbft, pbft::Backup>;
 pub(crate) type ViewChanging = RoleActor<Pbft, pbft::ViewChanging>;
 
 impl Hosted for Pbft {
-    fn start(
-        role: Role,
-        context: Box<RoleContext<Self>>,
-        first: bool,
-    ) -> Recipient<Delivery<Self>> {
+    fn start(role: Role, context: Box<RoleContext<Self>>, first: bool) {
         match role {
             Role::Primary(role) => Primary::launch(role, context, first),
             Role::Backup(role) => Backup::launch(role, context, first),

@@ -1,13 +1,9 @@
 //! Raft's roles as actors.
 
-use actix::Recipient;
 use consensus_core::raft::{self, Raft, Role};
 
 use crate::{
-    group::{
-        role::{Hosted, HostedLog, RoleActor, RoleContext},
-        role_slot::Delivery,
-    },
+    group::role::{Hosted, HostedLog, RoleActor, RoleContext},
     node::StartGroup,
 };
 
@@ -26,11 +22,7 @@ pub(crate) type Leader = RoleActor<Raft, raft::Leader>;
 impl Hosted for Raft {
     const COLLECTS_ENTRIES: bool = true;
 
-    fn start(
-        role: Role,
-        context: Box<RoleContext<Self>>,
-        first: bool,
-    ) -> Recipient<Delivery<Self>> {
+    fn start(role: Role, context: Box<RoleContext<Self>>, first: bool) {
         match role {
             Role::Follower(role) => Follower::launch(role, context, first),
             Role::PreCandidate(role) => PreCandidate::launch(role, context, first),

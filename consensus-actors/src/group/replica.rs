@@ -42,7 +42,7 @@ use consensus_core::{
     codec::Encode,
     pbft::Replies,
     releases::{Release, Releases},
-    replica::{self, Versions},
+    replica::{self, Decoded, Versions},
     table::Table,
 };
 use tokio::sync::oneshot;
@@ -66,7 +66,7 @@ use crate::{
     },
     error::Error,
     group::{backlog::Backlog, role::Decision},
-    trace::{Parent, Spans},
+    trace::Spans,
     transport::{Feature, Item, Kind},
 };
 
@@ -89,13 +89,13 @@ pub struct Replica<S: StateMachine> {
     pub(crate) replica: replica::Replica<S>,
     /// The calls of this node's callers, each with the channel for its answer.
     client: Client<Caller>,
-    /// A buffer for incoming calls, which is reused.
+    /// Calls that have arrived and are not started yet.
     new_calls: Vec<PendingCall>,
     ticket: Ticket,
     /// Requests to the protocol that do not come from this node's callers, by ticket: the
     /// requester, and the query if it is one.
     requests: Table<Ticket, (Requester, Option<Bytes>)>,
-    decoded_commands: DecodedCommands<S::Command>,
+    decoded_commands: DecodedCommands<Decoded<S::Command>>,
     transactions: Transactions,
     /// Reads that wait for an index to be applied.
     pending_reads: BTreeSet<(Index, Ticket)>,
@@ -125,7 +125,6 @@ pub struct Replica<S: StateMachine> {
     paused: Vec<(Ticket, Bytes)>,
     signed_replies: SignedReplies,
     outbox: Outbox,
-    is_flush_scheduled: bool,
     /// Channels to notify when no caller on this node waits for an answer.
     idle: Vec<oneshot::Sender<()>>,
 }
@@ -187,25 +186,40 @@ impl<S: StateMachine> Replica<S> {
             stamps: Stamps::new(node),
             signed_replies: SignedReplies::default(),
             outbox: Outbox::default(),
-            is_flush_scheduled: false,
             idle: Vec::new(),
         }
     }
 
     /// Starts a call that arrived in the actor's mailbox.
-    pub(crate) fn call(&mut self, ask: Ask, answer: Caller, ctx: &mut Context<Self>) {
-        let (now, wall) = self.read_clocks();
-        self.start_call(PendingCall::new(ask, answer, Parent::default()), now, wall);
-        // Other messages that wait in the mailbox go into the same batch.
-        if !self.is_flush_scheduled {
-            self.is_flush_scheduled = true;
+    pub(crate) fn call(&mut self, call: PendingCall, ctx: &mut Context<Self>) {
+        // Other messages that wait in the mailbox are started together with it.
+        if self.new_calls.is_empty() {
             ctx.notify(Flush);
         }
+        self.new_calls.push(call);
+    }
+
+    /// Starts the calls in `new_calls`, and sends them.
+    fn start_new_calls(&mut self) {
+        let (now, wall) = self.read_clocks();
+        // Replicas would end a batch at a locked command.
+        let sends_batches = self.replica.knows_batches()
+            && self.context.byzantine.is_none()
+            && !self.replica.has_locks();
+        let mut calls = std::mem::take(&mut self.new_calls);
+        calls.drain(..).for_each(|call| self.start_call(call, sends_batches, (now, wall)));
+        self.new_calls = calls;
+        self.flush_at(now, wall);
     }
 
     /// Starts a call. Its answer is sent by the deadline.
-    fn start_call(&mut self, call: PendingCall, now: Time, wall: WallTime) {
-        let PendingCall { mut ask, after, eventual, deadline, answer, parent } = call;
+    fn start_call(
+        &mut self,
+        call: PendingCall,
+        sends_batches: bool,
+        (now, wall): (Time, WallTime),
+    ) {
+        let PendingCall { mut ask, after, eventual, may_batch, deadline, answer, parent } = call;
         let checked =
             eventual.apply_to_log((&mut ask, after), self.context.group, &self.context.name);
         if let Err(error) = checked.and_then(|()| self.check_call(&ask)) {
@@ -213,12 +227,18 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         let deadline = now + deadline.unwrap_or(self.context.deadline);
-        let parent = parent.named_after(&ask);
-        match self.client.call(ask, answer, wall, deadline) {
-            Ok(call) => self.spans.on_call(call, parent),
-            Err((error, answer)) => {
-                answer.send(Err(Error::of_call(&error, &self.context.name))).ok();
+        let started = match ask {
+            Ask::Command(command) if may_batch && sends_batches && !parent.is_traced() => {
+                self.client.call_in_batch(command, answer, wall, deadline)
             }
+            ask => {
+                let parent = parent.named_after(&ask);
+                let call = self.client.call(ask, answer, wall, deadline);
+                call.map(|call| self.spans.on_call(call, parent))
+            }
+        };
+        if let Err((error, answer)) = started {
+            answer.send(Err(Error::of_call(&error, &self.context.name))).ok();
         }
     }
 
@@ -371,6 +391,8 @@ impl<S: StateMachine> Replica<S> {
             // The buffer is kept for the next time.
             effects.append(&mut self.outbox.effects);
             self.outbox.effects = effects;
+            // The commands of a refused batch are sent again.
+            self.client.flush(now, wall, &mut self.outbox.effects);
         }
         if !self.outbox.submissions.is_empty() {
             self.context.protocol.submit(std::mem::take(&mut self.outbox.submissions));
@@ -386,10 +408,10 @@ impl<S: StateMachine> Replica<S> {
             || self.has_transactions()
             || !self.paused.is_empty();
         self.context.group_status.set_calls(!self.client.is_idle() || is_waiting);
-        for (to, items) in std::mem::take(&mut self.outbox.items) {
+        while let Some((to, items)) = self.outbox.items.pop_first() {
             self.context.links.send(to, items);
         }
-        if self.client.is_quiet() {
+        if !self.idle.is_empty() && self.new_calls.is_empty() && self.client.is_quiet() {
             self.notify_idle();
         }
     }

@@ -1,19 +1,21 @@
 //! The actor that runs a role until the role ends.
 //!
-//! When a role ends with `Become`, its actor releases the role's effects and starts the successor.
-//! It moves the state and the messages that wait for the disk to the successor, and forwards the
-//! rest of its batch. Then it puts the successor's address into the
-//! [slot](crate::group::role_slot). From then on, it forwards all inputs that still reach it.
-//!
-//! To keep the order of inputs, the actor also sends a fence to itself at that moment. The
-//! successor handles forwarded inputs at once. It holds back inputs from the slot until its
-//! predecessor has received the fence, because no forwarded input can follow.
+//! The actor takes all inputs that wait in the [slot](crate::group::role_slot), steps them, and
+//! then carries out their effects together. When a role ends with `Become`, its actor releases the
+//! effects so far, and puts the rest of its batch back into the slot. It starts the successor with
+//! the state and the messages that wait for the disk, and ends.
 //!
 //! The actors decide nothing. The core's [`advance`] does, for the actors as for the simulator.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    pin::Pin,
+    sync::Arc,
+    task::{self, Poll},
+    vec::Drain,
+};
 
-use actix::{Actor, AsyncContext, Context, Handler, Recipient};
+use actix::{Actor, ActorFuture, AsyncContext, Context};
 use consensus_core::{
     Address, Effect, Effects, Input, LogProtocol, Status, Time, Token,
     codec::{Decode, Encode},
@@ -25,11 +27,7 @@ use tracing::Span;
 
 pub(crate) use super::decision_queue::Decision;
 use super::decision_queue::DecisionQueue;
-use crate::{
-    abort::AbortOnPanic,
-    clock::NodeClock,
-    group::role_slot::{Delivery, RoleSlot},
-};
+use crate::{abort::AbortOnPanic, clock::NodeClock, group::role_slot::RoleSlot};
 
 /// A process whose roles run as actors.
 pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decode> {
@@ -37,11 +35,7 @@ pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decod
     const COLLECTS_ENTRIES: bool = false;
 
     /// Starts the actor of `role`, which takes over `context`.
-    fn start(
-        role: Self::Role,
-        context: Box<RoleContext<Self>>,
-        first: bool,
-    ) -> Recipient<Delivery<Self>>;
+    fn start(role: Self::Role, context: Box<RoleContext<Self>>, first: bool);
 
     /// Removes the outputs for the replica that only this protocol has.
     fn take_notices(_: &mut Self::State) -> Vec<Decision> {
@@ -67,9 +61,9 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     /// Makes records durable, in order. `awaited` says whether messages to peers wait for them.
     /// Returns the last token if the records are already durable. Otherwise the slot is notified
     /// later.
-    fn persist(&mut self, records: Vec<(Token, P::Record)>, awaited: bool) -> Option<Token>;
+    fn persist(&mut self, records: &[(Token, P::Record)], awaited: bool) -> Option<Token>;
     /// Sends messages to peers, in order.
-    fn send(&mut self, messages: Vec<(Address, P::Message)>);
+    fn send(&mut self, messages: Drain<'_, (Address, P::Message)>);
     /// Hands decisions to the replica, in order.
     fn decide(&mut self, decisions: Vec<Decision>);
     /// Sends an order to read, store or remove snapshots.
@@ -92,7 +86,13 @@ pub(crate) struct RoleContext<P: Hosted> {
     /// Messages that wait until their record is durable, in ascending order of tokens.
     deferred: VecDeque<(Token, Address, P::Message)>,
     labels: Labels,
+    /// The buffers in which the effects of a batch are collected.
+    records: Vec<(Token, P::Record)>,
+    messages: Vec<(Address, P::Message)>,
 }
+
+/// The capacity that a buffer of inputs or messages keeps for the next batch.
+const BUFFERED_MAX: usize = 16;
 
 /// The maximum number of messages that wait for the disk.
 const DEFERRED_MAX: usize = 1 << 16;
@@ -118,7 +118,7 @@ impl<P: Hosted> RoleContext<P> {
         let (effects, deferred) = (Effects::default(), VecDeque::new());
         let context = Box::new(Self {
             state,
-            slot: Arc::clone(&slot),
+            slot,
             clock,
             sink,
             effects,
@@ -126,8 +126,11 @@ impl<P: Hosted> RoleContext<P> {
             durable,
             deferred,
             labels,
+            records: Vec::new(),
+            messages: Vec::new(),
         });
-        slot.replace_actor(|| P::start(role, context, true));
+        context.slot.open();
+        P::start(role, context, true);
     }
 
     /// Creates the log span for the time in which a replica has one role in one term.
@@ -146,8 +149,8 @@ impl<P: Hosted> RoleContext<P> {
     /// Carries out the effects of a batch, with one message to the journal, one to each peer and
     /// one to the replica. Returns the last token if all records are already durable.
     fn release(&mut self, now: Time) -> Option<Token> {
-        let (mut records, mut messages, mut orders) = (Vec::new(), Vec::new(), Vec::new());
-        let decisions = &mut self.decisions;
+        let Self { records, messages, decisions, .. } = self;
+        let mut orders = Vec::new();
         P::take_notices(&mut self.state).into_iter().for_each(|notice| decisions.push(notice));
         let mut compact = None;
         while let Some((token, ..)) = self.deferred.front()
@@ -187,12 +190,15 @@ impl<P: Hosted> RoleContext<P> {
             }
         }
         if !messages.is_empty() {
-            self.sink.send(messages);
+            self.sink.send(messages.drain(..));
+            messages.shrink_to(BUFFERED_MAX);
         }
         let durable = match records.is_empty() {
             true => None,
             false => self.sink.persist(records, !self.deferred.is_empty()),
         };
+        records.clear();
+        records.shrink_to(BUFFERED_MAX);
         if let Some(before) = compact {
             self.sink.compact(before);
         }
@@ -207,25 +213,22 @@ impl<P: Hosted> RoleContext<P> {
     }
 }
 
+impl<P: Hosted> Drop for RoleContext<P> {
+    fn drop(&mut self) {
+        self.slot.abandon();
+    }
+}
+
 /// The actor of a role.
 pub(crate) struct RoleActor<P: Hosted, R: Role<P>> {
-    state: RoleState<P, R>,
-    /// Whether the predecessor may still forward inputs.
-    awaits_predecessor: bool,
-    /// Inputs from the slot that wait for the predecessor's last forwarded input.
-    queued: VecDeque<Vec<Input<P>>>,
+    role: Box<R>,
+    /// `None` once the successor has it.
+    context: Option<Box<RoleContext<P>>>,
+    span: Span,
+    role_and_term: (&'static str, u64),
+    /// The buffer for a batch of inputs.
+    inputs: Vec<Input<P>>,
 }
-
-enum RoleState<P: Hosted, R> {
-    /// The actor has the role. `active` is `None` only during a hand-over.
-    Active { active: Option<ActiveRole<P, R>>, span: Span, role_and_term: (&'static str, u64) },
-    /// The role was handed over. `fenced` is true once no input that was sent to the slot before
-    /// can follow.
-    HandedOver { successor: Recipient<Delivery<P>>, fenced: bool },
-}
-
-/// A role and its context.
-type ActiveRole<P, R> = (Box<R>, Box<RoleContext<P>>);
 
 /// Logs which role begins. The `first` role of a process is logged at the debug level only.
 fn log_role(status: &Status, first: bool) {
@@ -235,164 +238,108 @@ fn log_role(status: &Status, first: bool) {
     }
 }
 
-impl<P: Hosted, R: Role<P>> RoleActor<P, R>
-where
-    Self: Unpin,
-{
-    /// Starts the actor. All but the `first` actor of a slot wait until their predecessor has
-    /// forwarded its last input.
-    pub(crate) fn launch(
-        role: R,
-        mut context: Box<RoleContext<P>>,
-        first: bool,
-    ) -> Recipient<Delivery<P>> {
+impl<P: Hosted, R: Role<P>> RoleActor<P, R> {
+    /// Starts the actor. `first` says whether it is the first actor of its slot.
+    pub(crate) fn launch(role: R, mut context: Box<RoleContext<P>>, first: bool) {
         let status = P::status(&context.state, role.name());
         let (span, role_and_term) = (context.span(&status), (status.role, status.term));
         span.in_scope(|| log_role(&status, first));
         context.publish(status);
-        let state =
-            RoleState::Active { active: Some((Box::new(role), context)), span, role_and_term };
-        Self { state, awaits_predecessor: !first, queued: VecDeque::new() }.start().recipient()
+        let (role, context) = (Box::new(role), Some(context));
+        Self { role, context, span, role_and_term, inputs: Vec::new() }.start();
     }
 
-    /// Handles inputs in order. They are stepped if the actor has the role, and forwarded
-    /// otherwise.
-    fn handle_inputs(&mut self, inputs: Vec<Input<P>>, ctx: &mut Context<Self>) {
-        match &mut self.state {
-            RoleState::Active { active, span, role_and_term } => {
-                let (role, context) = active.take().expect("a hand-over ends within its handler");
-                let _entered = span.clone().entered();
-                match Self::step_all(role, context, inputs, ctx) {
-                    Ok((role, mut context)) => {
-                        // The role may continue in a later term, and an actor with several roles
-                        // may report another one.
-                        let status = P::status(&context.state, role.name());
-                        let now = (status.role, status.term);
-                        if now != *role_and_term {
-                            *span = context.span(&status);
-                            if now.0 != role_and_term.0 {
-                                span.in_scope(|| log_role(&status, false));
-                            }
-                            *role_and_term = now;
-                        }
-                        context.publish(status);
-                        *active = Some((role, context));
-                    }
-                    Err(successor) => {
-                        self.state = RoleState::HandedOver { successor, fenced: false };
-                    }
-                }
-            }
-            RoleState::HandedOver { successor, .. } => {
-                successor.do_send(Delivery::Forwarded(inputs));
-            }
+    /// Handles all that waits in the slot. Returns `Ready` if this actor must end.
+    fn handle_inputs(&mut self, waker: &task::Waker) -> Poll<()> {
+        let _guard = AbortOnPanic(std::any::type_name::<R>());
+        let Some(mut context) = self.context.take() else { return Poll::Ready(()) };
+        let taken = context.slot.take(&mut self.inputs, waker);
+        for answer in taken.progress_requests {
+            answer.send(self.role.followers(&context.state)).ok();
         }
+        if !self.inputs.is_empty() {
+            let entered = self.span.enter();
+            if let Some(next) = Self::step_all(&mut self.role, &mut context, &mut self.inputs) {
+                P::start(next, context, false);
+                return Poll::Ready(());
+            }
+            drop(entered);
+            self.inputs.shrink_to(BUFFERED_MAX);
+            self.publish(&mut context);
+        }
+        self.context = Some(context);
+        if taken.is_open { Poll::Pending } else { Poll::Ready(()) }
     }
 
-    /// Steps each input and then releases the effects of the batch. Returns the successor if the
-    /// role ended.
+    /// Steps each input and then releases the effects of the batch. Returns the next role if this
+    /// one has ended.
     fn step_all(
-        mut role: Box<R>,
-        mut context: Box<RoleContext<P>>,
-        inputs: Vec<Input<P>>,
-        ctx: &mut Context<Self>,
-    ) -> Result<ActiveRole<P, R>, Recipient<Delivery<P>>> {
+        role: &mut R,
+        context: &mut RoleContext<P>,
+        inputs: &mut Vec<Input<P>>,
+    ) -> Option<P::Role> {
         let now = context.clock.now();
-        let (mut inputs, mut persisted) = (inputs.into_iter(), None);
         loop {
-            while let Some(input) = inputs.next().or_else(|| persisted.take()) {
+            let mut rest = inputs.drain(..);
+            while let Some(input) = rest.next() {
                 if let Input::Persisted { upto } = &input {
                     context.durable = context.durable.max(*upto);
                 }
-                let RoleContext { state, effects, .. } = &mut *context;
-                let Some(next) = advance(&mut *role, state, now, input, effects) else { continue };
+                let RoleContext { state, effects, .. } = context;
+                let Some(next) = advance(role, state, now, input, effects) else { continue };
                 match R::try_from(next) {
                     Ok(same) => *role = same,
                     Err(next) => {
                         let durable = context.release(now).map(|upto| Input::Persisted { upto });
-                        let rest = durable.into_iter().chain(inputs).collect();
-                        return Err(Self::hand_over(next.into(), context, rest, ctx));
+                        context.slot.put_back(durable.into_iter().chain(rest));
+                        return Some(next.into());
                     }
                 }
             }
-            match context.release(now) {
-                Some(upto) => persisted = Some(Input::Persisted { upto }),
-                None => return Ok((role, context)),
+            drop(rest);
+            inputs.push(Input::Persisted { upto: context.release(now)? });
+        }
+    }
+
+    /// Publishes the status. The role may continue in a later term, and an actor with several roles
+    /// may report another one.
+    fn publish(&mut self, context: &mut RoleContext<P>) {
+        let status = P::status(&context.state, self.role.name());
+        if (status.role, status.term) != self.role_and_term {
+            self.span = context.span(&status);
+            if status.role != self.role_and_term.0 {
+                self.span.in_scope(|| log_role(&status, false));
             }
+            self.role_and_term = (status.role, status.term);
         }
-    }
-
-    /// Hands the slot over to `next`. The successor receives the rest of the batch first.
-    fn hand_over(
-        next: P::Role,
-        context: Box<RoleContext<P>>,
-        rest: Vec<Input<P>>,
-        ctx: &mut Context<Self>,
-    ) -> Recipient<Delivery<P>> {
-        let slot = Arc::clone(&context.slot);
-        let start = || {
-            let successor = P::start(next, context, false);
-            successor.do_send(Delivery::Forwarded(rest));
-            ctx.address().do_send(Delivery::Fence);
-            successor
-        };
-        slot.replace_actor(start)
-    }
-
-    /// Notifies the successor once this actor can forward nothing more.
-    fn notify_successor_if_done(&self) {
-        if let RoleState::HandedOver { successor, fenced: true } = &self.state
-            && !self.awaits_predecessor
-        {
-            successor.do_send(Delivery::PredecessorDone);
-        }
+        context.publish(status);
     }
 }
 
-impl<P: Hosted, R: Role<P>> Actor for RoleActor<P, R>
-where
-    Self: Unpin,
-{
+// No field is pinned.
+impl<P: Hosted, R: Role<P>> Unpin for RoleActor<P, R> {}
+
+impl<P: Hosted, R: Role<P>> Actor for RoleActor<P, R> {
     type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.spawn(SlotReader);
+    }
 }
 
-impl<P: Hosted, R: Role<P>> Handler<Delivery<P>> for RoleActor<P, R>
-where
-    Self: Unpin,
-{
-    type Result = ();
+/// Passes the inputs of the slot to the actor. The actor ends with this future.
+struct SlotReader;
 
-    fn handle(&mut self, delivery: Delivery<P>, ctx: &mut Context<Self>) {
-        let _guard = AbortOnPanic(std::any::type_name::<R>());
-        match delivery {
-            Delivery::Inputs(inputs) if self.awaits_predecessor => self.queued.push_back(inputs),
-            Delivery::Inputs(inputs) | Delivery::Forwarded(inputs) => {
-                self.handle_inputs(inputs, ctx);
-            }
-            Delivery::FollowerProgress(answer) => match &self.state {
-                RoleState::Active { active, .. } => {
-                    let known =
-                        active.as_ref().map(|(role, context)| role.followers(&context.state));
-                    answer.send(known.unwrap_or_default()).ok();
-                }
-                RoleState::HandedOver { successor, .. } => {
-                    successor.do_send(Delivery::FollowerProgress(answer));
-                }
-            },
-            Delivery::PredecessorDone => {
-                self.awaits_predecessor = false;
-                for inputs in std::mem::take(&mut self.queued) {
-                    self.handle_inputs(inputs, ctx);
-                }
-                self.notify_successor_if_done();
-            }
-            Delivery::Fence => {
-                if let RoleState::HandedOver { fenced, .. } = &mut self.state {
-                    *fenced = true;
-                }
-                self.notify_successor_if_done();
-            }
-        }
+impl<P: Hosted, R: Role<P>> ActorFuture<RoleActor<P, R>> for SlotReader {
+    type Output = ();
+
+    fn poll(
+        self: Pin<&mut Self>,
+        actor: &mut RoleActor<P, R>,
+        _: &mut Context<RoleActor<P, R>>,
+        task: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        actor.handle_inputs(task.waker())
     }
 }
 

@@ -1,35 +1,24 @@
-//! The slot of a group's role. It delivers inputs to the actor that has the role at the moment.
+//! The slot of a group's role: the mailbox that the actors of its roles read, one after the other.
+//!
+//! Inputs wait here and not in the mailbox of an actor. So a change of the role loses and reorders
+//! none, and an input needs no allocation.
 
-use std::sync::{
-    Mutex,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    mem,
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Waker,
 };
 
-use actix::Recipient;
 use consensus_core::{Index, Input, NodeId, Process, role::Seated};
 use tokio::sync::oneshot;
 
 use crate::sync::lock;
 
-/// A message to the actor of a role.
-pub(crate) enum Delivery<P: Process> {
-    /// Inputs that were sent to the slot while this actor was in it.
-    Inputs(Vec<Input<P>>),
-    /// Inputs that reached the predecessor after its role had ended. They come before those from
-    /// the slot.
-    Forwarded(Vec<Input<P>>),
-    /// Requests how far the log of each follower is known to match.
-    FollowerProgress(oneshot::Sender<Vec<(NodeId, Index)>>),
-    /// The predecessor has forwarded its last input.
-    PredecessorDone,
-    /// A message from an actor to itself. Everything that was sent to the slot before the hand-over
-    /// arrives before this message.
-    Fence,
-}
-
-impl<P: Process> actix::Message for Delivery<P> {
-    type Result = ();
-}
+/// The channel for how far the log of each follower is known to match.
+pub(crate) type ProgressRequest = oneshot::Sender<Vec<(NodeId, Index)>>;
 
 /// Receives the inputs for the roles of a group.
 pub(crate) trait InputSink: Send + Sync + 'static {
@@ -37,73 +26,112 @@ pub(crate) trait InputSink: Send + Sync + 'static {
     type Process: Process;
 
     /// Sends inputs to the roles that they concern.
-    fn send(&self, inputs: Vec<Input<Self::Process>>);
+    fn send(&self, inputs: impl IntoIterator<Item = Input<Self::Process>>);
 
     /// Returns whether ticks can be omitted.
     fn is_at_rest(&self) -> bool;
 
     /// Requests how far the log of each follower is known to match.
-    fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>);
+    fn request_follower_progress(&self, answer: ProgressRequest);
 
-    /// Ends all actors.
+    /// Ends all actors, once they have handled the waiting inputs.
     fn end_actors(&self);
 }
 
-/// The address of the actor that has the role at the moment.
-///
-/// Senders read the address and send their inputs under the same lock, so no input is lost when the
-/// role changes.
+/// The inputs that wait for the actor that has the role at the moment.
 pub(crate) struct RoleSlot<P: Seated> {
-    holder: Mutex<Option<Recipient<Delivery<P>>>>,
+    mailbox: Mutex<Mailbox<P>>,
     /// Whether ticks have no effect until another input arrives.
     is_at_rest: AtomicBool,
 }
 
+struct Mailbox<P: Process> {
+    inputs: Vec<Input<P>>,
+    progress_requests: Vec<ProgressRequest>,
+    /// Wakes the actor. `None` if the actor will take the inputs anyway.
+    waker: Option<Waker>,
+    is_open: bool,
+}
+
+/// The result of [`RoleSlot::take`], besides the inputs.
+pub(super) struct Taken {
+    pub(super) progress_requests: Vec<ProgressRequest>,
+    /// Whether more inputs may follow.
+    pub(super) is_open: bool,
+}
+
 impl<P: Seated> RoleSlot<P> {
-    /// Creates a slot without an actor. Inputs that are sent before [`RoleSlot::replace_actor`] are
-    /// lost.
+    /// Creates a slot without an actor. Inputs are lost until the first actor starts.
     pub(crate) fn empty() -> Self {
-        Self { holder: Mutex::new(None), is_at_rest: AtomicBool::new(false) }
+        let (inputs, progress_requests) = (Vec::new(), Vec::new());
+        let mailbox = Mailbox { inputs, progress_requests, waker: None, is_open: false };
+        Self { mailbox: Mutex::new(mailbox), is_at_rest: AtomicBool::new(false) }
     }
 
     /// Records whether ticks can be omitted.
-    pub(crate) fn set_at_rest(&self, rests: bool) {
+    pub(super) fn set_at_rest(&self, rests: bool) {
         self.is_at_rest.store(rests, Ordering::Relaxed);
     }
 
-    /// Runs `start` and puts the actor that it starts into the slot. Senders wait meanwhile.
-    pub(crate) fn replace_actor(
-        &self,
-        start: impl FnOnce() -> Recipient<Delivery<P>>,
-    ) -> Recipient<Delivery<P>> {
-        let mut holder = lock(&self.holder);
-        let started = start();
-        *holder = Some(started.clone());
-        started
+    /// Accepts inputs from now on.
+    pub(super) fn open(&self) {
+        lock(&self.mailbox).is_open = true;
+    }
+
+    /// Drops the waiting inputs and accepts no more, because the last actor has ended.
+    pub(super) fn abandon(&self) {
+        self.end_actors();
+        let mut mailbox = lock(&self.mailbox);
+        mailbox.inputs.clear();
+        mailbox.progress_requests.clear();
+    }
+
+    /// Moves the waiting inputs to `inputs`, which must be empty. The next input wakes `waker`.
+    pub(super) fn take(&self, inputs: &mut Vec<Input<P>>, waker: &Waker) -> Taken {
+        assert!(inputs.is_empty(), "the previous inputs were handled");
+        let mut mailbox = lock(&self.mailbox);
+        mem::swap(inputs, &mut mailbox.inputs);
+        mailbox.waker = Some(waker.clone());
+        let progress_requests = mem::take(&mut mailbox.progress_requests);
+        Taken { progress_requests, is_open: mailbox.is_open }
+    }
+
+    /// Puts back inputs that an ended role has not handled. Its successor gets them first.
+    pub(super) fn put_back(&self, inputs: impl Iterator<Item = Input<P>>) {
+        lock(&self.mailbox).inputs.splice(..0, inputs);
+    }
+
+    /// Changes the mailbox and wakes the actor, unless the slot is closed.
+    fn deliver(&self, change: impl FnOnce(&mut Mailbox<P>)) {
+        let mut mailbox = lock(&self.mailbox);
+        if !mailbox.is_open {
+            return;
+        }
+        change(&mut mailbox);
+        let waker = mailbox.waker.take();
+        drop(mailbox);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
     }
 }
 
 impl<P: Seated> InputSink for RoleSlot<P> {
     type Process = P;
 
-    fn send(&self, inputs: Vec<Input<P>>) {
-        if let Some(holder) = lock(&self.holder).as_ref() {
-            holder.do_send(Delivery::Inputs(inputs));
-        }
+    fn send(&self, inputs: impl IntoIterator<Item = Input<P>>) {
+        self.deliver(|mailbox| mailbox.inputs.extend(inputs));
     }
 
     fn is_at_rest(&self) -> bool {
         self.is_at_rest.load(Ordering::Relaxed)
     }
 
-    fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>) {
-        if let Some(holder) = lock(&self.holder).as_ref() {
-            holder.do_send(Delivery::FollowerProgress(answer));
-        }
+    fn request_follower_progress(&self, answer: ProgressRequest) {
+        self.deliver(|mailbox| mailbox.progress_requests.push(answer));
     }
 
-    /// Removes the actor from the slot. The actor then ends.
     fn end_actors(&self) {
-        *lock(&self.holder) = None;
+        self.deliver(|mailbox| mailbox.is_open = false);
     }
 }

@@ -4,6 +4,7 @@
 use std::{
     collections::VecDeque,
     sync::{Arc, Mutex},
+    vec::Drain,
 };
 
 use actix::Arbiter;
@@ -140,7 +141,7 @@ where
 impl<R: Roles> InputSink for SplitRoles<R> {
     type Process = ColocatedRoles<R>;
 
-    fn send(&self, inputs: Vec<Input<ColocatedRoles<R>>>) {
+    fn send(&self, inputs: impl IntoIterator<Item = Input<ColocatedRoles<R>>>) {
         let mut own: Vec<Vec<_>> = self.parts.iter().map(|_| Vec::new()).collect();
         for input in inputs {
             let slots = match &input {
@@ -196,7 +197,7 @@ where
         let mut durable = Vec::new();
         lock(&self.numbering).on_durable(upto, &mut durable);
         for (part, upto) in durable {
-            self.slots[part].send(vec![Input::Persisted { upto }]);
+            self.slots[part].send([Input::Persisted { upto }]);
         }
     }
 
@@ -226,27 +227,27 @@ where
 {
     fn persist(
         &mut self,
-        records: Vec<(Token, <ColocatedRoles<R> as Process>::Record)>,
+        records: &[(Token, <ColocatedRoles<R> as Process>::Record)],
         awaited: bool,
     ) -> Option<Token> {
         let (count, last) = (records.len(), records.last().map(|(token, _)| *token));
         let mut numbering = lock(&self.part_records.numbering);
         let part = self.part;
-        let numbered = records.into_iter();
-        let numbered = numbered.map(|(token, record)| (numbering.assign(part, token), record));
-        let numbered = numbered.collect();
-        self.part_records.records.append(self.channels.group, numbered, awaited)?;
+        let numbered = records.iter();
+        let numbered =
+            numbered.map(|(token, record)| (numbering.assign(part, *token), record.clone()));
+        let numbered: Vec<_> = numbered.collect();
+        self.part_records.records.append(self.channels.group, &numbered, awaited)?;
         numbering.settle_last(count);
         last
     }
 
-    fn send(&mut self, messages: Vec<(Address, <ColocatedRoles<R> as Process>::Message)>) {
+    fn send(&mut self, messages: Drain<'_, (Address, <ColocatedRoles<R> as Process>::Message)>) {
         let from = self.parts.node;
-        let (own, others): (Vec<_>, Vec<_>) =
-            messages.into_iter().partition(|(to, _)| to.node == from);
+        let (own, others): (Vec<_>, Vec<_>) = messages.partition(|(to, _)| to.node == from);
         if !own.is_empty() {
             let received = own.into_iter().map(|(_, message)| Input::Receive { from, message });
-            self.parts.send(received.collect());
+            self.parts.send(received);
         }
         send_all(&self.channels.links, &mut self.arena, self.channels.group, others);
     }

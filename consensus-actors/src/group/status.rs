@@ -182,6 +182,11 @@ impl GroupStatus {
         lock(&self.release).clone()
     }
 
+    /// Returns the versions that the group uses.
+    pub(crate) fn versions(&self) -> Versions {
+        lock(&self.release).versions
+    }
+
     pub(crate) fn set_calls(&self, any: bool) {
         self.has_calls.store(any, Ordering::Relaxed);
     }

@@ -1,11 +1,12 @@
 //! The connections between a group's actors and the node: the destinations of the roles' effects,
 //! and the way in which messages, ticks, the disk and the replica reach the slot.
 
-use std::{any::Any, sync::Arc};
+use std::{any::Any, sync::Arc, vec::Drain};
 
 use actix::Addr;
 use consensus_core::{
-    GroupId, Index, Input, LogProtocol, NodeId, Process, Read, Status, Submission, Ticket, Token,
+    GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Read, Status, Submission,
+    Ticket, Token,
     client::{Admin, Attempted, Response},
     codec::{Decode, DecodeError},
     pbft,
@@ -33,25 +34,23 @@ use crate::{
 
 impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
     fn submit(&self, submissions: Vec<Submission>) {
-        self.send(vec![Input::Submit(submissions)]);
+        self.send([Input::Submit(submissions)]);
     }
 
     fn submit_signed(&self, request: pbft::Request) {
-        self.send(vec![C::Process::signed_request(request)]);
+        self.send([C::Process::signed_request(request)]);
     }
 
     fn admin(&self, requests: Vec<(Ticket, Admin)>) {
-        self.send(
-            requests.into_iter().map(|(ticket, admin)| C::Process::admin(ticket, admin)).collect(),
-        );
+        self.send(requests.into_iter().map(|(ticket, admin)| C::Process::admin(ticket, admin)));
     }
 
     fn resign(&self, ticket: Ticket) {
-        self.send(vec![C::Process::resign(ticket)]);
+        self.send([C::Process::resign(ticket)]);
     }
 
     fn read(&self, reads: Vec<Read>) {
-        self.send(vec![C::Process::read(reads)]);
+        self.send([C::Process::read(reads)]);
     }
 
     fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>) {
@@ -59,31 +58,31 @@ impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
     }
 
     fn behind(&self, behind: bool) {
-        self.send(vec![C::Process::behind(behind)]);
+        self.send([C::Process::behind(behind)]);
     }
 
     fn take_snapshot(&self) {
-        self.send(vec![C::Process::take_snapshot()]);
+        self.send([C::Process::take_snapshot()]);
     }
 }
 
 impl<C: InputSink<Process: HostedLog>> Reports for C {
     fn report(&self, report: Report) {
-        self.send(vec![Input::Snapshot(report)]);
+        self.send([Input::Snapshot(report)]);
     }
 }
 
 impl<P: HostedLog> Durability for RoleSlot<P> {
     fn persisted(&self, upto: Token) {
-        self.send(vec![Input::Persisted { upto }]);
+        self.send([Input::Persisted { upto }]);
     }
 
     fn storage_full(&self, full: bool) {
-        self.send(vec![P::storage_full(full)]);
+        self.send([P::storage_full(full)]);
     }
 
     fn make_room(&self) {
-        self.send(vec![P::make_room()]);
+        self.send([P::make_room()]);
     }
 }
 
@@ -111,19 +110,17 @@ pub(crate) struct StatusPublisher {
     pub(crate) group: GroupId,
     pub(crate) group_status: Arc<GroupStatus>,
     pub(crate) peer_table: PeerTable,
-    pub(crate) last: Option<Status>,
+    /// The membership that the peer table knows.
+    pub(crate) membership: Option<Membership>,
 }
 
 impl StatusPublisher {
     pub(crate) fn publish(&mut self, status: Status) {
-        if self.last.as_ref() == Some(&status) {
-            return;
-        }
-        if self.last.as_ref().is_none_or(|last| last.membership != status.membership) {
+        if self.membership.as_ref() != Some(&status.membership) {
             self.peer_table.update_membership(self.group, &status.membership);
+            self.membership = Some(status.membership.clone());
         }
-        self.group_status.set_status(status.clone());
-        self.last = Some(status);
+        self.group_status.set_status(status);
     }
 }
 
@@ -136,11 +133,11 @@ pub(crate) struct GroupEffectSink {
 }
 
 impl<P: Hosted> EffectSink<P> for GroupEffectSink {
-    fn persist(&mut self, records: Vec<(Token, P::Record)>, awaited: bool) -> Option<Token> {
+    fn persist(&mut self, records: &[(Token, P::Record)], awaited: bool) -> Option<Token> {
         self.records.append(self.channels.group, records, awaited)
     }
 
-    fn send(&mut self, messages: Vec<(consensus_core::Address, P::Message)>) {
+    fn send(&mut self, messages: Drain<'_, (consensus_core::Address, P::Message)>) {
         send_all(&self.channels.links, &mut self.arena, self.channels.group, messages);
     }
 
@@ -214,12 +211,12 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
         if !C::Process::BYZANTINE
             && let Some(message) = message.downcast_mut().and_then(Option::take)
         {
-            self.slot.send(vec![Input::Receive { from, message }]);
+            self.slot.send([Input::Receive { from, message }]);
         }
     }
 
     fn set_presence(&self, peer: NodeId, present: bool) {
-        self.slot.send(vec![C::Process::presence(peer, present)]);
+        self.slot.send([C::Process::presence(peer, present)]);
         if present {
             self.replica.do_send(PeerReachable(peer));
         }
@@ -229,7 +226,7 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
 impl<C: InputSink<Process: HostedLog>, S: Replicated> TickReceiver for GroupInput<C, S> {
     fn tick(&self) {
         if !self.slot.is_at_rest() {
-            self.slot.send(vec![C::Process::tick(|| self.clock.wall())]);
+            self.slot.send([C::Process::tick(|| self.clock.wall())]);
         }
         if self.group_status.has_calls() {
             self.replica.do_send(Tick);

@@ -45,7 +45,7 @@ impl Records {
     pub(crate) fn append(
         &self,
         group: GroupId,
-        records: Vec<(Token, impl Encode)>,
+        records: &[(Token, impl Encode)],
         awaited: bool,
     ) -> Option<Token> {
         let Self::Durable { journal, shared } = self else {

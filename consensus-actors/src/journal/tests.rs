@@ -103,7 +103,7 @@ fn records_are_reported_after_the_sync() {
         let durability = Arc::new(RecordingDurability(Arc::clone(&events)));
         records.register(group, durability);
         for token in 1..=2 {
-            assert_eq!(records.append(group, vec![(Token(token), Record)], false), None);
+            assert_eq!(records.append(group, &[(Token(token), Record)], false), None);
         }
         tokio::time::sleep(2 * FULL_RETRY).await;
     });
@@ -128,8 +128,8 @@ fn idle_journal_is_written_without_its_actor() {
         let records = actor.launch_here();
         records.register(group, Arc::new(RecordingDurability(Arc::clone(&events))));
         let append = |tokens: std::ops::RangeInclusive<u64>| {
-            let all = tokens.map(|token| (Token(token), Record)).collect();
-            records.append(group, all, true)
+            let all: Vec<_> = tokens.map(|token| (Token(token), Record)).collect();
+            records.append(group, &all, true)
         };
         let wait = || tokio::time::sleep(Duration::from_millis(20));
         assert_eq!(append(1..=1), None, "nobody knows yet how quick the disk is");
@@ -164,10 +164,10 @@ fn actor_waits_until_the_disk_has_space() {
         let records = actor.launch_here();
         records.register(group, Arc::new(RecordingDurability(Arc::clone(&events))));
         let mut last = 1;
-        assert_eq!(records.append(group, vec![(Token(1), Record)], true), None);
+        assert_eq!(records.append(group, &[(Token(1), Record)], true), None);
         tokio::time::sleep(Duration::from_millis(20)).await;
         refused.store(2, Ordering::Relaxed);
-        while records.append(group, vec![(Token(last + 1), Record)], true).is_some() {
+        while records.append(group, &[(Token(last + 1), Record)], true).is_some() {
             last += 1;
         }
         assert!(last > 1, "the segment has room for some");

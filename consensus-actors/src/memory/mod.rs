@@ -1,15 +1,9 @@
 //! Clusters in memory, on one thread of this process. They are for tests of a service, and for
 //! state that may be lost when the process ends.
 
-mod shared_disk;
+pub(crate) mod shared_disk;
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex},
-    thread::JoinHandle,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, sync::Arc, thread::JoinHandle, time::Duration};
 
 use actix::Actor;
 use consensus_core::{
@@ -19,9 +13,8 @@ use consensus_core::{
 };
 use tokio::sync::oneshot;
 
-use self::shared_disk::SharedDisk;
 use crate::{
-    archive::{Archive, SnapshotDisks, Workers},
+    archive::{Archive, Workers},
     clock::{NodeClock, NodeTimeSource},
     error::{Code, Error, Result},
     journal::Records,
@@ -31,7 +24,6 @@ use crate::{
         launch::{NodeDeps, assemble, run_on_new_thread, tick_period},
     },
     replicated::Replicated,
-    sync::lock,
     transport::{
         Clearance, Disks, FailureDetector, Features, Identity, Links, NoNetwork, Peer, PeerAuth,
         PeerTable, Reports, Store,
@@ -182,11 +174,6 @@ fn node_deps(
     ids: &[NodeId],
 ) -> NodeDeps {
     let workers: Workers = Arc::new(run_on_new_thread);
-    let disks = Arc::new(Mutex::new(BTreeMap::new()));
-    let snapshot_disks: SnapshotDisks = Arc::new(move |group| {
-        let disk = lock(&disks).entry(group).or_insert_with(SharedDisk::default).clone();
-        Ok(Box::new(disk) as _)
-    });
     NodeDeps {
         security: Arc::default(),
         seed: None,
@@ -198,7 +185,7 @@ fn node_deps(
         identity,
         recovered: Recovered::default(),
         records: Records::Volatile,
-        archive: Archive::new(snapshot_disks, Arc::clone(&workers)).start(),
+        archive: Archive::new(shared_disk::snapshot_disks(), Arc::clone(&workers)).start(),
         workers,
         time,
         network: Arc::new(NoNetwork),

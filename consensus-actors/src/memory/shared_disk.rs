@@ -1,15 +1,24 @@
 //! A disk in memory that can be shared.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
 
 use bytes::Bytes;
 use consensus_core::journal::{Disk, DiskError, MemoryDisk};
 
-use crate::sync::lock;
+use crate::{archive::SnapshotDisks, sync::lock};
+
+/// Returns a disk in memory for the snapshots of each group. Clones open the same disks.
+pub(crate) fn snapshot_disks() -> SnapshotDisks {
+    let disks = Mutex::new(BTreeMap::<_, SharedDisk>::new());
+    Arc::new(move |group| Ok(Box::new(lock(&disks).entry(group).or_default().clone()) as _))
+}
 
 /// A shared disk. Clones use the same files.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SharedDisk(Arc<Mutex<MemoryDisk>>);
+struct SharedDisk(Arc<Mutex<MemoryDisk>>);
 
 impl Disk for SharedDisk {
     fn list(&mut self) -> Result<Vec<String>, DiskError> {

@@ -107,6 +107,10 @@ impl ClientEndpoint for AuthorizedEndpoint {
         self.group.is_eventual()
     }
 
+    fn framework_version(&self) -> u32 {
+        self.group.framework_version()
+    }
+
     fn cluster_info(&self) -> ClusterInfo {
         self.group.cluster_info()
     }

@@ -444,6 +444,10 @@ impl<S: Replicated, L: Replicated> ClientEndpoint for HostedGroup<S, L> {
         self.eventual.is_some()
     }
 
+    fn framework_version(&self) -> u32 {
+        self.group_status.versions().framework
+    }
+
     fn cluster_info(&self) -> ClusterInfo {
         let (Status { leader, membership, .. }, _) = self.group_status.read();
         let addresses = self.identity.addresses();

@@ -116,7 +116,7 @@ impl NodeActor {
             Effect::Persist { token, record } => (token, record),
             _ => unreachable!("a recovery only writes"),
         });
-        if let Some(durable) = self.records.append(data, first.collect(), false) {
+        if let Some(durable) = self.records.append(data, &first.collect::<Vec<_>>(), false) {
             inbox.send(Input::Persisted(durable));
         }
         self.dispatch.add(data, Arc::clone(&inbox) as _);

@@ -326,7 +326,7 @@ impl NodeActor {
         };
         let (shown_status, peer_table) = (Arc::clone(&group_status), self.peer_table.clone());
         let publisher =
-            StatusPublisher { group, group_status: shown_status, peer_table, last: None };
+            StatusPublisher { group, group_status: shown_status, peer_table, membership: None };
         let labels = Labels { node: self.settings.id, group: label };
         start_on(thread, move || start(channels, publisher, labels));
 

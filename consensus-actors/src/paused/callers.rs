@@ -123,6 +123,11 @@ pub(super) async fn call(
     let (began, before) = (Instant::now(), paused_time());
     let padding = || "x".repeat(300);
     let result = match ask {
+        // Without a token, the notes that are sent together share an entry.
+        Ask::Note(name) if name % 3 > 0 => {
+            let note = Commands::Note(Note { name, padding: padding() });
+            client.apply(&note).deadline(deadline).await
+        }
         Ask::Note(name) => {
             let note = Commands::Note(Note { name, padding: padding() });
             let told = client.apply(&note).deadline(deadline).token().await;

@@ -13,6 +13,9 @@ pub(super) struct Chronicle {
     digest: u64,
     /// The time of the last command, in milliseconds.
     now: u64,
+    /// The index of the last command, and how many commands had the index of the one before them.
+    index: u64,
+    pub(super) batched: u64,
 }
 
 /// Adds a name.
@@ -94,8 +97,13 @@ impl StateMachine for Chronicle {
         let now = now.map_or(0, |now| now.as_millis() as u64);
         assert!(now >= self.now, "time in the log went back");
         self.names.push(name);
+        self.batched += u64::from(std::mem::replace(&mut self.index, cx.index()) == cx.index());
         (self.digest, self.now) = (digest(self.digest, name), now);
         self.standing(name)
+    }
+
+    fn may_batch(_: &Commands) -> bool {
+        true
     }
 
     fn answer(&self, query: Queries) -> Standing {

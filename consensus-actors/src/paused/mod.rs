@@ -153,8 +153,11 @@ fn run(seed: u64, protocol: Protocol) -> (Trace, Tally) {
         let after = check_recovery(&world, 3).await;
         assert!(after.starts_with(&names), "a restart of all nodes lost commands");
         world.history.borrow().check(&after);
+        let batched = world.states().await[0].batched;
         world.ids().into_iter().for_each(|node| world.crash(node, true));
-        world.seen()
+        let (trace, mut tally) = world.seen();
+        tally.add("command applied in a batch", batched);
+        (trace, tally)
     });
     SEED.set(None);
     seen
@@ -200,11 +203,12 @@ async fn check_without_minorities(world: &Rc<World>) {
 }
 
 /// How often each event must have happened in all runs together, at least.
-const ENOUGH: [(&str, u64); 29] = [
+const ENOUGH: [(&str, u64); 30] = [
     ("call answered", 40_000),
     ("call not applied", 2_000),
     ("call of unknown outcome", 2_000),
     ("call whose caller died", 1_000),
+    ("command applied in a batch", 2_000),
     ("all disks filled", 50),
     ("bad network", 200),
     ("clock jump", 200),

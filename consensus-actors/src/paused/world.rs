@@ -16,7 +16,7 @@ use std::{
 use actix::{Actor, Handler, Message};
 use consensus_core::{
     CommitToken, GroupId, NodeId, StateMachine, Status, WallTime, identity,
-    journal::{self, Journal, JournalId, MemoryDisk, Recovered},
+    journal::{self, Journal, JournalId, Recovered},
 };
 use tokio::{sync::oneshot, task::LocalSet, time::Instant};
 
@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     Client, Node, Placement, Protocol, Replica,
-    archive::{Archive, SnapshotDisk, SnapshotDisks, Workers},
+    archive::{Archive, SnapshotDisks, Workers},
     client::{
         pending_call::CallSender,
         remote::{self, ConnectionTask},
@@ -39,6 +39,7 @@ use crate::{
     clock::{NodeClock, TimeSource},
     config::{Size, table::APPEND_BYTES_MAX},
     journal::{JournalActor, NodeDisk, Records},
+    memory::shared_disk::snapshot_disks,
     node::launch::{NodeDeps, assemble},
     sync::lock,
     transport::{
@@ -92,6 +93,8 @@ pub(super) type Work = Rc<dyn Fn(Node) -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// The parts of a node that remain when it crashes.
 struct NodeSlot {
+    /// They survive a crash. A group takes a snapshot when the journal needs room.
+    snapshots: SnapshotDisks,
     disk: TestDisk,
     calendar: Arc<SkewedClock>,
     known: Arc<Mutex<BTreeMap<NodeId, Peer>>>,
@@ -181,6 +184,7 @@ impl World {
         let slot = |random: &mut Random| NodeSlot {
             disk: TestDisk::new(random.fork()),
             calendar: Arc::new(SkewedClock::new(began)),
+            snapshots: snapshot_disks(),
             known: Arc::default(),
             disks: None,
             generation: 0,
@@ -408,9 +412,7 @@ impl World {
             clearance: Clearance::new(ELECTION_TIMEOUT),
         };
         let mut drawn = self.random.borrow_mut().fork();
-        // Groups are small, and no run is long enough for a snapshot to be due.
-        let snapshots: SnapshotDisks =
-            Arc::new(|_| Ok(Box::new(MemoryDisk::new()) as SnapshotDisk));
+        let snapshots = self.slot(number, |slot| Arc::clone(&slot.snapshots));
         let workers: Workers = Arc::new(|job| job());
         NodeDeps {
             security: Arc::default(),

@@ -19,6 +19,10 @@ impl Parent {
         Self {}
     }
 
+    pub(crate) fn is_traced(&self) -> bool {
+        false
+    }
+
     pub(crate) fn named_after(self, _: &Ask) -> Self {
         self
     }

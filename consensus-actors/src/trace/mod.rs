@@ -53,6 +53,11 @@ impl Parent {
         }))
     }
 
+    /// Returns whether the call is part of a sampled trace.
+    pub(crate) fn is_traced(&self) -> bool {
+        self.0.is_some()
+    }
+
     #[inline]
     pub(crate) fn named_after(mut self, ask: &Ask) -> Self {
         if let Some((_, name)) = self.0.as_deref_mut()

@@ -26,6 +26,9 @@ const KEY_ANSWERS: &str = "key_answers";
 /// The feature of clients that can call an eventual group.
 const EVENTUAL: &str = "eventual";
 
+/// The feature of clients that want to know the version of the framework that the group uses.
+const VERSIONS: &str = "versions";
+
 /// The greatest length of an answer to a greeting.
 const ANSWER_BYTES_MAX: usize = 16 << 10;
 
@@ -108,6 +111,17 @@ impl Greeting {
     pub(crate) fn knowing_eventual(mut self) -> Self {
         self.features.push(EVENTUAL.to_owned());
         self
+    }
+
+    /// Returns the same greeting for a client that can read items of
+    /// [`Kind::Release`](super::Kind).
+    pub(crate) fn knowing_versions(mut self) -> Self {
+        self.features.push(VERSIONS.to_owned());
+        self
+    }
+
+    pub(super) fn knows_versions(&self) -> bool {
+        self.features.iter().any(|feature| feature == VERSIONS)
     }
 
     pub(crate) fn knows_eventual(&self) -> bool {

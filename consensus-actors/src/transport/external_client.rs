@@ -121,6 +121,9 @@ pub(crate) trait ClientEndpoint: Send + Sync {
     /// Returns whether the group is an eventual one, whose requests have another form.
     fn is_eventual(&self) -> bool;
 
+    /// Returns the version of the framework that the group uses.
+    fn framework_version(&self) -> u32;
+
     /// Returns the leader, and the addresses of the members.
     fn cluster_info(&self) -> ClusterInfo;
 
@@ -195,6 +198,8 @@ pub(super) struct ClientConnection {
     group: GroupId,
     /// Whether the client can read answers that the first release lacks.
     knows_key_answers: bool,
+    /// The group's version of the framework that the client knows. `None` if it wants none.
+    reported_version: Option<u32>,
     membership_changes: broadcast::Receiver<()>,
     answer_queue: Arc<AnswerQueue>,
     answers: mpsc::UnboundedReceiver<Response>,
@@ -225,18 +230,20 @@ impl ClientConnection {
     /// Begins to serve a client that was admitted to `group`.
     pub(super) fn new(
         stream: Stream,
-        (group, knows_key_answers): (GroupId, bool),
+        greeting: &Greeting,
         endpoint: Arc<dyn ClientEndpoint>,
         of_all: Arc<AtomicUsize>,
     ) -> Self {
         let (sender, answers) = mpsc::unbounded_channel();
         let answer_queue = AnswerQueue { answers: sender, waiting: AtomicUsize::new(0), of_all };
+        let reported_version = (greeting.knows_versions() && !endpoint.is_eventual()).then_some(0);
         Self {
             connection: FramedConnection::new(stream, REQUESTS_BYTES_MAX),
             membership_changes: endpoint.follow(),
             endpoint,
-            group,
-            knows_key_answers,
+            group: GroupId::named(&greeting.group),
+            knows_key_answers: greeting.knows_key_answers(),
+            reported_version,
             answer_queue: Arc::new(answer_queue),
             answers,
             free_weight: Arc::new(Semaphore::new(REQUESTS_WEIGHT_MAX)),
@@ -338,7 +345,8 @@ impl ClientConnection {
         if self.connection.is_writing() {
             return;
         }
-        let Self { connection, endpoint, group, answer_queue, answers, .. } = self;
+        let Self { connection, endpoint, group, answer_queue, answers, reported_version, .. } =
+            self;
         let knows_key_answers = self.knows_key_answers;
         let sends_cluster_info = std::mem::take(&mut self.sends_cluster_info);
         let cluster_info = sends_cluster_info.then(|| endpoint.cluster_info());
@@ -347,6 +355,13 @@ impl ClientConnection {
             return;
         }
         connection.write_frame(|body| {
+            if let Some(reported) = reported_version
+                && let version = endpoint.framework_version()
+                && std::mem::replace(reported, version) != version
+            {
+                let bytes = Bytes::copy_from_slice(&version.to_le_bytes());
+                Item { group: *group, kind: Kind::Release, bytes }.encode(body);
+            }
             let empty = body.len();
             if let Some(info) = cluster_info {
                 put_item(body, *group, Kind::ClusterInfo, &info);

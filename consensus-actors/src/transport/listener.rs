@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{GroupId, NodeId};
+use consensus_core::NodeId;
 use tokio::{
     io::AsyncRead,
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -211,20 +211,19 @@ impl Port {
         let received = client_handshake::read(greeting, *node)?.and_then(|greeting| {
             client_handshake::check_cluster(&greeting, cluster, *node)?;
             let endpoint = Arc::clone(&self.acceptor).accept(&greeting, stream.certificate())?;
-            Ok((GroupId::named(&greeting.group), greeting.knows_key_answers(), endpoint))
+            Ok((greeting, endpoint))
         });
         match received {
-            Ok((group, knows_key_answers, endpoint)) => {
+            Ok((greeting, endpoint)) => {
                 let host = Host {
                     cluster: cluster.to_string(),
                     node: *node,
                     is_eventual: endpoint.is_eventual(),
                 };
                 client_handshake::admit(&mut stream, host).await?;
-                let client = (group, knows_key_answers);
                 let answers = Arc::clone(&self.answers);
                 let distrusted = tls_stream::distrusted(&stream);
-                let connection = ClientConnection::new(stream, client, endpoint, answers);
+                let connection = ClientConnection::new(stream, &greeting, endpoint, answers);
                 tokio::select! {
                     biased;
                     error = distrusted => Err(error),

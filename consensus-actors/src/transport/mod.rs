@@ -92,6 +92,7 @@ pub(crate) enum Kind {
     /// The leader and the addresses of the members, for an external client.
     ClusterInfo,
     /// The versions of a group that a node's program knows, for peers with [`Feature::Releases`].
+    /// For an external client that asks for it, the version of the framework that the group uses.
     Release,
     /// A node's report about itself, for peers with [`Feature::Reports`].
     Report,
@@ -182,7 +183,7 @@ pub(crate) fn send_all(
     links: &Links,
     arena: &mut Arena,
     group: GroupId,
-    messages: Vec<(consensus_core::Address, impl Encode + 'static)>,
+    messages: impl IntoIterator<Item = (consensus_core::Address, impl Encode + 'static)>,
 ) {
     let mut by_peer = BTreeMap::<NodeId, Vec<Item>>::new();
     for (to, message) in messages {
@@ -190,7 +191,9 @@ pub(crate) fn send_all(
         let item = Item { group, kind: Kind::Message, bytes: arena.encode(&message) };
         by_peer.entry(to.node).or_default().push(item);
     }
-    by_peer.into_iter().for_each(|(peer, items)| links.send(peer, items));
+    while let Some((peer, items)) = by_peer.pop_first() {
+        links.send(peer, items);
+    }
 }
 
 /// Receives the items of a group.

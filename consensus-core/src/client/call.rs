@@ -44,6 +44,8 @@ pub(super) struct Call<W> {
     /// The request; `None` for the client's own call, which opens a session.
     pub(super) ask: Option<Ask>,
     pub(super) caller: Option<W>,
+    /// For a batch, the callers of all commands before the last one. Otherwise empty.
+    pub(super) earlier_callers: Vec<W>,
     pub(super) created_at: WallTime,
     pub(super) deadline: Option<Time>,
     /// The session and the number of a command.
@@ -121,6 +123,7 @@ impl<W> Call<W> {
         Self {
             ask,
             caller,
+            earlier_callers: Vec::new(),
             created_at,
             deadline,
             identity: None,
@@ -154,12 +157,12 @@ impl<W> Call<W> {
         EnvelopeRef { at: self.created_at, body }.size_hint()
     }
 
-    /// Appends the call's envelope to `batch`. `identity` has the session and number for a command,
-    /// and the oldest request without an answer. Returns the envelope's position.
+    /// Appends the call's envelope to `buffer`. `identity` has the session and number for a
+    /// command, and the oldest request without an answer. Returns the envelope's position.
     pub(super) fn encode_envelope(
         &mut self,
         identity: Option<(SessionId, RequestId, RequestId)>,
-        batch: &mut Vec<u8>,
+        buffer: &mut Vec<u8>,
     ) -> Option<Range<usize>> {
         let body = match (&self.ask, identity) {
             (None, _) => BodyRef::Open,
@@ -173,16 +176,16 @@ impl<W> Call<W> {
             }
             (Some(Ask::Command(_) | Ask::Query { .. } | Ask::Admin(_)), _) => return None,
         };
-        let (start, envelope) = (batch.len(), EnvelopeRef { at: self.created_at, body });
-        batch.reserve(envelope.size_hint());
-        envelope.encode(batch);
-        Some(start..batch.len())
+        let (start, envelope) = (buffer.len(), EnvelopeRef { at: self.created_at, body });
+        buffer.reserve(envelope.size_hint());
+        envelope.encode(buffer);
+        Some(start..buffer.len())
     }
 
-    /// Stores the envelope from its position in `batch`. The separate copy of the command is
+    /// Stores the envelope from its position in `buffer`. The separate copy of the command is
     /// dropped.
-    pub(super) fn set_envelope(&mut self, batch: &Bytes, at: Range<usize>) {
-        self.envelope = Some(batch.slice(at));
+    pub(super) fn set_envelope(&mut self, buffer: &Bytes, at: Range<usize>) {
+        self.envelope = Some(buffer.slice(at));
         if let Some(Ask::Command(command)) = &mut self.ask {
             *command = Bytes::new();
         }
@@ -195,6 +198,15 @@ impl<W> Call<W> {
         {
             *command =
                 EnvelopeRef::command(&envelope).expect("a command was put into its envelope");
+        }
+    }
+
+    /// Returns the encoded command, whether or not it is in its envelope. Empty for other calls.
+    pub(super) fn command(&self) -> Bytes {
+        match (&self.envelope, &self.ask) {
+            (Some(envelope), _) => EnvelopeRef::command(envelope).unwrap_or_default(),
+            (None, Some(Ask::Command(command) | Ask::Keyed { command, .. })) => command.clone(),
+            (None, Some(Ask::Query { .. } | Ask::Admin(_)) | None) => Bytes::new(),
         }
     }
 

@@ -61,12 +61,15 @@ impl<V> CallTable<V> {
     /// Drops a call in place.
     #[inline]
     pub(super) fn remove(&mut self, id: CallId) {
-        self.len -= usize::from(self.contains(id));
         match self.position(id).and_then(|position| self.recent.get_mut(position)) {
-            Some(call) => *call = None,
-            None => drop(self.overtaken.remove(&id)),
+            Some(call) => {
+                self.len -= usize::from(call.is_some());
+                *call = None;
+            }
+            None => self.len -= usize::from(self.overtaken.remove(&id).is_some()),
         }
-        while self.recent.pop_front_if(|call| call.is_none()).is_some() {
+        while let Some(None) = self.recent.front() {
+            self.recent.pop_front();
             self.first += 1;
         }
     }

@@ -12,6 +12,7 @@
 //! The client reports [`Outcome::NotApplied`] only if no attempt can have reached a log.
 
 mod admin;
+mod batching;
 mod call;
 mod call_table;
 mod effect;
@@ -26,6 +27,7 @@ mod wire;
 use std::time::Duration;
 
 pub use admin::Admin;
+use batching::OpenBatch;
 use bytes::Bytes;
 pub use call::Ask;
 use call::Call;
@@ -99,6 +101,9 @@ pub struct Client<W = ()> {
     /// The requests of the session that have no answer yet.
     unanswered: Unanswered,
     calls: CallTable<Call<W>>,
+    batch: OpenBatch<W>,
+    /// The number of callers in `calls` beyond one for each call.
+    earlier_callers: usize,
     numbering: AttemptNumbers,
     /// Calls that can be sent at once. Some may have ended since.
     ready: Vec<CallId>,
@@ -121,6 +126,8 @@ impl<W> Client<W> {
             session: Session::Closed,
             unanswered: Unanswered::default(),
             calls: CallTable::new(),
+            batch: OpenBatch::default(),
+            earlier_callers: 0,
             numbering: AttemptNumbers(1),
             ready: Vec::new(),
             bugs: Bugs::default(),
@@ -161,18 +168,22 @@ impl<W> Client<W> {
 
     /// Returns whether no call is in flight. Then [`Client::tick`] has no effect.
     pub fn is_idle(&self) -> bool {
-        self.calls.len() == 0
+        self.calls.len() == 0 && self.batch.callers.is_empty()
     }
 
     /// Returns whether no caller waits. The client may still be opening a session.
     pub fn is_quiet(&self) -> bool {
-        self.calls.len() <= 1 && self.calls.iter().all(|(_, call)| call.caller.is_none())
+        self.batch.callers.is_empty()
+            && self.calls.len() <= 1
+            && self.calls.iter().all(|(_, call)| call.caller.is_none())
     }
 
     /// Removes all calls and returns their callers, in the order of the calls. They get no answer
     /// any more.
     pub fn drain(&mut self) -> impl Iterator<Item = W> {
-        self.calls.drain().filter_map(|call| call.caller)
+        self.close_batch();
+        self.earlier_callers = 0;
+        self.calls.drain().flat_map(|call| call.earlier_callers.into_iter().chain(call.caller))
     }
 
     /// Returns the leader to which calls are sent.
@@ -192,11 +203,18 @@ impl<W> Client<W> {
         created_at: WallTime,
         deadline: Time,
     ) -> Result<CallId, (CallError, W)> {
-        let limit = SESSION_WINDOW as usize / 2;
-        if self.calls.len() >= limit {
-            return Err((CallError::Busy { limit }, caller));
+        if let Err(busy) = self.check_room() {
+            return Err((busy, caller));
         }
+        self.close_batch();
         Ok(self.start(Call::new((Some(ask), Some(caller)), created_at, Some(deadline))))
+    }
+
+    #[inline]
+    fn check_room(&self) -> Result<(), CallError> {
+        let limit = SESSION_WINDOW as usize / 2;
+        let in_flight = self.calls.len() + self.earlier_callers + self.batch.callers.len();
+        if in_flight >= limit { Err(CallError::Busy { limit }) } else { Ok(()) }
     }
 
     #[inline]
@@ -393,6 +411,7 @@ impl<W> Client<W> {
 
     /// Finishes calls whose deadline has passed, and marks calls that must be sent again.
     pub fn tick(&mut self, now: Time, out: &mut Vec<ClientEffect<W>>) {
+        self.close_batch();
         let is_over = |call: &Call<W>| call.deadline.is_some_and(|deadline| now >= deadline);
         let is_due = |call: &Call<W>| call.due.is_some_and(|due| now >= due);
         for id in self.calls.keys_where(|call| is_over(call) || is_due(call)) {
@@ -424,6 +443,9 @@ impl<W> Client<W> {
         result: Result<Answered, CallError>,
         out: &mut Vec<ClientEffect<W>>,
     ) {
+        if self.calls.get(id).is_some_and(|call| !call.earlier_callers.is_empty()) {
+            return self.finish_batch(id, result, out);
+        }
         if let Some(caller) = self.remove_call(id) {
             out.push(ClientEffect::Finish { call: id, caller, result });
         }

@@ -1,7 +1,8 @@
 //! Known bugs of the client.
 
 crate::mutation::mutants! {
-    pinned by test, "the test in `client.rs`";
+    // The clients of simulations send no batches.
+    pinned by test, "the test in `client.rs`", seldom DoubtfulBatchSplit;
 
     /// Every start of a process uses the same numbers for its attempts. So it accepts answers to
     /// attempts of an earlier run.
@@ -26,4 +27,8 @@ crate::mutation::mutants! {
     /// A repeated command gets a new number, so it counts as a new request.
     RetryUnderNewNumber = "retry-under-new-number", "new_leader_gets_the_same_request",
         "a command is sent again under the same number (SES-P01, T44)";
+    /// The commands of a batch are sent again one by one, although it may have been applied.
+    #[doc(hidden)]
+    DoubtfulBatchSplit = "doubtful-batch-split", "batch_with_unknown_outcome_is_not_split",
+        "a command leaves its batch only if it was certainly not executed";
 }

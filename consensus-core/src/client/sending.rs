@@ -1,4 +1,4 @@
-//! Sends calls in the order in which they were made. The envelopes of a batch share one buffer.
+//! Sends calls in the order in which they were made. Short envelopes share one buffer.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ enum SendDecision {
     Ended,
 }
 
-/// The destination of a call, and the position of a new envelope in the batch.
+/// The destination of a call, and the position of a new envelope in the buffer.
 struct Dispatch {
     to: NodeId,
     envelope: Option<Range<usize>>,
@@ -33,6 +33,7 @@ impl<W> Client<W> {
     /// Sends all calls that are ready: commands to the leader if there is one, queries to the local
     /// replica.
     pub fn flush(&mut self, now: Time, wall: WallTime, out: &mut Vec<ClientEffect<W>>) {
+        self.close_batch();
         if self.ready.is_empty() {
             return;
         }
@@ -51,9 +52,9 @@ impl<W> Client<W> {
         ready.sort_unstable();
         // The log keeps the buffer, so it should have no spare capacity.
         let sizes = ready.iter().filter_map(|id| self.calls.get(*id)).map(Call::new_envelope_size);
-        let mut batch = Vec::with_capacity(sizes.filter(|size| *size <= SHARED_BYTES_MAX).sum());
+        let mut buffer = Vec::with_capacity(sizes.filter(|size| *size <= SHARED_BYTES_MAX).sum());
         let mut dispatches = Vec::with_capacity(ready.len());
-        ready.retain(|id| match self.prepare(*id, &mut batch) {
+        ready.retain(|id| match self.prepare(*id, &mut buffer) {
             SendDecision::Wait => true,
             SendDecision::Send(dispatch) => {
                 dispatches.push((*id, dispatch));
@@ -63,11 +64,11 @@ impl<W> Client<W> {
         });
         self.ready = ready;
         if !self.ready.is_empty() {
-            batch.shrink_to_fit();
+            buffer.shrink_to_fit();
         }
-        let batch = Bytes::from(batch);
+        let buffer = Bytes::from(buffer);
         for (id, dispatch) in dispatches {
-            self.send(id, dispatch, now, &batch, out);
+            self.send(id, dispatch, now, &buffer, out);
         }
     }
 
@@ -82,8 +83,8 @@ impl<W> Client<W> {
         }
     }
 
-    /// Decides whether a ready call can be sent, and appends its envelope to `batch`.
-    fn prepare(&mut self, id: CallId, batch: &mut Vec<u8>) -> SendDecision {
+    /// Decides whether a ready call can be sent, and appends its envelope to `buffer`.
+    fn prepare(&mut self, id: CallId, buffer: &mut Vec<u8>) -> SendDecision {
         let Some(call) = self.calls.get_mut(id) else { return SendDecision::Ended };
         let Some(to) = self.routing.target_of(call) else { return SendDecision::Wait };
         if call.sent >= ATTEMPTS_MAX {
@@ -114,7 +115,7 @@ impl<W> Client<W> {
         if call.new_envelope_size() <= SHARED_BYTES_MAX {
             return SendDecision::Send(Dispatch {
                 to,
-                envelope: call.encode_envelope(identity, batch),
+                envelope: call.encode_envelope(identity, buffer),
             });
         }
         let mut own = Vec::new();
@@ -134,13 +135,13 @@ impl<W> Client<W> {
         SendDecision::Ended
     }
 
-    /// Sends a call. A new envelope is in `batch`.
+    /// Sends a call. A new envelope is in `buffer`.
     fn send(
         &mut self,
         id: CallId,
         Dispatch { to, envelope }: Dispatch,
         now: Time,
-        batch: &Bytes,
+        buffer: &Bytes,
         out: &mut Vec<ClientEffect<W>>,
     ) {
         let (routing, numbering) = (self.routing, self.numbering);
@@ -148,7 +149,7 @@ impl<W> Client<W> {
         let attempt = numbering.attempt(id, call.sent);
         call.is_ready = false;
         if let Some(envelope) = envelope {
-            call.set_envelope(batch, envelope);
+            call.set_envelope(buffer, envelope);
         }
         if let Some(Ask::Admin(admin)) = &call.ask
             && admin.is_met_by(to, call.first_target)

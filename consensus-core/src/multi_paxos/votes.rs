@@ -138,7 +138,7 @@ impl Votes {
         if batch.is_empty() {
             return;
         }
-        self.discarded.on_insert();
+        self.discarded.on_insert(1);
         let run = Run::new(ballot, first, batch);
         if first > self.last() {
             return self.runs.push_back(run);

@@ -8,7 +8,7 @@ use super::{
     request::{Batch, REQUEST_BYTES_MAX, Request},
     state::State,
 };
-use crate::replica::{BodyRef, EnvelopeRef, GroupCommand, KEY_BYTES_MAX};
+use crate::replica::{self, BodyRef, EnvelopeRef, GroupCommand, KEY_BYTES_MAX};
 
 /// The highest number of a request in a session. It leaves room to count on.
 const REQUEST_ID_MAX: u64 = u64::MAX / 2;
@@ -68,7 +68,9 @@ pub(super) fn is_allowed(entry: &[u8], is_replica: bool) -> bool {
         // A key in quotes may have each byte escaped.
         BodyRef::Keyed { key, .. } => key.len() <= 2 * KEY_BYTES_MAX + 2,
     });
+    // Only a leader's check keeps commands that read their index out of batches.
     is_in_range
+        && replica::Batch::in_entry(entry).is_none()
         && match GroupCommand::in_entry(entry) {
             None => true,
             Some(GroupCommand::Raise { .. } | GroupCommand::Transaction(_)) => is_replica,

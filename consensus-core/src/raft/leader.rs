@@ -186,16 +186,17 @@ impl Leader {
 
         let limit = state.config.proposals_max();
         let mut index = state.log.last_index();
-        let mut payloads = Vec::with_capacity(submissions.len());
-        for Submission { ticket, command } in submissions {
+        let accept = |Submission { ticket, command }| {
             if state.behind || !self.proposals.has_room(&state.config) {
                 out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });
-                continue;
+                return None;
             }
             index = index.next();
             self.proposals.push(index, ticket, command.len());
-            payloads.push(Payload::Command(command));
-        }
+            Some(Payload::Command(command))
+        };
+        // The payloads reuse the memory of the submissions.
+        let payloads: Vec<Payload> = submissions.into_iter().filter_map(accept).collect();
         if !payloads.is_empty() {
             self.quiescence.note_activity();
             self.append(state, payloads, out);

@@ -121,19 +121,19 @@ impl Log {
         if term > hint_term { index.previous().min(hint) } else { index.min(hint) }
     }
 
-    /// Appends an entry and returns its index.
-    pub(super) fn push(&mut self, entry: Entry) -> Index {
-        self.bytes += entry.payload.size();
-        self.entries.push(entry);
-        self.discarded.on_insert();
-        self.last_index()
+    /// Appends entries.
+    pub(super) fn extend(&mut self, mut entries: Vec<Entry>) {
+        self.bytes += entries.iter().map(|entry| entry.payload.size()).sum::<usize>();
+        self.discarded.on_insert(entries.len());
+        self.entries.append(&mut entries);
     }
 
     /// Deletes every entry after `index`.
     pub(super) fn truncate_after(&mut self, index: Index) {
         assert!(index >= self.base, "compacted entries are committed and never truncated");
-        let dropped = self.entries.drain((index.0 - self.base.0) as usize..);
-        self.bytes -= dropped.map(|entry| entry.payload.size()).sum::<usize>();
+        assert!(index <= self.last_index(), "the log has no gaps");
+        self.bytes -= self.bytes_after(index);
+        self.entries.truncate((index.0 - self.base.0) as usize);
     }
 
     /// Removes every entry up to `index`, which must be in the log.
@@ -195,10 +195,10 @@ mod tests {
     fn log(terms: &[u64]) -> Log {
         let mut log = Log::default();
         for term in terms {
-            log.push(Entry {
+            log.extend(vec![Entry {
                 term: Term(*term),
                 payload: Payload::Command(Bytes::from_static(b"12345678")),
-            });
+            }]);
         }
         log
     }

@@ -69,7 +69,7 @@ impl Replay {
                 let upto = Index(after.0 + entries.len() as u64);
                 let tail = if returns { state.log.from(upto.next()).to_vec() } else { Vec::new() };
                 state.write(token, after, entries);
-                tail.into_iter().for_each(|entry| state.push(entry));
+                state.extend(tail);
             }
             Record::Snapshot { cut, replaces } => self.cover(token, cut, replaces)?,
         }
@@ -121,7 +121,7 @@ impl Replay {
         } else if index == base && self.gap_since.take().is_some() {
             let entries = state.log.from(index.next()).to_vec();
             state.start_log(&cut, term);
-            entries.into_iter().for_each(|entry| state.push(entry));
+            state.extend(entries);
         } else if index >= base || self.gap_since.is_none() {
             return contradiction(token, "a snapshot contradicts the log");
         }

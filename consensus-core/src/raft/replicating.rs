@@ -119,7 +119,14 @@ pub(super) fn replicate(
     progress: &mut Progress,
     out: &mut Effects<Raft>,
 ) {
-    let (last, window) = (state.last_sendable_index(peer), state.config.window());
+    let window = state.config.window();
+    // Most answers of a follower leave nothing to send.
+    if !progress.may_send(state.log.last_index(), window)
+        && progress.snapshot_in_transfer().is_none()
+    {
+        return;
+    }
+    let last = state.last_sendable_index(peer);
     let (strips, membership) = (state.strips_commands_for(peer), state.membership());
     // This learner is to become a witness, but that is not committed yet. It gets no commands,
     // since it would not keep them.
@@ -145,10 +152,10 @@ pub(super) fn replicate(
             break;
         };
         let batch = state.log.batch(progress.next(), state.config.append_bytes_max());
-        let batch = batch.iter().take(last.0.saturating_sub(prev_index.0) as usize);
+        let batch = batch.get(..last.0.saturating_sub(prev_index.0) as usize).unwrap_or(batch);
         let entries: Vec<Entry> = match strips {
-            true => batch.map(Entry::stripped).collect(),
-            false => batch.cloned().collect(),
+            true => batch.iter().map(Entry::stripped).collect(),
+            false => batch.to_vec(),
         };
         let sent = Index(prev_index.0 + entries.len() as u64);
         progress.on_sent(sent, entries.iter().map(|entry| entry.payload.size()).sum());

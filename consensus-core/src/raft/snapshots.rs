@@ -260,7 +260,7 @@ impl State {
         let keeps = self.has_bug(Mutant::ConflictingTailKept);
         let tail = if keeps { self.log.from(index.next()).to_vec() } else { Vec::new() };
         self.start_log(&saved.cut, term);
-        tail.into_iter().for_each(|entry| self.push(entry));
+        self.extend(tail);
         self.committed = index;
         self.snapshots.lost = false;
         // A witness has no state to restore.

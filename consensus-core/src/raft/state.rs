@@ -306,20 +306,20 @@ impl State {
             self.unsynced.iter_mut().for_each(|(_, last)| *last = (*last).min(after));
         }
         self.retained.append(token, after);
-        entries.into_iter().for_each(|entry| self.push(entry));
+        self.extend(entries);
     }
 
-    pub(super) fn push(&mut self, entry: Entry) {
-        let membership = match &entry.payload {
-            Payload::Membership(membership) => Some(membership.clone()),
-            Payload::NoOp | Payload::Command(_) | Payload::Stripped => None,
-        };
-        self.lacks_commands |= entry.payload == Payload::Stripped;
-        let index = self.log.push(entry);
-        // It takes effect at once, committed or not (dissertation 4.1).
-        if let Some(membership) = membership {
-            self.configurations.push(index, membership);
+    /// Adds entries to the end of the log in memory.
+    pub(super) fn extend(&mut self, entries: Vec<Entry>) {
+        for (index, entry) in (self.log.last_index().0 + 1..).zip(&entries) {
+            match &entry.payload {
+                // It takes effect at once, committed or not (dissertation 4.1).
+                Payload::Membership(it) => self.configurations.push(Index(index), it.clone()),
+                Payload::Stripped => self.lacks_commands = true,
+                Payload::NoOp | Payload::Command(_) => {}
+            }
         }
+        self.log.extend(entries);
     }
 
     /// Returns the newest durable record.

@@ -8,7 +8,7 @@ use crate::{
     codec::Decode,
     members::NodeId,
     membership::Membership,
-    replica::{EnvelopeRef, GroupCommand, Mutant, Replica},
+    replica::{Batch, Decoded, EnvelopeRef, GroupCommand, Mutant, Replica},
     state_machine::StateMachine,
     transaction::Call,
 };
@@ -81,6 +81,20 @@ impl Releases {
         (here, membership): (NodeId, impl FnOnce() -> Membership),
         entry: &Bytes,
     ) -> Result<Option<S::Command>, NotAdmitted> {
+        self.admit_decoded(replica, (here, membership), entry).map(Decoded::into_command)
+    }
+
+    /// Checks an entry as [`Self::admit`] does, and also returns the commands of a batch, for
+    /// [`Replica::apply_decoded`].
+    ///
+    /// # Errors
+    /// [`NotAdmitted`].
+    pub fn admit_decoded<S: StateMachine>(
+        &self,
+        replica: &Replica<S>,
+        (here, membership): (NodeId, impl FnOnce() -> Membership),
+        entry: &Bytes,
+    ) -> Result<Decoded<S::Command>, NotAdmitted> {
         let group_command = GroupCommand::in_entry(entry);
         let passes_over = matches!(group_command, Some(GroupCommand::PassOver { .. }));
         if self.own().is_stopped() && !passes_over {
@@ -93,12 +107,12 @@ impl Releases {
                 let reason = "not all members run a release that supports these versions";
                 return Err(NotAdmitted::Unreadable(reason.to_owned()));
             }
-            return replica.check(entry).map_err(NotAdmitted::Unreadable);
+            return replica.check_entry(entry).map_err(NotAdmitted::Unreadable);
         }
         if replica.bugs().has(Mutant::ProposedUnchecked) {
-            return Ok(None);
+            return Ok(Decoded::Nothing);
         }
-        let read = replica.check(entry).map_err(NotAdmitted::Unreadable)?;
+        let read = replica.check_entry(entry).map_err(NotAdmitted::Unreadable)?;
         if self.has_disputes()
             && let Some(command) = EnvelopeRef::command(entry)
         {
@@ -131,6 +145,9 @@ impl Releases {
 fn check_each<E>(command: &[u8], mut check: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
     if !GroupCommand::is_encoded_in(command) {
         return check(command);
+    }
+    if let Some(mut batch) = Batch::in_command(command) {
+        return batch.try_for_each(check);
     }
     let Ok(GroupCommand::Transaction(transaction)) =
         GroupCommand::decode_all(Bytes::copy_from_slice(command))

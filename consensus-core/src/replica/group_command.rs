@@ -12,7 +12,7 @@ use crate::{
         take_u64,
     },
     log::Index,
-    replica::{EnvelopeRef, Versions},
+    replica::{Batch, EnvelopeRef, Versions},
     time::WallTime,
     transaction::TransactionCommand,
 };
@@ -55,7 +55,7 @@ impl GroupCommand {
     #[inline]
     pub fn in_entry(entry: &[u8]) -> Option<Self> {
         let command = EnvelopeRef::read(entry).ok()?.body.command()?;
-        if !Self::is_encoded_in(command) {
+        if !Self::is_encoded_in(command) || Batch::in_command(command).is_some() {
             return None;
         }
         Self::decode_copy(command)
@@ -66,7 +66,7 @@ impl GroupCommand {
         Self::decode_all(Bytes::copy_from_slice(command)).ok()
     }
 
-    /// Returns whether an encoded command is one of the framework itself.
+    /// Returns whether an encoded command is one of the framework itself, or a [`Batch`].
     pub fn is_encoded_in(command: &[u8]) -> bool {
         command.first() == Some(&MARK)
     }
@@ -111,6 +111,7 @@ impl Decode for GroupCommand {
             2 => Ok(Self::PassOver { index: Index(take_u64(input)?) }),
             3 => Ok(Self::Advance { to: WallTime(take_u64(input)?) }),
             4 => TransactionCommand::decode(input).map(Self::Transaction),
+            // The tag 5 is that of a batch.
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

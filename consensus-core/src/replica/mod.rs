@@ -15,6 +15,7 @@
 //! unchanged, except for its time. The leader corrects a wrong time ([`VoterClocks`]), so that one
 //! fast clock does not make the sessions of other clients expire.
 
+mod batch;
 mod envelope;
 mod group_command;
 mod keys;
@@ -36,6 +37,7 @@ use std::{
 
 use bytes::Bytes;
 
+pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies};
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef};
 pub use group_command::GroupCommand;
@@ -46,8 +48,9 @@ pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
 pub use program::{FRAMEWORK_VERSION, Program, Versions};
-pub(crate) use reply::encode_reply;
+pub use reading::Decoded;
 pub use reply::{REPLY_BYTES_MAX, Rejection, Reply};
+pub(crate) use reply::{copy_reply, encode_reply};
 pub use saved::{RestoreError, SaveError};
 pub(crate) use saved::{put_reply, take_reply};
 pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
@@ -108,6 +111,10 @@ enum Read<C> {
     User(C),
     /// A command of the framework. It is large, and every command moves this enum.
     Group(Box<GroupCommand>),
+    /// The commands of a batch.
+    Batch(Vec<Self>),
+    /// The commands of a batch, which the leader has decoded before.
+    Checked(Vec<C>),
     /// A command that panics while it is read, on every replica.
     Panics,
 }
@@ -243,6 +250,15 @@ impl<S: StateMachine> Replica<S> {
         decided: &Decided,
         command_read: Option<S::Command>,
     ) -> Option<Reply> {
+        self.apply_decoded(decided, command_read.map_or(Decoded::Nothing, Decoded::Command))
+    }
+
+    /// Applies the next committed entry, as [`Self::apply_read`] does, also if it is a batch.
+    pub fn apply_decoded(
+        &mut self,
+        decided: &Decided,
+        decoded: Decoded<S::Command>,
+    ) -> Option<Reply> {
         if self.stopped.is_some() {
             return None;
         }
@@ -255,7 +271,7 @@ impl<S: StateMachine> Replica<S> {
             self.applied = decided.index;
             return Some(Err(Rejection::Malformed));
         }
-        let (envelope, read) = match self.read(command, command_read) {
+        let (envelope, read) = match self.read(command, decoded) {
             Ok(read) => read,
             Err(_) if self.bugs.has(Mutant::UnreadableSkipped) => {
                 self.applied = decided.index;
@@ -364,14 +380,19 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Executes a command; a panic becomes its result.
     fn execute(&mut self, read: Read<S::Command>) -> Reply {
-        let command = match read {
-            Read::User(command) => command,
-            Read::Group(command) => return self.execute_group_command(*command),
-            Read::Session => return Err(Rejection::Malformed),
-            Read::Panics => return Err(Rejection::Panicked),
-        };
+        match read {
+            Read::User(command) => self.execute_user_command(command),
+            Read::Batch(commands) => self.execute_batch(commands, Self::execute),
+            Read::Checked(commands) => self.execute_batch(commands, Self::execute_user_command),
+            Read::Group(command) => self.execute_group_command(*command),
+            Read::Session => Err(Rejection::Malformed),
+            Read::Panics => Err(Rejection::Panicked),
+        }
+    }
+
+    /// Executes a command; a panic becomes its result.
+    fn execute_user_command(&mut self, command: S::Command) -> Reply {
         if self.is_locked(&command) {
             return Err(Rejection::Locked);
         }

@@ -1,9 +1,10 @@
 //! Known bugs of the code that applies commands.
 
 crate::mutation::mutants! {
-    // Simulations have short replies only, and short replies are never dropped.
+    // Simulations have short replies only, which are never dropped. Their clients send no batches.
     pinned by test, "the test in `replica.rs`",
-        seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply;
+        seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply
+            | BatchBeforeRaise | IndexShared;
 
     /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
@@ -80,4 +81,12 @@ crate::mutation::mutants! {
     #[doc(hidden)]
     KeyGoesWithReply = "key-goes-with-reply", "key_outlives_its_reply",
         "no idempotency key is forgotten within its day";
+    /// A batch is accepted although a member may not know batches.
+    #[doc(hidden)]
+    BatchBeforeRaise = "batch-before-raise", "batch_needs_all_members",
+        "a group uses batches only when all its members know them";
+    /// A batch is accepted with a command that may read its index.
+    #[doc(hidden)]
+    IndexShared = "index-shared", "command_that_reads_its_index_has_its_own_entry",
+        "no two commands see the same index";
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{
     KEYS_STAY_FROM, Read, Replica,
+    batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
     group_command::GroupCommand,
     keys::unquoted,
@@ -20,6 +21,36 @@ use crate::{
     transaction::TransactionCommand,
 };
 
+/// The user's commands in an entry, as the leader has decoded them for its checks.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Decoded<C> {
+    /// None: the entry has no such command, or is decoded when it is applied.
+    Nothing,
+    /// A single command.
+    Command(C),
+    /// The commands of a batch.
+    Batch(Vec<C>),
+}
+
+impl<C> Decoded<C> {
+    /// Returns the command, if it is a single one.
+    pub fn into_command(self) -> Option<C> {
+        match self {
+            Self::Command(command) => Some(command),
+            Self::Nothing | Self::Batch(_) => None,
+        }
+    }
+
+    /// Returns a reference to the command, if it is a single one.
+    pub fn command(&self) -> Option<&C> {
+        match self {
+            Self::Command(command) => Some(command),
+            Self::Nothing | Self::Batch(_) => None,
+        }
+    }
+}
+
 impl<S: StateMachine> Replica<S> {
     /// Checks whether a command can be put into the log: every replica of this program must be able
     /// to read it, and the group's version must accept it. Returns the decoded command of the user.
@@ -27,9 +58,17 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// The reason why it cannot, as text.
     pub fn check(&self, envelope: &[u8]) -> Result<Option<S::Command>, String> {
+        self.check_entry(envelope).map(Decoded::into_command)
+    }
+
+    /// Checks an entry as [`Self::check`] does, and also returns the commands of a batch.
+    pub(crate) fn check_entry(&self, envelope: &[u8]) -> Result<Decoded<S::Command>, String> {
         let envelope = EnvelopeRef::read(envelope).map_err(|error| error.to_string())?;
-        let Some(command) = envelope.body.command() else { return Ok(None) };
-        self.check_command(command)
+        let Some(command) = envelope.body.command() else { return Ok(Decoded::Nothing) };
+        match Batch::in_command(command) {
+            Some(batch) => self.check_batch(batch).map(Decoded::Batch),
+            None => Ok(self.check_command(command)?.map_or(Decoded::Nothing, Decoded::Command)),
+        }
     }
 
     /// Checks whether a command without an envelope can be put into the log, as [`Self::check`]
@@ -38,6 +77,9 @@ impl<S: StateMachine> Replica<S> {
     /// # Errors
     /// The reason why it cannot, as text.
     pub fn check_command(&self, command: &[u8]) -> Result<Option<S::Command>, String> {
+        if let Some(batch) = Batch::in_command(command) {
+            return self.check_batch(batch).map(|_| None);
+        }
         if let Some(Ok(GroupCommand::PassOver { index })) = group_command(command)
             && self.stopped.as_ref().is_none_or(|stopped| stopped.index != index)
         {
@@ -58,7 +100,8 @@ impl<S: StateMachine> Replica<S> {
             Ok(Err(reason)) => Err(reason.to_string()),
             // A command that panics while it is read does so on every replica, so it may be put
             // into the log.
-            Ok(Ok(Read::Session | Read::Group(_) | Read::Panics)) | Err(_) => Ok(None),
+            Ok(Ok(Read::Panics)) | Err(_) => Ok(None),
+            Ok(Ok(Read::Session | Read::Group(_) | Read::Batch(_) | Read::Checked(_))) => Ok(None),
         }
     }
 
@@ -86,11 +129,13 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn read<'a>(
         &self,
         entry: &'a [u8],
-        command_read: Option<S::Command>,
+        decoded: Decoded<S::Command>,
     ) -> Result<(EnvelopeRef<'a>, Read<S::Command>), StopReason> {
         let envelope = EnvelopeRef::read(entry).map_err(StopReason::UnreadableEntry)?;
-        if let Some(command) = command_read {
-            return Ok((envelope, Read::User(command)));
+        match decoded {
+            Decoded::Command(command) => return Ok((envelope, Read::User(command))),
+            Decoded::Batch(commands) => return Ok((envelope, Read::Checked(commands))),
+            Decoded::Nothing => {}
         }
         let Some(command) = envelope.body.command() else { return Ok((envelope, Read::Session)) };
         let read = catch_unwind(AssertUnwindSafe(|| self.read_command(command)));
@@ -99,6 +144,9 @@ impl<S: StateMachine> Replica<S> {
 
     #[inline]
     pub(super) fn read_command(&self, command: &[u8]) -> Result<Read<S::Command>, StopReason> {
+        if let Some(batch) = Batch::in_command(command) {
+            return self.read_batch(batch);
+        }
         match group_command(command) {
             None => self.read_users_command(command),
             Some(read) => self.read_group_command(read.map_err(StopReason::UnreadableEntry)?),

@@ -88,15 +88,19 @@ pub(crate) fn encode_reply(
     })?;
     let reply = match scratch.as_slice() {
         long if long.len() > REPLY_BYTES_MAX => Err(Rejection::ReplyTooLarge),
-        // Most replies are one byte long (nil, a bool, a small number). They need no allocation.
-        [byte] => {
-            let at = usize::from(*byte);
-            Ok(Bytes::from_static(BYTES.get(at..=at).unwrap_or_default()))
-        }
-        some => Ok(Bytes::copy_from_slice(some)),
+        some => Ok(copy_reply(some)),
     };
     scratch.shrink_to(SCRATCH_BYTES);
     reply
+}
+
+/// Copies an encoded reply.
+#[inline]
+pub(crate) fn copy_reply(reply: &[u8]) -> Bytes {
+    // Most replies are one byte long (nil, a bool, a small number). They need no allocation.
+    let [byte] = reply else { return Bytes::copy_from_slice(reply) };
+    let at = usize::from(*byte);
+    Bytes::from_static(BYTES.get(at..=at).unwrap_or_default())
 }
 
 /// The capacity of the reply buffer that a replica keeps.

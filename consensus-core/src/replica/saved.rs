@@ -262,6 +262,7 @@ fn read_tables(input: &mut impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// Appends a kept reply.
+#[inline]
 pub(crate) fn put_reply(out: &mut Vec<u8>, reply: &Reply) {
     match reply {
         Ok(bytes) => {

@@ -149,7 +149,7 @@ pub(crate) fn clocks(clocks: VoterClocks) -> VoterClocks {
 }
 
 /// Puts the bug into a client, if it is a bug of clients.
-pub(crate) fn client(client: Client) -> Client {
+pub(crate) fn client<W>(client: Client<W>) -> Client<W> {
     #[cfg(feature = "mutants")]
     if let Some(consensus_core::mutants::Bug::Client(mutant)) = active_bug::bug() {
         return client.with_mutant(mutant);

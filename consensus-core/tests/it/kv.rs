@@ -95,6 +95,10 @@ impl StateMachine for Kv {
         }
     }
 
+    fn may_batch(command: &Command) -> bool {
+        !matches!(command, Command::Draw { .. })
+    }
+
     fn command_key(command: &Command) -> Option<Key> {
         match command {
             Command::Put { key, .. } | Command::Stamp { key } | Command::Draw { key } => {

@@ -2,6 +2,7 @@
 
 mod admin;
 mod attempts;
+mod batches;
 #[macro_use]
 mod both;
 mod bug;

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, fs, io, path::PathBuf, time::Duration};
 
 use consensus_core::{
-    fast_paxos,
+    client, fast_paxos,
     mutants::{Bug, UnknownBug},
     paxos,
     raft::{self, Raft},
@@ -166,6 +166,15 @@ fn test(bug: Bug) -> fn() {
         ) => named!(
             mutant.test(),
             clocks { time_never_passes_a_majority_of_clocks, corrected_clocks_let_nothing_expire }
+        ),
+        Bug::Replica(replica::Mutant::BatchBeforeRaise | replica::Mutant::IndexShared)
+        | Bug::Client(client::Mutant::DoubtfulBatchSplit) => named!(
+            bug.pinned_by(),
+            batches {
+                batch_needs_all_members,
+                command_that_reads_its_index_has_its_own_entry,
+                batch_with_unknown_outcome_is_not_split,
+            }
         ),
         Bug::Replica(mutant @ replica::Mutant::KeyGoesWithReply) => {
             named!(mutant.test(), keys { key_outlives_its_reply })

@@ -97,7 +97,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
     let (generics, types, clause) = context.generics.split_for_impl();
     let declared = declared(context);
     let (levels, since, optional) = (levels(context), since(context), optional(context));
-    let transactions = transactions::methods(context);
+    let (transactions, batches) = (transactions::methods(context), batches(context, &command));
     quote_spanned! {located(block.ident.span())=>
         #[automatically_derived]
         impl #generics #private::StateMachine for #state #clause {
@@ -122,6 +122,8 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
             fn read_level(query: &str) -> #private::ReadLevel {
                 #levels
             }
+
+            #batches
 
             fn since(command: &str) -> u32 {
                 #since
@@ -283,6 +285,26 @@ fn optional(context: &Context<'_>) -> TokenStream {
         (!names.is_empty()).then(|| quote!(#(#cfgs)* #name => &[#(#names),*],))
     });
     quote!(match operation { #(#arms)* _ => &[] })
+}
+
+/// Returns the method that lets commands without a `Cx` share an entry, if there is such a command.
+fn batches(context: &Context<'_>, enumeration: &Ident) -> Option<TokenStream> {
+    let commands = context.block.of(Kind::Command).filter(|operation| !operation.takes_cx);
+    let arms = commands.map(|operation| {
+        let (cfgs, message) = (operation.cfgs(), &operation.message);
+        quote!(#(#cfgs)* #enumeration::#message(_) => true,)
+    });
+    let arms: Vec<TokenStream> = arms.collect();
+    (!arms.is_empty()).then(|| {
+        quote! {
+            fn may_batch(message: &Self::Command) -> bool {
+                match *message {
+                    #(#arms)*
+                    _ => false,
+                }
+            }
+        }
+    })
 }
 
 /// Returns the `match` that calls the method of a message.

@@ -1,16 +1,19 @@
 //! The settings of a remote client, and what its two kinds of task have in common.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
 
 use consensus_core::{
-    GroupId,
-    client::{Client, Patience},
+    GroupId, Time, WallTime,
+    client::{Ask, Client, Patience},
 };
 use tokio::sync::oneshot;
 
 use super::connection::ConnectError;
 use crate::{
-    client::{call::Answer, pending_call::PendingCall},
+    client::{
+        call::Answer,
+        pending_call::{CallReceiver, PendingCall},
+    },
     clock::NodeClock,
     error::{Code, Error, Result},
     transport::{Network, client_handshake::Greeting},
@@ -42,18 +45,41 @@ pub(crate) struct ClientConfig {
 }
 
 impl ClientConfig {
-    pub(super) fn start_call(
+    /// Starts the call `first`, and those that wait in `others`.
+    pub(super) fn start_calls(
         &self,
         client: &mut Client<Caller>,
-        PendingCall { mut ask, after, eventual, deadline, answer, .. }: PendingCall,
+        (first, others): (PendingCall, &mut CallReceiver),
+        sends_batches: bool,
+    ) {
+        // Calls that come meanwhile get a later reading of the clocks.
+        let waiting = others.len();
+        let others = iter::from_fn(|| others.try_recv().ok()).take(waiting);
+        let clocks = (self.clock.now(), self.clock.wall());
+        for mut call in iter::once(first).chain(others.map(|(call, _permit)| call)) {
+            call.may_batch &= sends_batches;
+            self.start_call(client, call, clocks);
+        }
+    }
+
+    fn start_call(
+        &self,
+        client: &mut Client<Caller>,
+        PendingCall { mut ask, after, eventual, may_batch, deadline, answer, .. }: PendingCall,
+        (now, wall): (Time, WallTime),
     ) {
         if let Err(error) = eventual.apply_to_log((&mut ask, after), self.group, &self.name) {
             answer.send(Err(error)).ok();
             return;
         }
-        let deadline = self.clock.now() + deadline.unwrap_or(DEFAULT_DEADLINE);
-        let wall = self.clock.wall();
-        if let Err((error, answer)) = client.call(ask, answer, wall, deadline) {
+        let deadline = now + deadline.unwrap_or(DEFAULT_DEADLINE);
+        let started = match ask {
+            Ask::Command(command) if may_batch => {
+                client.call_in_batch(command, answer, wall, deadline)
+            }
+            ask => client.call(ask, answer, wall, deadline).map(drop),
+        };
+        if let Err((error, answer)) = started {
             answer.send(Err(Error::of_call(&error, &self.name))).ok();
         }
     }

@@ -14,7 +14,8 @@ use consensus_core::{
     client::{
         Attempted, Client, ClientEffect, ClusterInfo, Failure, LeaderDiscovery, Move, Response,
     },
-    codec::{Decode, DecodeError},
+    codec::{Decode, DecodeError, take_u32},
+    replica::BATCHES_FROM,
 };
 use tokio::{
     sync::oneshot,
@@ -73,13 +74,16 @@ pub(crate) struct ConnectionTask {
     /// Since when an answer to an empty frame is missing.
     probe_sent_at: Option<Instant>,
     search: Option<GroupSearch>,
+    /// Whether the connected node has reported that the group knows batches.
+    sends_batches: bool,
     moves: Vec<Move>,
     effects: Vec<ClientEffect<Caller>>,
 }
 
 impl ConnectionTask {
     /// Creates the task without a connection.
-    pub(crate) fn new(config: ClientConfig) -> Self {
+    pub(crate) fn new(mut config: ClientConfig) -> Self {
+        config.greeting = config.greeting.knowing_versions();
         Self {
             client: Client::new(PATIENCE),
             discovery: LeaderDiscovery::new(config.seeds.clone(), config.seed),
@@ -92,6 +96,7 @@ impl ConnectionTask {
             needs_cluster_info: false,
             probe_sent_at: None,
             search: None,
+            sends_batches: false,
             moves: Vec::new(),
             effects: Vec::new(),
         }
@@ -114,11 +119,8 @@ impl ConnectionTask {
                 event = self.connection.next() => self.on_event(event),
                 call = calls.recv(), if open => match call {
                     Some((call, _permit)) => {
-                        self.config.start_call(&mut self.client, call);
-                        // Other waiting calls go into the same batch.
-                        while let Ok((call, _permit)) = calls.try_recv() {
-                            self.config.start_call(&mut self.client, call);
-                        }
+                        let Self { config, client, sends_batches, .. } = &mut self;
+                        config.start_calls(client, (call, &mut calls), *sends_batches);
                     }
                     None => open = false,
                 },
@@ -189,6 +191,7 @@ impl ConnectionTask {
         tracing::debug!(group = %self.config.name, node = %host.node, "connected");
         self.config.greeting = self.config.greeting.clone().for_cluster(Some(host.cluster.clone()));
         self.errors.clear();
+        self.sends_batches = false;
         self.connection = Connection::Up(framed, host);
         if let Some((found, _)) = self.search.take() {
             found.send(Ok(())).ok();
@@ -210,7 +213,7 @@ impl ConnectionTask {
     fn on_frame(&mut self, mut frame: Bytes) -> Result<(), DecodeError> {
         let now = self.now();
         while !frame.is_empty() {
-            let item = Item::decode(&mut frame)?;
+            let mut item = Item::decode(&mut frame)?;
             if item.group != self.config.group {
                 return Err(DecodeError::Invalid("group"));
             }
@@ -231,12 +234,10 @@ impl ConnectionTask {
                         self.discovery.told(now, host.node, cluster_info, &mut self.moves);
                     }
                 }
-                Kind::Message
-                | Kind::Request
-                | Kind::Release
-                | Kind::Report
-                | Kind::Digest
-                | Kind::Trace => {
+                Kind::Release => {
+                    self.sends_batches = take_u32(&mut item.bytes)? >= BATCHES_FROM;
+                }
+                Kind::Message | Kind::Request | Kind::Report | Kind::Digest | Kind::Trace => {
                     return Err(DecodeError::Invalid("item"));
                 }
             }

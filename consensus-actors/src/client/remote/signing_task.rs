@@ -94,9 +94,8 @@ impl SigningTask {
                 }
                 call = calls.recv(), if open => {
                     open = call.is_some();
-                    let waiting = std::iter::from_fn(|| calls.try_recv().ok());
-                    for (call, _permit) in call.into_iter().chain(waiting) {
-                        self.config.start_call(&mut self.client, call);
+                    if let Some((call, _permit)) = call {
+                        self.config.start_calls(&mut self.client, (call, &mut calls), false);
                     }
                 }
                 Some(event) = self.events.recv() => {

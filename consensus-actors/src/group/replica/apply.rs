@@ -7,15 +7,18 @@ use consensus_core::{
     Decided, StateMachine, Time,
     client::{Admin, Answered, Failure, Request},
     pbft::Replies,
-    replica::Rejection,
+    replica::{Batch, BatchReplies, Decoded, Rejection, Reply},
 };
 
-use super::Replica;
-use crate::{abort::AbortOnPanic, group::role::Decision};
+use super::{Replica, ReplicaContext};
+use crate::{
+    abort::AbortOnPanic,
+    group::{backlog::weight, role::Decision},
+};
 
 /// How long a replica works, and how many entries it applies, before other actors on its thread get
 /// a turn. In between, callers with an answer can call again, and newer entries can be
-/// acknowledged.
+/// acknowledged. A batch counts as much as its commands.
 const SLICE: Duration = Duration::from_millis(2);
 const SLICE_ENTRIES: usize = 256;
 
@@ -103,17 +106,17 @@ impl<S: StateMachine> Replica<S> {
             if began >= until || applied >= SLICE_ENTRIES {
                 return false;
             }
-            applied += ENTRIES;
-            let mut succeeded = 0;
-            for _ in 0..ENTRIES {
+            let (next_reading, mut succeeded) = (applied + ENTRIES, 0);
+            while applied < next_reading {
                 let Some(entry) = decided.as_slice().first() else { break };
                 let read = entry.ticket.and_then(|ticket| self.decoded_commands.take(ticket));
-                let before = self.replica.now();
-                let reply = self.spans.in_apply(entry, || self.replica.apply_read(entry, read));
+                let (read, before) = (read.unwrap_or(Decoded::Nothing), self.replica.now());
+                let reply = self.spans.in_apply(entry, || self.replica.apply_decoded(entry, read));
                 if self.replica.stopped().is_some() {
                     return false;
                 }
                 let Some(entry) = decided.next() else { break };
+                applied += weight(&entry);
                 self.backlog.on_apply(&entry);
                 self.feed_standby(&entry, reply.as_ref());
                 self.digest_if_due(before, ctx);
@@ -121,14 +124,7 @@ impl<S: StateMachine> Replica<S> {
                     // The membership may have changed.
                     self.review_at = Some(began);
                 }
-                if reply == Some(Err(Rejection::Panicked)) {
-                    tracing::error!(
-                        node = %self.context.node,
-                        group = %self.context.name,
-                        index = entry.index.0,
-                        "a command panicked; it has the same outcome on every replica"
-                    );
-                }
+                succeeded += reply.as_ref().map_or(0, |reply| self.report_results(&entry, reply));
                 if let (Some(ticket), Some(Err(Rejection::Locked)), Some(command)) =
                     (entry.ticket, &reply, &entry.command)
                     && !Replies::is_remote(ticket)
@@ -139,7 +135,6 @@ impl<S: StateMachine> Replica<S> {
                     continue;
                 }
                 if let (Some(ticket), Some(reply)) = (entry.ticket, reply) {
-                    succeeded += u64::from(reply.is_ok());
                     let index = Some(entry.index);
                     let answered = reply.map(|reply| Answered { reply, index });
                     self.answer(began, ticket, answered.map_err(Failure::Rejected));
@@ -154,6 +149,39 @@ impl<S: StateMachine> Replica<S> {
             self.warn_if_slow("commands take", now.since(began), "to be applied");
         }
         true
+    }
+
+    /// Logs the commands of an entry that panicked. Returns how many have succeeded, if this node
+    /// answers them.
+    fn report_results(&self, entry: &Decided, reply: &Reply) -> u64 {
+        let ReplicaContext { node, name, metrics, .. } = &self.context;
+        let log_panic = |rejection| {
+            if rejection == Rejection::Panicked {
+                tracing::error!(
+                    %node,
+                    group = %name,
+                    index = entry.index.0,
+                    "a command panicked; it has the same outcome on every replica"
+                );
+            }
+        };
+        let succeeded = match (reply, entry.command.as_deref().and_then(Batch::in_entry)) {
+            (Ok(replies), Some(_)) => {
+                // The batch itself has succeeded, so its answer counts no failure.
+                let metrics = metrics.as_ref().filter(|_| entry.ticket.is_some());
+                let on_rejected = |rejection| {
+                    log_panic(rejection);
+                    metrics.inspect(|it| it.count_failure(&Failure::Rejected(rejection)));
+                };
+                BatchReplies::new(replies).filter_map(|it| it.map_err(on_rejected).ok()).count()
+            }
+            (Ok(_), None) => 1,
+            (Err(rejection), _) => {
+                log_panic(*rejection);
+                0
+            }
+        };
+        if entry.ticket.is_some() { succeeded as u64 } else { 0 }
     }
 
     /// Shows committed entries to the replica before it applies them, because one of them may be a

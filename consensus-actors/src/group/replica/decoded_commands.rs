@@ -7,39 +7,49 @@ use consensus_core::Ticket;
 
 use super::requester::own_attempt;
 
-/// The maximum length and number of decoded commands that are kept. A decoded command can take
-/// twenty times as much memory as its encoding.
-const COMMAND_BYTES_MAX: usize = 1_024;
-const COMMANDS_MAX: usize = 4_096;
+/// The maximum length of all entries whose commands are kept. A decoded command can take twenty
+/// times as much memory as its encoding.
+const BYTES_MAX: usize = 4 << 20;
 
 /// The decoded commands, in the order of their tickets.
 pub(super) struct DecodedCommands<C> {
     /// Commands of this node's callers, whose tickets have a range of their own.
-    own: VecDeque<(Ticket, C)>,
-    others: VecDeque<(Ticket, C)>,
+    own: VecDeque<Kept<C>>,
+    others: VecDeque<Kept<C>>,
+    bytes: usize,
+}
+
+struct Kept<C> {
+    ticket: Ticket,
+    command: C,
+    bytes: usize,
 }
 
 impl<C> Default for DecodedCommands<C> {
     fn default() -> Self {
-        Self { own: VecDeque::new(), others: VecDeque::new() }
+        Self { own: VecDeque::new(), others: VecDeque::new(), bytes: 0 }
     }
 }
 
 impl<C> DecodedCommands<C> {
     /// Keeps a decoded command if there is room. `bytes` is the length of its entry.
     pub(super) fn keep(&mut self, ticket: Ticket, command: C, bytes: usize) {
-        let queue = self.queue(ticket);
-        if bytes <= COMMAND_BYTES_MAX && queue.len() < COMMANDS_MAX {
-            queue.push_back((ticket, command));
+        if self.bytes + bytes <= BYTES_MAX {
+            self.bytes += bytes;
+            self.queue(ticket).push_back(Kept { ticket, command, bytes });
         }
     }
 
     /// Returns the command of an entry that is being applied, if it was kept. Earlier ones are
     /// removed, because they will not be applied, or are decoded again.
     pub(super) fn take(&mut self, ticket: Ticket) -> Option<C> {
-        let queue = self.queue(ticket);
-        while queue.pop_front_if(|(first, _)| *first < ticket).is_some() {}
-        queue.pop_front_if(|(first, _)| *first == ticket).map(|(_, command)| command)
+        loop {
+            let kept = self.queue(ticket).pop_front_if(|first| first.ticket <= ticket)?;
+            self.bytes -= kept.bytes;
+            if kept.ticket == ticket {
+                return Some(kept.command);
+            }
+        }
     }
 
     /// Removes all commands, because another node leads.
@@ -47,7 +57,7 @@ impl<C> DecodedCommands<C> {
         *self = Self::default();
     }
 
-    fn queue(&mut self, ticket: Ticket) -> &mut VecDeque<(Ticket, C)> {
+    fn queue(&mut self, ticket: Ticket) -> &mut VecDeque<Kept<C>> {
         match own_attempt(ticket) {
             Some(_) => &mut self.own,
             None => &mut self.others,
@@ -66,15 +76,15 @@ mod tests {
         for number in [1, 2, 4, other + 1, other + 2] {
             commands.keep(Ticket(number), number, 10);
         }
-        commands.keep(Ticket(5), 5, COMMAND_BYTES_MAX + 1);
+        commands.keep(Ticket(5), 5, BYTES_MAX + 1);
         commands.keep(Ticket(6), 6, 10);
         let order = [other + 2, 2, 1, 3, 4, 5, 6, other + 1];
         let taken = order.map(|number| commands.take(Ticket(number)));
         assert_eq!(taken, [Some(other + 2), Some(2), None, None, Some(4), None, Some(6), None]);
-        for number in 7..=7 + COMMANDS_MAX as u64 {
-            commands.keep(Ticket(number), number, 10);
+        for number in 7..=11 {
+            commands.keep(Ticket(number), number, BYTES_MAX / 4);
         }
-        assert_eq!(commands.own.len(), COMMANDS_MAX);
+        assert_eq!(commands.own.len(), 4);
         commands.clear();
         assert_eq!(commands.take(Ticket(7)), None);
     }

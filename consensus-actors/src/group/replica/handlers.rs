@@ -42,12 +42,8 @@ impl<S: StateMachine> Handler<Wake<S>> for Replica<S> {
 
     fn handle(&mut self, wake: Wake<S>, _: &mut Self::Context) {
         let _guard = AbortOnPanic("replica");
-        let mut calls = std::mem::take(&mut self.new_calls);
-        wake.take_calls(&mut calls);
-        let (now, wall) = self.read_clocks();
-        calls.drain(..).for_each(|call| self.start_call(call, now, wall));
-        self.new_calls = calls;
-        self.flush_at(now, wall);
+        wake.take_calls(&mut self.new_calls);
+        self.start_new_calls();
     }
 }
 
@@ -131,8 +127,7 @@ impl<S: StateMachine> Handler<Flush> for Replica<S> {
 
     fn handle(&mut self, _: Flush, _: &mut Self::Context) {
         let _guard = AbortOnPanic("replica");
-        self.is_flush_scheduled = false;
-        self.flush();
+        self.start_new_calls();
     }
 }
 

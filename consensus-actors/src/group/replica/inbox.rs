@@ -81,13 +81,15 @@ impl<S: StateMachine> CallSink for Inbox<S> {
 }
 
 impl<S: StateMachine> Wake<S> {
-    /// Moves the waiting calls to `calls`, which must be empty.
+    /// Moves the waiting calls to the end of `calls`.
     pub(crate) fn take_calls(mut self, calls: &mut Vec<PendingCall>) {
-        assert!(calls.is_empty(), "the buffer of calls is empty");
         self.is_handled = true;
         let mut waiting = lock(&self.inbox.waiting);
         waiting.is_wake_sent = false;
-        mem::swap(calls, &mut waiting.calls);
+        match calls.is_empty() {
+            true => mem::swap(calls, &mut waiting.calls),
+            false => calls.append(&mut waiting.calls),
+        }
     }
 }
 

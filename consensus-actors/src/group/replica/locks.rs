@@ -8,7 +8,7 @@ use consensus_core::{
     NodeId, StateMachine, Submission, SubmitError, Ticket, Time, WallTime,
     client::{Answered, Failure},
     codec::Encode,
-    replica::{Envelope, Rejection},
+    replica::{Decoded, Envelope, Rejection},
     transaction::{Admission, LockQueue, Recovery, Unfinished, WaitsFor},
 };
 use tokio::sync::oneshot;
@@ -92,17 +92,17 @@ impl<S: StateMachine> Replica<S> {
 
     /// Passes an entry to the protocol. If a transaction has locked what the entry uses, it waits
     /// here, at the leader.
-    pub(super) fn submit(&mut self, submission: Submission, read: Option<S::Command>) {
+    pub(super) fn submit(&mut self, submission: Submission, read: Decoded<S::Command>) {
         let bytes = submission.command.len();
         let now = self.stamps.read_at;
         let leads = self.client.leader() == Some(self.context.node);
         let admission = match leads {
-            true => self.transactions.queue.admit(&self.replica, read.as_ref(), submission, now),
+            true => self.transactions.queue.admit(&self.replica, read.command(), submission, now),
             false => Admission::Propose(submission),
         };
         match admission {
             Admission::Propose(submission) => {
-                if let Some(read) = read {
+                if !matches!(read, Decoded::Nothing) {
                     self.decoded_commands.keep(submission.ticket, read, bytes);
                 }
                 self.propose(submission);

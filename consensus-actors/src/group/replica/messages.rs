@@ -28,8 +28,8 @@ pub(crate) struct Tick;
 /// The trace context of a command that a peer has taken.
 pub(crate) struct TraceContext(pub(crate) bytes::Bytes);
 
-/// Sends the collected output. The actor sends this message to itself, so messages that already
-/// wait are handled first.
+/// Starts the calls that came as messages. The actor sends this message to itself, so messages that
+/// already wait are handled first.
 pub(super) struct Flush;
 
 macro_rules! messages {

@@ -11,7 +11,7 @@ use consensus_core::{
     client::{Admin, Ask, Failure, Request},
     codec::{Decode, Encode},
     releases::{Duty, NotAdmitted, Release},
-    replica::{GroupCommand, Rejection, StopReason, TRANSACTIONS_FROM, Versions},
+    replica::{Decoded, GroupCommand, Rejection, StopReason, TRANSACTIONS_FROM, Versions},
 };
 use tokio::sync::oneshot;
 
@@ -178,8 +178,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Checks whether an entry can be added to the log. All replicas must be able to read it, and
-    /// there must be room for its idempotency key. Returns the user's command.
-    pub(crate) fn check_entry(&self, entry: &Bytes) -> Result<Option<S::Command>, Failure> {
+    /// there must be room for its idempotency key. Returns the user's commands.
+    pub(crate) fn check_entry(&self, entry: &Bytes) -> Result<Decoded<S::Command>, Failure> {
         if !self.replica.knows_transactions() && is_transaction(entry) {
             // The group is raised soon, unless some member runs an earlier release.
             return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
@@ -189,7 +189,8 @@ impl<S: StateMachine> Replica<S> {
             return Err(Failure::Refused(SubmitError::TooManyKeys { limit }));
         }
         let here = self.context.node;
-        let admitted = self.releases.admit(&self.replica, (here, || self.membership()), entry);
+        let admitted =
+            self.releases.admit_decoded(&self.replica, (here, || self.membership()), entry);
         let read = admitted.map_err(|refused| match refused {
             NotAdmitted::Stopped => Failure::Refused(SubmitError::NotLeader { leader: None }),
             NotAdmitted::Unreadable(reason) => {
@@ -201,7 +202,7 @@ impl<S: StateMachine> Replica<S> {
                 Failure::Rejected(Rejection::Malformed)
             }
         })?;
-        if read.is_none()
+        if matches!(read, Decoded::Nothing)
             && let Some(GroupCommand::Advance { to }) = GroupCommand::in_entry(entry)
             && !self.may_advance(to)
         {

@@ -174,11 +174,7 @@ impl Step<Relay> for RelayRole {
 }
 
 impl Hosted for Relay {
-    fn start(
-        role: RelayRole,
-        context: Box<RoleContext<Self>>,
-        first: bool,
-    ) -> Recipient<Delivery<Self>> {
+    fn start(role: RelayRole, context: Box<RoleContext<Self>>, first: bool) {
         match role {
             RelayRole::Ping(role) => RoleActor::launch(role, context, first),
             RelayRole::Pong(role) => RoleActor::launch(role, context, first),
@@ -190,10 +186,10 @@ impl Hosted for Relay {
 struct StatusReport(mpsc::Sender<Status>);
 
 impl EffectSink<Relay> for StatusReport {
-    fn persist(&mut self, _: Vec<(Token, Count)>, _: bool) -> Option<Token> {
+    fn persist(&mut self, _: &[(Token, Count)], _: bool) -> Option<Token> {
         None
     }
-    fn send(&mut self, _: Vec<(Address, Count)>) {}
+    fn send(&mut self, _: Drain<'_, (Address, Count)>) {}
     fn decide(&mut self, _: Vec<Decision>) {}
     fn compact(&mut self, _: Token) {}
     fn order(&mut self, _: Order) {}
@@ -234,7 +230,7 @@ fn ended_role_loses_and_reorders_nothing() {
                 let batch = next..=EACH.min(next + length);
                 next = batch.end() + 1;
                 let receive = |count| Input::Receive { from, message: Count(count) };
-                slot.send(batch.map(receive).collect());
+                slot.send(batch.map(receive));
             }
         })
     });

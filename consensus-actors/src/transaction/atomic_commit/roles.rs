@@ -1,8 +1,8 @@
 //! The actor for a node's roles in atomic commit, and its connections to the journal and to peers.
 
-use std::{sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration, vec::Drain};
 
-use actix::{Addr, Recipient};
+use actix::Addr;
 use consensus_core::{
     Address, GroupId, Input, Members, NodeId, Process, Status, Token,
     atomic_commit::{CommitRole, HostControl, Report, Transactions, paxos_commit, three_phase},
@@ -19,7 +19,7 @@ use crate::{
     clock::TickReceiver,
     group::{
         role::{Decision, EffectSink, Hosted, RoleActor, RoleContext},
-        role_slot::{Delivery, InputSink, RoleSlot},
+        role_slot::{InputSink, RoleSlot},
     },
     journal::{Durability, Records},
     transport::{Arena, GroupReceiver, Item, Links, send_all},
@@ -76,25 +76,21 @@ impl CommitRoles for three_phase::Role {
 }
 
 impl<R: CommitRoles> Hosted for Transactions<R> {
-    fn start(
-        role: Colocated,
-        context: Box<RoleContext<Self>>,
-        first: bool,
-    ) -> Recipient<Delivery<Self>> {
+    fn start(role: Colocated, context: Box<RoleContext<Self>>, first: bool) {
         RoleActor::<Self, Colocated>::launch(role, context, first)
     }
 }
 
 impl<R: CommitRoles> Durability for RoleSlot<Transactions<R>> {
     fn persisted(&self, upto: Token) {
-        self.send(vec![Input::Persisted { upto }]);
+        self.send([Input::Persisted { upto }]);
     }
 
     /// Does nothing: records wait until there is space.
     fn storage_full(&self, _: bool) {}
 
     fn make_room(&self) {
-        self.send(vec![Input::Control(HostControl::MakeRoom)]);
+        self.send([Input::Control(HostControl::MakeRoom)]);
     }
 }
 
@@ -109,7 +105,7 @@ pub(crate) trait RoleRequests: Send + Sync {
 
 impl<R: CommitRoles> RoleRequests for RoleSlot<Transactions<R>> {
     fn request(&self, control: HostControl) {
-        self.send(vec![Input::Control(control)]);
+        self.send([Input::Control(control)]);
     }
 
     fn close(&self) {
@@ -133,7 +129,7 @@ impl<R: CommitRoles> GroupReceiver for RoleInput<R> {
 impl<R: CommitRoles> TickReceiver for RoleInput<R> {
     fn tick(&self) {
         if !self.0.is_at_rest() {
-            self.0.send(vec![Input::Tick]);
+            self.0.send([Input::Tick]);
         }
     }
 }
@@ -149,13 +145,13 @@ pub(crate) struct RoleEffectSink {
 impl<R: CommitRoles> EffectSink<Transactions<R>> for RoleEffectSink {
     fn persist(
         &mut self,
-        records: Vec<(Token, <Transactions<R> as Process>::Record)>,
+        records: &[(Token, <Transactions<R> as Process>::Record)],
         awaited: bool,
     ) -> Option<Token> {
         self.records.append(R::home(), records, awaited)
     }
 
-    fn send(&mut self, messages: Vec<(Address, <Transactions<R> as Process>::Message)>) {
+    fn send(&mut self, messages: Drain<'_, (Address, <Transactions<R> as Process>::Message)>) {
         send_all(&self.links, &mut self.arena, R::home(), messages);
     }
 

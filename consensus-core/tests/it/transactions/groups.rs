@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use consensus_core::{
-    GroupId, Index, Time,
-    replica::Rejection,
+    ForKey, GroupId, Index, Time,
+    replica::{Batch, BatchReplies, Rejection},
     transaction::{
         Action, Answer, Call, Decision, Heuristic, Recovery, TransactionCommand, TransactionId,
         TransactionQuery,
@@ -55,6 +55,17 @@ pub(crate) fn command_waits_for_the_decision() {
         group.command("a", Command::Withdraw { amount: 1 }),
         Ok(kv::encode(&Err::<u64, u64>(0)))
     );
+}
+
+// Goal: a batch ends before a command whose account is locked, and its reply says so.
+#[test]
+fn batch_ends_at_a_locked_command() {
+    let mut group = Group::new(1);
+    group.prepare(ID, vec![withdraw("a", 100)]);
+    let credit = |account: &str| kv::encode(&ForKey(account.into(), Command::Credit { amount: 1 }));
+    let reply = group.apply(Batch::encode(&["b", "a", "b"].map(credit))).expect("it has a reply");
+    assert_eq!(BatchReplies::new(&reply).collect::<Vec<_>>(), [Ok(&balances([1])[0][..])]);
+    assert_eq!(group.balances(), [100, 1]);
 }
 
 // Goal: a caller never reads a state that a transaction is about to change.

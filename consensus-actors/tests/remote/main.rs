@@ -1,6 +1,8 @@
 //! Clients in programs that are not members of the cluster: under every runtime and without one,
 //! with their errors and limits.
 
+mod batches;
+
 use std::{
     future::IntoFuture,
     io::Write,

@@ -1,0 +1,117 @@
+//! Collects commands that are called at the same time into [batches](crate::replica::Batch), and
+//! gives each caller its own result.
+
+use std::mem;
+
+use bytes::Bytes;
+
+use super::{Answered, Ask, CallError, CallId, Client, ClientEffect, Mutant, call::Call};
+use crate::{
+    error::SubmitError,
+    replica::{
+        BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, Rejection, copy_reply,
+    },
+    time::{Time, WallTime},
+};
+
+/// The commands of the next batch.
+#[derive(Clone, Debug)]
+pub(super) struct OpenBatch<W> {
+    commands: Vec<Bytes>,
+    pub(super) callers: Vec<W>,
+    created_at: WallTime,
+    deadline: Time,
+}
+
+impl<W> Default for OpenBatch<W> {
+    fn default() -> Self {
+        let (commands, callers) = (Vec::new(), Vec::new());
+        Self { commands, callers, created_at: WallTime::default(), deadline: Time::ZERO }
+    }
+}
+
+impl<W> Client<W> {
+    /// Starts a command as [`Client::call`] does. It shares a request with the commands before and
+    /// after it that have the same deadline. Their effects have the same [`CallId`].
+    ///
+    /// Use it only if the group [knows batches](crate::replica::Replica::knows_batches), and for a
+    /// command that [may be in one](crate::StateMachine::may_batch).
+    ///
+    /// # Errors
+    /// Those of [`Client::call`].
+    #[inline]
+    pub fn call_in_batch(
+        &mut self,
+        command: Bytes,
+        caller: W,
+        created_at: WallTime,
+        deadline: Time,
+    ) -> Result<(), (CallError, W)> {
+        if command.len() > BATCH_COMMAND_BYTES_MAX {
+            return self.call(Ask::Command(command), caller, created_at, deadline).map(drop);
+        }
+        if let Err(busy) = self.check_room() {
+            return Err((busy, caller));
+        }
+        if self.batch.deadline != deadline || self.batch.callers.len() == BATCH_COMMANDS_MAX {
+            self.close_batch();
+        }
+        (self.batch.created_at, self.batch.deadline) = (created_at, deadline);
+        self.batch.commands.push(command);
+        self.batch.callers.push(caller);
+        Ok(())
+    }
+
+    /// Makes one call of the collected commands. A single command is sent as it is.
+    pub(super) fn close_batch(&mut self) {
+        let OpenBatch { commands, callers, created_at, deadline } = &mut self.batch;
+        let Some(last) = callers.pop() else { return };
+        let (command, earlier_callers) = match commands.len() {
+            1 => (commands.swap_remove(0), Vec::new()),
+            count => (Batch::encode(commands), mem::replace(callers, Vec::with_capacity(count))),
+        };
+        commands.clear();
+        self.earlier_callers += earlier_callers.len();
+        let call =
+            Call::new((Some(Ask::Command(command)), Some(last)), *created_at, Some(*deadline));
+        self.start(Call { earlier_callers, ..call });
+    }
+
+    /// Ends the call of a batch. The commands that were certainly not executed become single calls.
+    pub(super) fn finish_batch(
+        &mut self,
+        id: CallId,
+        result: Result<Answered, CallError>,
+        out: &mut Vec<ClientEffect<W>>,
+    ) {
+        let Some(call) = self.calls.get_mut(id) else { return };
+        let (earlier, batch) = (mem::take(&mut call.earlier_callers), call.command());
+        let (created_at, deadline) = (call.created_at, call.deadline);
+        self.earlier_callers -= earlier.len();
+        let mut callers = earlier.into_iter().chain(self.remove_call(id));
+        let before = out.len();
+        let finish = |(result, caller)| ClientEffect::Finish { call: id, caller, result };
+        match result {
+            Ok(Answered { reply, index }) => {
+                let answered = |reply| Answered { reply: copy_reply(reply), index };
+                let results = BatchReplies::new(&reply)
+                    .map(|result| result.map(answered).map_err(CallError::Rejected));
+                out.extend(results.zip(&mut callers).map(finish));
+            }
+            // The reason may concern only one of the commands.
+            Err(
+                CallError::Rejected(Rejection::Malformed)
+                | CallError::Refused(SubmitError::Forbidden),
+            ) => {}
+            Err(_) if self.bugs.has(Mutant::DoubtfulBatchSplit) => {}
+            Err(error) => out.extend(std::iter::repeat(Err(error)).zip(&mut callers).map(finish)),
+        }
+        let Some(next) = callers.next() else { return };
+        let commands = Batch::in_command(&batch).expect("the call was made of a batch");
+        let rest = commands.skip(out.len() - before).zip([next].into_iter().chain(callers));
+        for (command, caller) in rest {
+            let ask = Ask::Command(batch.slice_ref(command));
+            self.start(Call::new((Some(ask), Some(caller)), created_at, deadline));
+        }
+    }
+}
