@@ -79,7 +79,8 @@ impl Replica {
             )));
         }
         // A running writer is closed only if its node was out of the view. Its dots count as seen.
-        let is_closed = self.progress.rounds.closed.contains_key(&self.last.writer);
+        let is_closed = self.progress.rounds.closed.contains_key(&self.last.writer)
+            && !self.config.bugs.has(Mutant::ClosedWriterWrites);
         if is_closed || !self.progress.view.has(self.config.node) {
             return Err(Failure::NoReplica);
         }
@@ -236,7 +237,9 @@ impl Replica {
         call.request.after.iter().for_each(|after| context.merge(after));
         // A stable delete has left no dots. Each member has finished the previous round, and so has
         // that delete. An old disk image, or a removed node, has not.
-        context.folded = context.folded.max(self.progress.stable.folded.saturating_sub(1));
+        if !self.config.bugs.has(Mutant::TokenWithoutRound) {
+            context.folded = context.folded.max(self.progress.stable.folded.saturating_sub(1));
+        }
         Answered { reply, context }
     }
 

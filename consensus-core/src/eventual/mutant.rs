@@ -1,7 +1,8 @@
 //! The known bugs of eventual groups.
 
 crate::mutation::mutants! {
-    pinned by test, "the test";
+    pinned by test, "the test",
+        seldom LateMessageTaken | EarlierPullCounts | ClosedWriterWrites | TokenWithoutRound;
     /// ABD-P04.
     StoreAnsweredBeforeDurable = "eventual-store-answered-before-durable", "bugs_are_caught",
         "a replica confirms a write only when it is durable";
@@ -65,4 +66,20 @@ crate::mutation::mutants! {
     /// A restart would lose records.
     CompactedBeforeRewritten = "eventual-compacted-before-rewritten", "bugs_are_caught",
         "old journal records are released only when all keys are written again";
+    /// A change would appear after the changes that are concurrent with it have become stable.
+    #[doc(hidden)]
+    LateMessageTaken = "eventual-late-message-taken", "late_message_is_dropped",
+        "a replica drops a message that is two rounds old";
+    /// Dots would become stable although a replica lacks them.
+    #[doc(hidden)]
+    EarlierPullCounts = "eventual-earlier-pull-counts", "round_needs_its_own_pulls",
+        "a pull counts for the round in which the peer was";
+    /// The other replicas would take its changes for deleted ones.
+    #[doc(hidden)]
+    ClosedWriterWrites = "eventual-closed-writer-writes", "closed_writer_refuses_commands",
+        "a closed writer writes nothing";
+    /// The token of a deleted key would require nothing.
+    #[doc(hidden)]
+    TokenWithoutRound = "eventual-token-without-round", "token_outlives_the_mark",
+        "a session token has the round, which stands for the marks that are gone";
 }

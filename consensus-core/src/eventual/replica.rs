@@ -178,7 +178,8 @@ impl Replica {
         let Progress { view, rounds, .. } = &self.progress;
         let is_member = view.has(from) || self.config.bugs.has(Mutant::RemovedNodeMerges);
         // Stable dots rely on this limit for the age of a message.
-        let is_late = round.saturating_add(1) < rounds.number;
+        let is_late = round.saturating_add(1) < rounds.number
+            && !self.config.bugs.has(Mutant::LateMessageTaken);
         if !is_member || !view.has(self.config.node) || is_late {
             return;
         }

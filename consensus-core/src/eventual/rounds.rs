@@ -113,7 +113,10 @@ impl Replica {
             self.view_token = self.persist_progress(out);
         }
         let (round, others) = (self.progress.rounds.number, self.others());
-        let is_done = |peer: &&NodeId| self.pulled_from(**peer).is_some_and(|it| it.round == round);
+        let any_round = self.config.bugs.has(Mutant::EarlierPullCounts);
+        let is_done = |peer: &&NodeId| {
+            self.pulled_from(**peer).is_some_and(|it| it.round == round || any_round)
+        };
         if self.round.last_finished == Some(round)
             || !self.are_enough(others.iter().filter(is_done).count() + 1)
         {

@@ -11,7 +11,7 @@ use consensus_core::{
     eventual::{
         Action, AddWinsSet, Answered, Config, Counter, Effect, Failure, FieldError, FieldReader,
         FieldWriter, Input, JournalRecord, LastWrite, Level, Machine, Members, Mergeable, Message,
-        Replica, Request, VersionContext, Versions, Writer,
+        Metadata, Mutant, Replica, Request, VersionContext, Versions, Writer,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -96,6 +96,15 @@ pub(crate) struct Cluster {
     pub(crate) disks: BTreeMap<u64, Vec<(Token, JournalRecord)>>,
     /// The nodes that reach no other node.
     pub(crate) isolated: BTreeSet<u64>,
+    /// Two nodes that do not reach each other.
+    pub(crate) cut_link: BTreeSet<u64>,
+    /// The messages that have not arrived.
+    pub(crate) lost: Vec<(u64, Input)>,
+    /// The members of the group's log.
+    pub(crate) members: Members,
+    /// The state of that log. Without it, no round or view ends.
+    log: Option<Metadata>,
+    bug: Option<Mutant>,
     /// How far each wall clock is ahead.
     pub(crate) ahead: BTreeMap<u64, Duration>,
     pub(crate) elapsed: Duration,
@@ -108,9 +117,18 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new() -> Self {
-        let mut cluster = Self::default();
-        (1..=3).for_each(|node| cluster.start(node, Machine::of::<Cart>()));
-        cluster
+        Self::default().start_all()
+    }
+
+    /// Creates a cluster whose log reaches all nodes that are not isolated, at each tick.
+    pub(crate) fn with_rounds(bug: Option<Mutant>) -> Self {
+        Self { log: Some(Metadata::default()), bug, ..Self::default() }.start_all()
+    }
+
+    fn start_all(mut self) -> Self {
+        self.members.voters = (1..=3).map(id).collect();
+        (1..=3).for_each(|node| self.start(node, Machine::of::<Cart>()));
+        self
     }
 
     /// Starts a node from its disk.
@@ -118,12 +136,21 @@ impl Cluster {
         self.starts += 1;
         let mut config = Config::new(id(node), GroupId(7), Writer(self.starts), machine);
         config.founders = (1..=3).map(id).collect();
+        let config = self.bug.into_iter().fold(config, Config::with_mutant);
         let (disk, mut effects) = (self.disks.entry(node).or_default().clone(), Vec::new());
         self.replicas.insert(node, Replica::recover(config, self.clocks(node), disk, &mut effects));
         self.carry_out(node, effects);
-        let members = Members { voters: (1..=3).map(id).collect(), ..Members::default() };
-        self.inputs.push_back((node, Input::Metadata(Box::default(), members)));
+        self.read_log(node);
         self.settle();
+    }
+
+    fn read_log(&mut self, node: u64) {
+        let log = self.log.clone().filter(|_| !self.isolated.contains(&node)).unwrap_or_default();
+        self.inputs.push_back((node, Input::Metadata(Box::new(log), self.members.clone())));
+    }
+
+    fn is_cut(&self, link: [u64; 2]) -> bool {
+        link.iter().any(|node| self.isolated.contains(node)) || self.cut_link == link.into()
     }
 
     fn clocks(&self, node: u64) -> (Time, WallTime) {
@@ -138,15 +165,21 @@ impl Cluster {
                     self.disks.entry(node).or_default().push((token, record));
                     self.inputs.push_back((node, Input::Persisted(token)));
                 }
-                Effect::Send(to, _)
-                    if [node, to.number()].iter().any(|it| self.isolated.contains(it)) => {}
+                Effect::Send(to, message) if self.is_cut([node, to.number()]) => {
+                    self.lost.push((to.number(), Input::Receive(id(node), message)));
+                }
                 Effect::Send(to, message) => {
                     self.messages.push(message.encoded());
                     let message = Message::decode_all(message.encoded().into()).unwrap();
                     self.inputs.push_back((to.number(), Input::Receive(id(node), message)));
                 }
                 Effect::Answer(_, answer) => self.answer = Some(answer),
-                Effect::Ran(..) | Effect::Compact(_) | Effect::Propose(_) => {}
+                Effect::Propose(command) => {
+                    if let Some(log) = &mut self.log {
+                        log.execute(command);
+                    }
+                }
+                Effect::Ran(..) | Effect::Compact(_) => {}
             }
         }
     }
@@ -163,6 +196,7 @@ impl Cluster {
     pub(crate) fn run(&mut self, ticks: u32) {
         for _ in 0..ticks {
             self.elapsed += Duration::from_millis(100);
+            (1..=3).for_each(|node| self.read_log(node));
             self.inputs.extend((1..=3).map(|node| (node, Input::Tick)));
             self.settle();
         }

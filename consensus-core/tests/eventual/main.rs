@@ -2,4 +2,5 @@
 
 mod cluster;
 mod pitfalls;
+mod rounds;
 mod simulated;

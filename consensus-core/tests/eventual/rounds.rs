@@ -1,0 +1,103 @@
+//! The rules that let replicas forget the marks of deletes, and closed writers. Random runs seldom
+//! depend on them.
+
+use std::{collections::BTreeSet, panic::catch_unwind};
+
+use consensus_core::eventual::{Action, Failure, Level, Machine, Mutant, Request};
+
+use crate::cluster::{Cart, Cluster, Command::*, command, id, request};
+
+/// The ticks in which a cluster without faults has ended all rounds that it needs.
+const ALL_ROUNDS: u32 = 600;
+
+fn round(cluster: &Cluster) -> u64 {
+    cluster.replicas[&1].status().round
+}
+
+// Goal: a write that no replica had when the rounds looked for it does not appear afterwards.
+// Method: a node sends a write and crashes before it is durable. The message arrives rounds later.
+fn late_message_is_dropped(mut cluster: Cluster) {
+    let disk = cluster.disks[&1].clone();
+    cluster.isolated = [1].into();
+    cluster.write(1, Put(7));
+    let late = std::mem::take(&mut cluster.lost);
+    cluster.disks.insert(1, disk);
+    cluster.start(1, Machine::of::<Cart>());
+    cluster.isolated.clear();
+    cluster.write(2, Put(1));
+    cluster.run(ALL_ROUNDS);
+    assert!(round(&cluster) >= 2 && !late.is_empty());
+    cluster.inputs.extend(late);
+    cluster.heal();
+    assert_eq!(cluster.items(2), [1]);
+}
+
+// Goal: rounds stop while two replicas cannot pull from each other, although they have done so in
+// an earlier round.
+fn round_needs_its_own_pulls(mut cluster: Cluster) {
+    cluster.run(ALL_ROUNDS);
+    let before = round(&cluster);
+    cluster.cut_link = [2, 3].into();
+    cluster.write(2, Put(1));
+    cluster.run(ALL_ROUNDS);
+    assert_eq!(round(&cluster), before + 1, "only the round that all had finished ends");
+    cluster.cut_link.clear();
+    cluster.run(ALL_ROUNDS);
+    assert!(round(&cluster) > before + 1);
+}
+
+// Goal: a process whose writer was closed writes nothing more, since all its dots count as seen.
+// Method: a node leaves the view and returns, without a restart.
+fn closed_writer_refuses_commands(mut cluster: Cluster) {
+    cluster.write(3, Put(1));
+    for voters in [&[1, 2][..], &[1, 2, 3]] {
+        cluster.members.voters = voters.iter().copied().map(id).collect();
+        cluster.run(ALL_ROUNDS);
+    }
+    assert!(cluster.replicas[&3].status().is_replica);
+    assert_eq!(cluster.call(3, request(command(Put(2)), Level::One)), Err(Failure::NoReplica));
+    cluster.start(3, Machine::of::<Cart>());
+    cluster.write(3, Put(3));
+    cluster.heal();
+    assert_eq!(cluster.items(1), [1, 3]);
+}
+
+// Goal: a caller that has seen a delete never sees the key again, even after the mark is gone.
+// Method: a node starts from a disk that it had before the delete.
+fn token_outlives_the_mark(mut cluster: Cluster) {
+    cluster.write(1, Put(1));
+    let disk = cluster.disks[&3].clone();
+    cluster.call(1, request(Action::Delete, Level::All)).unwrap();
+    cluster.run(ALL_ROUNDS);
+    assert_eq!(cluster.replicas[&1].status().keys, 0, "the mark is gone");
+    let query = request(Action::Query(vec![0xc0].into()), Level::One);
+    let after = Some(cluster.call(1, query.clone()).unwrap().context);
+    cluster.isolated = [3].into();
+    cluster.disks.insert(3, disk);
+    cluster.start(3, Machine::of::<Cart>());
+    assert_eq!(cluster.items(3), [1]);
+    assert_eq!(cluster.call(3, Request { after, ..query }), Err(Failure::Behind));
+}
+
+// Goal: each script passes, and fails with the bug that names it.
+#[test]
+fn scripts_find_bugs() {
+    macro_rules! named {
+        ($($script:ident),+) => { [$((stringify!($script), $script as fn(Cluster))),+] };
+    }
+    let scripts = named!(
+        late_message_is_dropped,
+        round_needs_its_own_pulls,
+        closed_writer_refuses_commands,
+        token_outlives_the_mark
+    );
+    let mut found = BTreeSet::new();
+    for (name, script) in scripts {
+        script(Cluster::with_rounds(None));
+        let mutant = *Mutant::ALL.iter().find(|it| it.test() == name).expect("a bug names it");
+        let result = catch_unwind(|| script(Cluster::with_rounds(Some(mutant))));
+        assert!(result.is_err(), "{name} does not find {mutant:?}");
+        found.insert(mutant);
+    }
+    assert!(Mutant::ALL.iter().filter(|it| it.is_seldom()).eq(&found));
+}
