@@ -28,7 +28,7 @@ impl State {
         let (config, body) = (&self.config, &request.body);
         let is_replica = config.keyring().is_replica(body.client.key);
         let has_valid_commands = || {
-            body.commands.iter().all(|entry| is_allowed(entry, is_replica))
+            body.commands.iter().all(|entry| self.is_allowed(entry, is_replica))
                 && (body.commands.is_empty() || (config.byzantine.can_read)(&body.commands))
         };
         body.size() <= REQUEST_BYTES_MAX
@@ -57,23 +57,24 @@ impl State {
             && ids.len() == requests.len()
             && requests.iter().all(|it| self.pool.contains(it) || self.is_valid_request(it))
     }
-}
 
-/// Returns whether a client may put this entry into the log. No single replica may move the
-/// group's time or make it skip an entry.
-pub(super) fn is_allowed(entry: &[u8], is_replica: bool) -> bool {
-    let is_in_range = EnvelopeRef::read(entry).is_ok_and(|envelope| match envelope.body {
-        BodyRef::Open => true,
-        BodyRef::InSession { request, low, .. } => request.max(low).0 <= REQUEST_ID_MAX,
-        // A key in quotes may have each byte escaped.
-        BodyRef::Keyed { key, .. } => key.len() <= 2 * KEY_BYTES_MAX + 2,
-    });
-    // Only a leader's check keeps commands that read their index out of batches.
-    is_in_range
-        && replica::Batch::in_entry(entry).is_none()
-        && match GroupCommand::in_entry(entry) {
-            None => true,
-            Some(GroupCommand::Raise { .. } | GroupCommand::Transaction(_)) => is_replica,
-            Some(GroupCommand::Advance { .. } | GroupCommand::PassOver { .. }) => false,
-        }
+    /// Returns whether a client may put this entry into the log. No single replica may move the
+    /// group's time or make it skip an entry.
+    pub(super) fn is_allowed(&self, entry: &[u8], is_replica: bool) -> bool {
+        let is_in_range = EnvelopeRef::read(entry).is_ok_and(|envelope| match envelope.body {
+            BodyRef::Open => true,
+            BodyRef::InSession { request, low, .. } => request.max(low).0 <= REQUEST_ID_MAX,
+            // A key in quotes may have each byte escaped.
+            BodyRef::Keyed { key, .. } => key.len() <= 2 * KEY_BYTES_MAX + 2,
+        });
+        // Only a leader's check keeps commands that read their index out of batches.
+        is_in_range
+            && (replica::Batch::in_entry(entry).is_none()
+                || self.config.has_bug(Mutant::EntryShared))
+            && match GroupCommand::in_entry(entry) {
+                None => true,
+                Some(GroupCommand::Raise { .. } | GroupCommand::Transaction(_)) => is_replica,
+                Some(GroupCommand::Advance { .. } | GroupCommand::PassOver { .. }) => false,
+            }
+    }
 }

@@ -8,7 +8,6 @@ use std::{collections::VecDeque, mem};
 
 use super::{
     Pbft,
-    admission::is_allowed,
     message::Message,
     mutant::Mutant,
     request::{REQUEST_BYTES_MAX, Request, RequestBody, count_fitting},
@@ -60,7 +59,8 @@ impl State {
 
     fn refusal_of(&self, command: &[u8]) -> Option<SubmitError> {
         let (waiting, limits) = (self.calls.commands.len(), &self.config.log);
-        if count_fitting([command.len()], REQUEST_BYTES_MAX) == 0 || !is_allowed(command, true) {
+        if count_fitting([command.len()], REQUEST_BYTES_MAX) == 0 || !self.is_allowed(command, true)
+        {
             return Some(SubmitError::Unsupported);
         }
         if waiting >= limits.proposals_max || self.calls.bytes >= limits.proposals_bytes_max {

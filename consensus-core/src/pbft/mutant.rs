@@ -4,7 +4,7 @@ crate::mutation::mutants! {
     pinned by test, "the test",
     seldom QuorumOfThreeFPlusOne | EarliestViewWins | StateUnchecked | BatchUnchecked
         | CheckpointUnproven | PrunedEarly | RequestReplayed | KeyDigestTrusted | RaiseOfOne
-        | ReplyOfOne;
+        | ReplyOfOne | EntryShared;
 
     /// A quorum has 2f + 1 replicas, however many there are.
     QuorumOfThreeFPlusOne = "pbft-quorum-of-3f-plus-1", "quorums_share_a_correct_replica",
@@ -112,4 +112,8 @@ crate::mutation::mutants! {
     /// A remote client accepts the first reply.
     ReplyOfOne = "pbft-reply-of-one", "reply_needs_a_correct_replica",
         "a client accepts a reply that f + 1 replicas have signed";
+    /// An entry with several commands is accepted.
+    #[doc(hidden)]
+    EntryShared = "pbft-entry-shared", "commands_share_no_entry",
+        "each command has an entry of its own";
 }

@@ -14,13 +14,11 @@
 //!                                               or: 1 (it panicked), or 2 (its reply is too long)
 //! ```
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 
 use super::{
     EnvelopeRef, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason,
-    group_command::MARK, put_reply,
+    group_command::MARK, put_reply, reading::catch_panic,
 };
 use crate::{codec::DecodeError, state_machine::StateMachine};
 
@@ -163,10 +161,7 @@ impl<S: StateMachine> Replica<S> {
     ///
     /// It does not ask [`StateMachine::may_batch`], since releases of a program may differ in that.
     pub(super) fn read_batch(&self, batch: Batch<'_>) -> Result<Read<S::Command>, StopReason> {
-        let read = |command| {
-            let read = catch_unwind(AssertUnwindSafe(|| self.read_users_command(command)));
-            read.unwrap_or(Ok(Read::Panics))
-        };
+        let read = |command| catch_panic(|| self.read_users_command(command));
         self.map_batch(batch, read, |reason| reason).map(Read::Batch)
     }
 
@@ -204,11 +199,14 @@ impl<S: StateMachine> Replica<S> {
         for command in commands {
             let reply = execute(self, command);
             if reply == Err(Rejection::Locked) {
+                if self.bugs.has(Mutant::BatchPassesLock) {
+                    continue;
+                }
                 break;
             }
             executed += 1;
             put_reply(&mut replies, &reply);
-            if replies.len() >= REPLIES_BYTES_MAX {
+            if replies.len() >= REPLIES_BYTES_MAX && !self.bugs.has(Mutant::BatchReplyUnbounded) {
                 break;
             }
         }

@@ -4,7 +4,7 @@ crate::mutation::mutants! {
     // Simulations have short replies only, which are never dropped. Their clients send no batches.
     pinned by test, "the test in `replica.rs`",
         seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply
-            | BatchBeforeRaise | IndexShared;
+            | BatchBeforeRaise | IndexShared | BatchPassesLock | BatchReplyUnbounded;
 
     /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
@@ -89,4 +89,12 @@ crate::mutation::mutants! {
     #[doc(hidden)]
     IndexShared = "index-shared", "command_that_reads_its_index_has_its_own_entry",
         "no two commands see the same index";
+    /// A batch continues after a locked command. Callers then get the replies of other commands.
+    #[doc(hidden)]
+    BatchPassesLock = "batch-passes-lock", "batch_ends_at_a_locked_command",
+        "the executed commands of a batch are its first ones";
+    /// A batch continues although its replies are long.
+    #[doc(hidden)]
+    BatchReplyUnbounded = "batch-reply-unbounded", "batch_ends_after_long_replies",
+        "the reply to a batch fits into a frame";
 }

@@ -94,14 +94,13 @@ impl<S: StateMachine> Replica<S> {
         if is_deeper(command, COMMAND_DEPTH_MAX) {
             return Err(format!("the command is nested deeper than {COMMAND_DEPTH_MAX} levels"));
         }
-        let read = catch_unwind(AssertUnwindSafe(|| self.read_command(command)));
-        match read {
-            Ok(Ok(Read::User(command))) => Ok(Some(command)),
-            Ok(Err(reason)) => Err(reason.to_string()),
+        match catch_panic(|| self.read_command(command)) {
+            Ok(Read::User(command)) => Ok(Some(command)),
+            Err(reason) => Err(reason.to_string()),
             // A command that panics while it is read does so on every replica, so it may be put
             // into the log.
-            Ok(Ok(Read::Panics)) | Err(_) => Ok(None),
-            Ok(Ok(Read::Session | Read::Group(_) | Read::Batch(_) | Read::Checked(_))) => Ok(None),
+            Ok(Read::Panics) => Ok(None),
+            Ok(Read::Session | Read::Group(_) | Read::Batch(_) | Read::Checked(_)) => Ok(None),
         }
     }
 
@@ -138,8 +137,7 @@ impl<S: StateMachine> Replica<S> {
             Decoded::Nothing => {}
         }
         let Some(command) = envelope.body.command() else { return Ok((envelope, Read::Session)) };
-        let read = catch_unwind(AssertUnwindSafe(|| self.read_command(command)));
-        Ok((envelope, read.unwrap_or(Ok(Read::Panics))?))
+        Ok((envelope, catch_panic(|| self.read_command(command))?))
     }
 
     #[inline]
@@ -227,11 +225,19 @@ impl<S: StateMachine> Replica<S> {
             return true;
         }
         let brings_key = || {
-            let read = catch_unwind(AssertUnwindSafe(|| self.read_command(command)));
-            matches!(read, Ok(Ok(Read::User(command))) if self.machine.brings_key(&command))
+            let read = catch_panic(|| self.read_command(command));
+            matches!(read, Ok(Read::User(command)) if self.machine.brings_key(&command))
         };
         self.machine.keys_kept(now) >= limit && brings_key()
     }
+}
+
+/// Calls `read`. A panic in the user's decoder becomes [`Read::Panics`].
+#[inline]
+pub(super) fn catch_panic<C>(
+    read: impl FnOnce() -> Result<Read<C>, StopReason>,
+) -> Result<Read<C>, StopReason> {
+    catch_unwind(AssertUnwindSafe(read)).unwrap_or(Ok(Read::Panics))
 }
 
 /// Reads a command of the framework itself; `None` if it is a user's command.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Outcome, SubmitError, Time, WallTime,
+    Cx, Decided, GroupId, Interface, Outcome, StateMachine, SubmitError, Time, WallTime,
     client::{Answered, Ask, CallError, Client, ClientEffect, Failure, Patience, Request},
     codec::{Decode, Encode},
     replica::{
@@ -14,6 +14,7 @@ use rand_chacha::{
     ChaCha8Rng,
     rand_core::{Rng, SeedableRng},
 };
+use serde::{Deserialize, Serialize};
 
 use crate::{
     bug,
@@ -28,17 +29,17 @@ fn add(by: u64) -> Bytes {
     kv::encode(&Command::Add { key: "sum".to_owned(), by })
 }
 
-fn apply(replica: &mut Replica<Kv>, entry: Bytes) -> Option<Reply> {
+fn apply(replica: &mut Replica<impl StateMachine>, entry: Bytes) -> Option<Reply> {
     replica.apply(&Decided { index: replica.applied().next(), command: Some(entry), ticket: None })
 }
 
 /// Returns an entry with a key that no earlier entry of the replica has.
-fn entry(replica: &Replica<Kv>, command: Bytes) -> Bytes {
+fn entry(replica: &Replica<impl StateMachine>, command: Bytes) -> Bytes {
     let key = replica.applied().to_string().into();
     kv::envelope(NOON, Body::Keyed { key, digest: 0, command })
 }
 
-fn replica(framework: u32) -> Replica<Kv> {
+fn replica<S: StateMachine>(framework: u32) -> Replica<S> {
     let mut replica = bug::replica(Replica::new(GroupId(3)));
     let mut to = Versions::FIRST;
     to.framework = framework;
@@ -200,6 +201,37 @@ fn rest_of_a_batch_is_sent_one_by_one() {
     assert_eq!(group.results, [(0, Ok(Some(1))), (1, Ok(Some(121))), (2, Ok(Some(221)))]);
 }
 
+/// Counts its commands. Each reply has the length that its command asks for.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Printer {
+    printed: u64,
+}
+
+impl StateMachine for Printer {
+    type Command = u32;
+    type Reply = String;
+    type Query = ();
+    type Answer = ();
+
+    const INTERFACE: Interface = Interface { commands: &[], queries: &[] };
+
+    fn apply(&mut self, _: &mut Cx, bytes: u32) -> String {
+        self.printed += 1;
+        "x".repeat(bytes as usize)
+    }
+
+    fn answer(&self, (): ()) {}
+}
+
+// Goal: a batch ends once its replies are long, and the commands after that change nothing.
+#[test]
+pub(crate) fn batch_ends_after_long_replies() {
+    let mut replica = replica::<Printer>(BATCHES_FROM);
+    let batch = entry(&replica, Batch::encode(&[200_000_u32; 4].map(|it| kv::encode(&it))));
+    let reply = apply(&mut replica, batch).unwrap().unwrap();
+    assert_eq!((BatchReplies::new(&reply).count(), replica.machine().printed), (2, 2));
+}
+
 // Goal: each command counts for the limit of calls, and each caller is told when the client ends.
 #[test]
 fn callers_of_batches_are_counted() {
@@ -218,7 +250,7 @@ fn callers_of_batches_are_counted() {
 // Goal: before the group is raised, a batch is what it is for the previous release: unreadable.
 #[test]
 pub(crate) fn batch_needs_all_members() {
-    let mut replica = replica(BATCHES_FROM - 1);
+    let mut replica = replica::<Kv>(BATCHES_FROM - 1);
     let batch = entry(&replica, Batch::encode(&[add(1), add(2)]));
     assert!(replica.check(&batch).is_err());
     assert_eq!(apply(&mut replica, batch), None);
@@ -251,7 +283,7 @@ fn batch_equals_its_commands() {
                 _ => batch[at] ^= 1 << below(8),
             }
         }
-        let (mut together, mut alone) = (replica(BATCHES_FROM), replica(BATCHES_FROM));
+        let (mut together, mut alone) = (replica::<Kv>(BATCHES_FROM), replica::<Kv>(BATCHES_FROM));
         let whole = entry(&together, batch.clone().into());
         let is_accepted = together.check(&whole).is_ok();
         let reply = apply(&mut together, whole);

@@ -167,11 +167,19 @@ fn test(bug: Bug) -> fn() {
             mutant.test(),
             clocks { time_never_passes_a_majority_of_clocks, corrected_clocks_let_nothing_expire }
         ),
-        Bug::Replica(replica::Mutant::BatchBeforeRaise | replica::Mutant::IndexShared)
+        Bug::Replica(mutant @ replica::Mutant::BatchPassesLock) => {
+            named!(mutant.test(), transactions { batch_ends_at_a_locked_command })
+        }
+        Bug::Replica(
+            replica::Mutant::BatchBeforeRaise
+            | replica::Mutant::IndexShared
+            | replica::Mutant::BatchReplyUnbounded,
+        )
         | Bug::Client(client::Mutant::DoubtfulBatchSplit) => named!(
             bug.pinned_by(),
             batches {
                 batch_needs_all_members,
+                batch_ends_after_long_replies,
                 command_that_reads_its_index_has_its_own_entry,
                 batch_with_unknown_outcome_is_not_split,
             }

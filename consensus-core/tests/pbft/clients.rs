@@ -9,7 +9,7 @@ use consensus_core::{
         Batch, Control, INSTANCES_MAX, Message, REQUEST_LIFETIME, RemoteClient, Replies, Reply,
         Request, Signed,
     },
-    replica::{Body, GroupCommand, RequestId, SessionId, Versions},
+    replica::{self, Body, GroupCommand, RequestId, SessionId, Versions},
 };
 
 use crate::{
@@ -48,6 +48,16 @@ pub(crate) fn harmful_commands_are_refused() {
         assert!(!backup.has_suspected());
         backup.propose(&batch_of(bad));
         assert!(!backup.has_voted());
+    }
+}
+
+// Goal: backups refuse an entry with several commands, although their program could read it.
+#[test]
+pub(crate) fn commands_share_no_entry() {
+    for (command, votes) in [(text("a"), true), (replica::Batch::encode(&[text("a")]), false)] {
+        let mut backup = Replica::new(2);
+        backup.propose(&batch_of(request_of(4, 1, keyed(command))));
+        assert_eq!(backup.has_voted(), votes);
     }
 }
 

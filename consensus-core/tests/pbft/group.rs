@@ -55,6 +55,10 @@ impl StateMachine for Texts {
     fn apply(&mut self, _: &mut Cx, _: String) {}
 
     fn answer(&self, (): ()) {}
+
+    fn may_batch(_: &String) -> bool {
+        true
+    }
 }
 
 pub(crate) fn verifier(replicas: u64, epoch: u64, cluster: &str, group: &str) -> Verifier {

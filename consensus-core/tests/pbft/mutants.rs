@@ -41,6 +41,7 @@ fn test(mutant: Mutant) -> fn() {
         checkpoints::checkpoint_needs_a_quorum,
         checkpoints::wrong_state_is_not_restored,
         clients::harmful_commands_are_refused,
+        clients::commands_share_no_entry,
         clients::replayed_requests_are_not_executed,
         clients::sessions_belong_to_their_clients,
         clients::key_digests_are_derived,

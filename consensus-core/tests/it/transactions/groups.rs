@@ -59,7 +59,7 @@ pub(crate) fn command_waits_for_the_decision() {
 
 // Goal: a batch ends before a command whose account is locked, and its reply says so.
 #[test]
-fn batch_ends_at_a_locked_command() {
+pub(crate) fn batch_ends_at_a_locked_command() {
     let mut group = Group::new(1);
     group.prepare(ID, vec![withdraw("a", 100)]);
     let credit = |account: &str| kv::encode(&ForKey(account.into(), Command::Credit { amount: 1 }));
