@@ -33,8 +33,10 @@ impl Backlog {
     pub(crate) fn extend(&mut self, decisions: Vec<Decision>) {
         for decision in &decisions {
             if let Decision::Apply(decided) = decision {
-                self.entries += decided.as_slice().iter().map(weight).sum::<usize>();
-                self.bytes += decided.as_slice().iter().map(size).sum::<usize>();
+                for entry in decided.as_slice() {
+                    self.entries += batched_commands(entry).unwrap_or(1);
+                    self.bytes += size(entry);
+                }
             }
         }
         self.decisions.extend(decisions);
@@ -50,10 +52,12 @@ impl Backlog {
         self.decisions.push_front(rest);
     }
 
-    /// Subtracts an entry that is about to be applied.
-    pub(crate) fn on_apply(&mut self, entry: &Decided) {
-        self.entries -= weight(entry);
+    /// Subtracts an entry that was applied. Returns the number of commands, if it is a batch.
+    pub(crate) fn on_apply(&mut self, entry: &Decided) -> Option<usize> {
+        let batched = batched_commands(entry);
+        self.entries -= batched.unwrap_or(1);
         self.bytes -= size(entry);
+        batched
     }
 
     /// Returns whether too much waits, if that has changed. Once a limit was exceeded, this remains
@@ -67,10 +71,10 @@ impl Backlog {
     }
 }
 
-/// Returns the number of commands in a batch, and 1 for any other entry.
-pub(crate) fn weight(entry: &Decided) -> usize {
+/// Returns the number of commands in a batch, at least one; `None` for any other entry.
+fn batched_commands(entry: &Decided) -> Option<usize> {
     let batch = entry.command.as_deref().and_then(Batch::in_entry);
-    batch.map_or(1, |batch| batch.commands_left().max(1))
+    batch.map(|batch| batch.commands_left().max(1))
 }
 
 fn size(entry: &Decided) -> usize {

@@ -73,7 +73,7 @@ use crate::{
 mod messages;
 
 pub(crate) use context::{ByzantineContext, ProtocolHandle, ReplicaContext};
-use messages::Flush;
+use messages::StartCalls;
 pub(crate) use messages::{Decisions, FollowerProgress, Requests, Responses, Tick, TraceContext};
 
 /// The maximum number of waiting commands and reads from callers on all nodes. A node can exceed it
@@ -194,7 +194,7 @@ impl<S: StateMachine> Replica<S> {
     pub(crate) fn call(&mut self, call: PendingCall, ctx: &mut Context<Self>) {
         // Other messages that wait in the mailbox are started together with it.
         if self.new_calls.is_empty() {
-            ctx.notify(Flush);
+            ctx.notify(StartCalls);
         }
         self.new_calls.push(call);
     }

@@ -9,7 +9,7 @@ use crate::{
     journal::{FileDisk, NodeDisk},
 };
 
-fn journal_config(settings: &Settings) -> journal::Config {
+pub(super) fn journal_config(settings: &Settings) -> journal::Config {
     let segment = usize::try_from(settings.get(&JOURNAL_SEGMENT).0).unwrap_or(usize::MAX);
     let config = journal::Config::builder().segment_bytes(segment).build();
     config.expect("the setting's check is the journal's own")

@@ -17,13 +17,14 @@ use tokio::{sync::oneshot, time::sleep};
 
 use super::{
     host::{NodeActor, RunningGroup},
+    open_journal::journal_config,
     start_group::{GroupName, Started, damaged_journal_error, other_protocol_error, version_max},
 };
 use crate::{
     Client, Protocol, clock,
     config::table::{
-        CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEYS_MAX, JOURNAL_SEGMENT,
-        OWN_THREAD, THREADS, VERSION_MAX,
+        CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, THREADS,
+        VERSION_MAX,
     },
     error::{Code, Error, Result},
     eventual::{
@@ -142,8 +143,7 @@ impl NodeActor {
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
         config.keys_max =
             usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
-        config.segment_bytes =
-            usize::try_from(self.settings.get(&JOURNAL_SEGMENT).0).unwrap_or(usize::MAX);
+        config.segment_bytes = journal_config(&self.settings).segment_bytes();
         config.version_max = version_max(settings.find(&VERSION_MAX));
 
         let data = data_id(group);

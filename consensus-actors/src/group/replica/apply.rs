@@ -7,14 +7,11 @@ use consensus_core::{
     Decided, StateMachine, Time,
     client::{Admin, Answered, Failure, Request},
     pbft::Replies,
-    replica::{Batch, BatchReplies, Decoded, Rejection, Reply},
+    replica::{BatchReplies, Decoded, Rejection, Reply},
 };
 
 use super::{Replica, ReplicaContext};
-use crate::{
-    abort::AbortOnPanic,
-    group::{backlog::weight, role::Decision},
-};
+use crate::{abort::AbortOnPanic, group::role::Decision};
 
 /// How long a replica works, and how many entries it applies, before other actors on its thread get
 /// a turn. In between, callers with an answer can call again, and newer entries can be
@@ -116,15 +113,17 @@ impl<S: StateMachine> Replica<S> {
                     return false;
                 }
                 let Some(entry) = decided.next() else { break };
-                applied += weight(&entry);
-                self.backlog.on_apply(&entry);
+                let batched = self.backlog.on_apply(&entry);
+                applied += batched.unwrap_or(1);
                 self.feed_standby(&entry, reply.as_ref());
                 self.digest_if_due(before, ctx);
                 if entry.command.is_none() {
                     // The membership may have changed.
                     self.review_at = Some(began);
                 }
-                succeeded += reply.as_ref().map_or(0, |reply| self.report_results(&entry, reply));
+                if let Some(reply) = &reply {
+                    succeeded += self.report_results(&entry, reply, batched.is_some());
+                }
                 if let (Some(ticket), Some(Err(Rejection::Locked)), Some(command)) =
                     (entry.ticket, &reply, &entry.command)
                     && !Replies::is_remote(ticket)
@@ -153,7 +152,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Logs the commands of an entry that panicked. Returns how many have succeeded, if this node
     /// answers them.
-    fn report_results(&self, entry: &Decided, reply: &Reply) -> u64 {
+    fn report_results(&self, entry: &Decided, reply: &Reply, is_batch: bool) -> u64 {
         let ReplicaContext { node, name, metrics, .. } = &self.context;
         let log_panic = |rejection| {
             if rejection == Rejection::Panicked {
@@ -165,8 +164,8 @@ impl<S: StateMachine> Replica<S> {
                 );
             }
         };
-        let succeeded = match (reply, entry.command.as_deref().and_then(Batch::in_entry)) {
-            (Ok(replies), Some(_)) => {
+        let succeeded = match (reply, is_batch) {
+            (Ok(replies), true) => {
                 // The batch itself has succeeded, so its answer counts no failure.
                 let metrics = metrics.as_ref().filter(|_| entry.ticket.is_some());
                 let on_rejected = |rejection| {
@@ -175,7 +174,7 @@ impl<S: StateMachine> Replica<S> {
                 };
                 BatchReplies::new(replies).filter_map(|it| it.map_err(on_rejected).ok()).count()
             }
-            (Ok(_), None) => 1,
+            (Ok(_), false) => 1,
             (Err(rejection), _) => {
                 log_panic(*rejection);
                 0

@@ -10,7 +10,7 @@ use consensus_core::{
 use super::{
     Replica,
     inbox::Wake,
-    messages::{Decisions, Flush, FollowerProgress, Requests, Responses, Tick, TraceContext},
+    messages::{Decisions, FollowerProgress, Requests, Responses, StartCalls, Tick, TraceContext},
     requester::{Origin, Requester},
 };
 use crate::{abort::AbortOnPanic, client::encoding::COMMAND_BYTES_MAX, error::Error};
@@ -122,10 +122,10 @@ impl<S: StateMachine> Handler<Tick> for Replica<S> {
     }
 }
 
-impl<S: StateMachine> Handler<Flush> for Replica<S> {
+impl<S: StateMachine> Handler<StartCalls> for Replica<S> {
     type Result = ();
 
-    fn handle(&mut self, _: Flush, _: &mut Self::Context) {
+    fn handle(&mut self, _: StartCalls, _: &mut Self::Context) {
         let _guard = AbortOnPanic("replica");
         self.start_new_calls();
     }

@@ -70,8 +70,7 @@ impl<S: StateMachine> CallSink for Inbox<S> {
         let is_wake_sent = mem::replace(&mut waiting.is_wake_sent, true);
         drop(waiting);
         if !is_wake_sent {
-            let replica = self.replica.clone();
-            replica.do_send(Wake { inbox: self, is_handled: false });
+            self.replica.do_send(Wake { inbox: Arc::clone(&self), is_handled: false });
         }
     }
 

@@ -30,7 +30,7 @@ pub(crate) struct TraceContext(pub(crate) bytes::Bytes);
 
 /// Starts the calls that came as messages. The actor sends this message to itself, so messages that
 /// already wait are handled first.
-pub(super) struct Flush;
+pub(super) struct StartCalls;
 
 macro_rules! messages {
     ($($message:ty),+ $(,)?) => {
@@ -42,4 +42,4 @@ macro_rules! messages {
 
 pub(super) use messages;
 
-messages!(TraceContext, Decisions, FollowerProgress, Requests, Responses, Tick, Flush);
+messages!(TraceContext, Decisions, FollowerProgress, Requests, Responses, Tick, StartCalls);
