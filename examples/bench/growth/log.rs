@@ -29,7 +29,7 @@ const LATER: [u64; 2] = [100_000, 10_000_000];
 
 /// The number of commands in a measurement. It is a multiple of the snapshot interval, so that each
 /// measurement contains the same number of snapshots.
-const WINDOW: u64 = 50_000;
+const WINDOW: u64 = 100_000;
 
 /// The number of measurements at each position, in turn with measurements at the first position.
 /// The median is reported.
@@ -177,7 +177,8 @@ impl GrowingLog {
                     if number >= upto {
                         return;
                     }
-                    let put = client.put(load::key(number % FEW_KEYS), value.clone());
+                    // With a token, each put has an entry of its own.
+                    let put = client.put(load::key(number % FEW_KEYS), value.clone()).token();
                     put.await.expect("the cluster serves while it is measured");
                 }
             };

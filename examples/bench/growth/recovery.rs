@@ -114,7 +114,8 @@ fn fill(setup: &Setup<'_>, (nodes, entries): (u64, u64)) -> Result<Members> {
                 if number >= entries {
                     return;
                 }
-                let put = client.put(load::key(number), value.clone());
+                // With a token, each put has an entry of its own.
+                let put = client.put(load::key(number), value.clone()).token();
                 put.await.expect("the cluster serves while it is filled");
             }
         };
