@@ -141,26 +141,20 @@ where
 impl<R: Roles> InputSink for SplitRoles<R> {
     type Process = ColocatedRoles<R>;
 
+    /// Delivers each input before the next one, also to different parts. Otherwise a part on
+    /// another thread could pass on news of a later input before an earlier one has arrived.
     fn send(&self, inputs: impl IntoIterator<Item = Input<ColocatedRoles<R>>>) {
-        let mut own: Vec<Vec<_>> = self.parts.iter().map(|_| Vec::new()).collect();
         for input in inputs {
-            let slots = match &input {
+            let roles = match &input {
                 Input::Receive { message, .. } => std::slice::from_ref(&message.seat),
                 other => R::concerned(other),
             };
-            let concerns = |part: &Part| slots.iter().any(|slot| part.roles.contains(slot));
-            let concerned: Vec<usize> =
-                (0..own.len()).filter(|part| concerns(&self.parts[*part])).collect();
-            if let [part] = concerned[..] {
-                own[part].push(input);
-                continue;
-            }
-            concerned.into_iter().for_each(|part| own[part].push(input.clone()));
-        }
-        for (slot, inputs) in self.slots.iter().zip(own) {
-            if !inputs.is_empty() {
-                slot.send(inputs);
-            }
+            let is_concerned = |part: &Part| roles.iter().any(|role| part.roles.contains(role));
+            let slots = self.parts.iter().zip(&self.slots);
+            let mut slots = slots.filter(|(part, _)| is_concerned(part)).map(|(_, slot)| slot);
+            let Some(last) = slots.next_back() else { continue };
+            slots.for_each(|slot| slot.send([input.clone()]));
+            last.send([input]);
         }
     }
 
@@ -276,5 +270,48 @@ where
         statuses[self.part] = status;
         let all = statuses.iter().skip(1).fold(statuses[0].clone(), Status::and);
         publisher.publish(all);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Wake, Waker};
+
+    use consensus_core::{
+        RoleId,
+        colocated_roles::Addressed,
+        multi_paxos::{ACCEPTOR, LEARNER, Message, PROPOSER, Role},
+    };
+
+    use super::*;
+    use crate::Placement;
+
+    /// Adds a part's role to a list when the part is woken.
+    struct RecordingWaker(RoleId, Arc<Mutex<Vec<RoleId>>>);
+
+    impl Wake for RecordingWaker {
+        fn wake(self: Arc<Self>) {
+            lock(&self.1).push(self.0);
+        }
+    }
+
+    // Goal: parts get their inputs in the order of sending. The learner needs a command's ticket
+    // before the acceptor tells it that the command is chosen, or the caller gets no answer.
+    #[test]
+    fn inputs_arrive_in_order_across_parts() {
+        let from = NodeId::new(1).unwrap();
+        let split = SplitRoles::<Role>::new(from, Placement::Threads.parts());
+        let woken = Arc::default();
+        for (part, slot) in split.parts.iter().zip(&split.slots) {
+            slot.open();
+            let waker = Waker::from(Arc::new(RecordingWaker(part.roles[0], Arc::clone(&woken))));
+            slot.take(&mut Vec::new(), &waker);
+        }
+        let order = [LEARNER, PROPOSER, ACCEPTOR];
+        split.send(order.map(|seat| {
+            let message = Addressed { seat, message: Message::Recall { first: Index(1) } };
+            Input::Receive { from, message }
+        }));
+        assert_eq!(*lock(&woken), order);
     }
 }
