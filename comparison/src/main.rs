@@ -23,6 +23,10 @@ mod with_etcd;
 mod with_omnipaxos;
 mod with_openraft;
 
+/// The allocator that this project's benchmark uses.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// All errors end the program, and are reported to its user.
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 

@@ -37,6 +37,10 @@ use crate::{
     report::{Report, Span},
 };
 
+/// The peers in `comparison/` use the same allocator.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Measures clusters on this machine: three nodes, or four under pbft.
 #[derive(Parser)]
 struct Options {
