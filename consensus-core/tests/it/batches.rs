@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Cx, Decided, GroupId, Interface, Outcome, StateMachine, SubmitError, Time, WallTime,
+    Decided, GroupId, Outcome, StateMachine, SubmitError, Time, WallTime,
     client::{Answered, Ask, CallError, Client, ClientEffect, Failure, Patience, Request},
     codec::{Decode, Encode},
     replica::{
@@ -14,11 +14,11 @@ use rand_chacha::{
     ChaCha8Rng,
     rand_core::{Rng, SeedableRng},
 };
-use serde::{Deserialize, Serialize};
 
 use crate::{
     bug,
     driver::{DEADLINE, PAUSE, RETRY_AFTER},
+    keys::Pages,
     kv::{self, Command, Kv},
     node::id,
 };
@@ -201,35 +201,13 @@ fn rest_of_a_batch_is_sent_one_by_one() {
     assert_eq!(group.results, [(0, Ok(Some(1))), (1, Ok(Some(121))), (2, Ok(Some(221)))]);
 }
 
-/// Counts its commands. Each reply has the length that its command asks for.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Printer {
-    printed: u64,
-}
-
-impl StateMachine for Printer {
-    type Command = u32;
-    type Reply = String;
-    type Query = ();
-    type Answer = ();
-
-    const INTERFACE: Interface = Interface { commands: &[], queries: &[] };
-
-    fn apply(&mut self, _: &mut Cx, bytes: u32) -> String {
-        self.printed += 1;
-        "x".repeat(bytes as usize)
-    }
-
-    fn answer(&self, (): ()) {}
-}
-
 // Goal: a batch ends once its replies are long, and the commands after that change nothing.
 #[test]
 pub(crate) fn batch_ends_after_long_replies() {
-    let mut replica = replica::<Printer>(BATCHES_FROM);
-    let batch = entry(&replica, Batch::encode(&[200_000_u32; 4].map(|it| kv::encode(&it))));
+    let mut replica = replica::<Pages>(BATCHES_FROM);
+    let batch = entry(&replica, Batch::encode(&[200_000_usize; 4].map(|it| kv::encode(&it))));
     let reply = apply(&mut replica, batch).unwrap().unwrap();
-    assert_eq!((BatchReplies::new(&reply).count(), replica.machine().printed), (2, 2));
+    assert_eq!((BatchReplies::new(&reply).count(), replica.machine().written), (2, 2));
 }
 
 // Goal: each command counts for the limit of calls, and each caller is told when the client ends.

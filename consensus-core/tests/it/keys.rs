@@ -17,8 +17,8 @@ const NOON: WallTime = WallTime(43_200_000);
 
 /// Counts its commands, and replies with as many letters as requested.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Pages {
-    written: u64,
+pub(crate) struct Pages {
+    pub(crate) written: u64,
 }
 
 impl StateMachine for Pages {
