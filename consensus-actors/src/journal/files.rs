@@ -4,13 +4,17 @@ use std::{
     collections::BTreeMap,
     fs::{self, File, OpenOptions},
     io::{self, Seek, Write},
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
 
 use bytes::Bytes;
 use consensus_core::journal::{Disk, DiskError, Operation};
 
-use super::spare::{self, Spare};
+use super::{
+    sequential::SequentialWriter,
+    spare::{self, Spare},
+};
 use crate::descriptors;
 
 /// Called after the first rename on a disk, when a file has its final name and before anything else
@@ -21,6 +25,8 @@ pub(crate) type OnFirstRename = Box<dyn FnMut() -> io::Result<()> + Send>;
 pub(crate) struct FileDisk {
     directory: PathBuf,
     open: BTreeMap<String, File>,
+    /// The file that [`Disk::write_last`] wrote last. `None` after any other change of a file.
+    tail: Option<(String, SequentialWriter)>,
     /// Prepares the next file, if all files have the same length.
     spare: Option<Spare>,
     on_first_rename: Option<OnFirstRename>,
@@ -29,7 +35,7 @@ pub(crate) struct FileDisk {
 impl FileDisk {
     /// Makes the disk that keeps its files in `directory`, which must exist.
     pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, open: BTreeMap::new(), spare: None, on_first_rename: None }
+        Self { directory, open: BTreeMap::new(), tail: None, spare: None, on_first_rename: None }
     }
 
     /// Prepares the next file of `length` while the current one is written.
@@ -66,7 +72,9 @@ impl FileDisk {
             }
             None => {
                 let file = create_empty(&path)?;
-                write_zeros(&file, length, (1 << 20, |_| Ok(())))?;
+                file.set_len(length)?;
+                let writer = SequentialWriter::open(&file, &path, 0);
+                write_zeros((&file, writer), length, (1 << 20, |_| Ok(())))?;
                 file
             }
         };
@@ -82,10 +90,10 @@ pub(super) fn create_empty(path: &Path) -> io::Result<File> {
     })
 }
 
-/// Writes `length` zeros to an empty file and makes it durable. After each piece of `piece` bytes
+/// Fills a file of `length` with zeros and makes it durable. After each piece of `piece` bytes
 /// it calls `pause` with the number of bytes written.
 pub(super) fn write_zeros(
-    mut file: &File,
+    (file, mut writer): (&File, SequentialWriter),
     length: u64,
     (piece, mut pause): (usize, impl FnMut(u64) -> io::Result<()>),
 ) -> io::Result<()> {
@@ -93,14 +101,14 @@ pub(super) fn write_zeros(
     let mut done = 0;
     while done < length {
         let piece = usize::try_from(length - done).unwrap_or(usize::MAX).min(zeros.len());
-        file.write_all(zeros.get(..piece).unwrap_or_default())?;
+        writer.write(file, zeros.get(..piece).unwrap_or_default())?;
         done += piece as u64;
         pause(done)?;
     }
     file.sync_all()
 }
 
-/// Gives an empty file `length` bytes that read as zeros, without writing them.
+/// Allocates the `length` bytes of a new file without writing them. They read as zeros.
 #[cfg(target_os = "linux")]
 pub(super) fn reserve(file: &File, length: u64) -> io::Result<()> {
     rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length)?;
@@ -127,10 +135,9 @@ pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<String>> {
 }
 
 pub(crate) fn disk_error(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> DiskError {
-    let file = file.to_owned();
     move |error| match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskError::Full,
-        _ => DiskError::Failed { operation, file, reason: error.to_string() },
+        _ => DiskError::Failed { operation, file: file.to_owned(), reason: error.to_string() },
     }
 }
 
@@ -151,13 +158,14 @@ impl Disk for FileDisk {
     fn read_at(&mut self, name: &str, offset: u64, length: usize) -> Result<Bytes, DiskError> {
         let read = |disk: &mut Self| {
             let mut bytes = vec![0; length];
-            std::os::unix::fs::FileExt::read_exact_at(disk.file(name)?, &mut bytes, offset)?;
+            disk.file(name)?.read_exact_at(&mut bytes, offset)?;
             Ok(Bytes::from(bytes))
         };
         read(self).map_err(disk_error(Operation::Read, name))
     }
 
     fn create(&mut self, name: &str, length: u64) -> Result<(), DiskError> {
+        self.tail = None;
         self.create_zeroed(name, length).map_err(|error| {
             // An incomplete file would use the space that the next attempt needs.
             self.open.remove(name);
@@ -167,8 +175,23 @@ impl Disk for FileDisk {
     }
 
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.tail = None;
+        let written = self.file(name).and_then(|file| file.write_all_at(bytes, offset));
+        written.map_err(disk_error(Operation::Write, name))
+    }
+
+    fn write_last(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         let write = |disk: &mut Self| {
-            std::os::unix::fs::FileExt::write_all_at(disk.file(name)?, bytes, offset)?;
+            let tail = disk.tail.take().filter(|(of, it)| of == name && it.end() == offset);
+            let (name, mut writer) = match tail {
+                Some(tail) => tail,
+                None => {
+                    let path = disk.directory.join(name);
+                    (name.to_owned(), SequentialWriter::open(disk.file(name)?, &path, offset))
+                }
+            };
+            writer.write(disk.file(&name)?, bytes)?;
+            disk.tail = Some((name, writer));
             if let Some(spare) = &mut disk.spare {
                 spare.notify_written(offset, bytes.len() as u64);
             }
@@ -178,6 +201,7 @@ impl Disk for FileDisk {
     }
 
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.tail = None;
         let append = |disk: &mut Self| {
             let mut file = disk.file(name)?;
             file.seek(io::SeekFrom::End(0))?;
@@ -191,6 +215,7 @@ impl Disk for FileDisk {
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
+        self.tail = None;
         self.open.remove(from);
         self.open.remove(to);
         let mut rename = || {
@@ -206,6 +231,7 @@ impl Disk for FileDisk {
     }
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
+        self.tail = None;
         self.open.remove(name);
         fs::remove_file(self.directory.join(name))
             .and_then(|()| sync_directory(&self.directory))

@@ -13,21 +13,24 @@ use std::{
     time::Duration,
 };
 
-use super::files::{create_empty, reserve, write_zeros};
+use super::{
+    files::{create_empty, reserve, write_zeros},
+    sequential::SequentialWriter,
+};
 
 /// The name of the spare file. It contains no records and is not part of the journal.
 pub(super) const NAME: &str = "spare";
 
 /// The number of bytes of the spare file that are written at once. Records that must become durable
 /// may wait for one such write.
-const PIECE: usize = 128 << 10;
+const PIECE: usize = 256 << 10;
 
 /// The pause after each piece of the spare file, in which more urgent writes can use the disk.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// From this average size of batches on, the spare file is reserved and not filled. Zeros save each
 /// sync a write of metadata, but double the bytes that are written.
-const LARGE_BATCH_BYTES: u64 = 32 << 10;
+const LARGE_BATCH_BYTES: u64 = 256 << 10;
 
 /// The spare file, complete or in preparation.
 #[derive(Debug)]
@@ -64,16 +67,22 @@ impl Spare {
     }
 
     fn prepare(&mut self, are_batches_large: bool) {
+        let (length, written) = (self.length, Arc::clone(&self.written));
         // The file is opened here, not on the new thread. Otherwise a thread that outlives its
         // journal could open the spare file of the next journal.
-        let Ok(file) = create_empty(&self.path) else { return };
-        let (length, written) = (self.length, Arc::clone(&self.written));
+        let created = create_empty(&self.path).and_then(|it| it.set_len(length).map(|()| it));
+        let Ok(file) = created else { return };
+        let writer = SequentialWriter::open(&file, &self.path, 0);
+        let is_direct = writer.is_direct();
         let make = move || {
             if are_batches_large && reserve(&file, length).is_ok() {
                 return Ok(file);
             }
             let pause = |done: u64| {
-                file.sync_data()?;
+                // The page cache would collect the pieces, and write them all at once.
+                if !is_direct {
+                    file.sync_data()?;
+                }
                 // The spare file must be complete before the last eighth of the current one is
                 // written. If time is short, there is no pause.
                 let room = length.saturating_sub(written.load(Ordering::Relaxed) + length / 8);
@@ -82,7 +91,7 @@ impl Spare {
                 }
                 Ok(())
             };
-            if let Err(error) = write_zeros(&file, length, (PIECE, pause)) {
+            if let Err(error) = write_zeros((&file, writer), length, (PIECE, pause)) {
                 // An incomplete file would use space that other files need.
                 file.set_len(0).ok();
                 return Err(error);
@@ -118,10 +127,10 @@ mod tests {
         fs::write(directory.path().join(NAME), "half a file").unwrap();
         let mut disk = FileDisk::new(directory.path().to_owned()).with_spare(LENGTH);
         disk.create("first", LENGTH).unwrap();
-        disk.write("first", 0, b"a batch").unwrap();
+        disk.write_last("first", 0, b"a batch").unwrap();
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
-        disk.write("first", LENGTH - 7, b"another").unwrap();
-        disk.write("first", LENGTH - 7, b"another").unwrap();
+        disk.write_last("first", LENGTH - 7, b"another").unwrap();
+        disk.write_last("first", LENGTH - 7, b"another").unwrap();
         assert_eq!(disk.list().unwrap(), ["first"]);
         disk.create("second", LENGTH).unwrap();
         assert_eq!(disk.read("second").unwrap(), vec![0; LENGTH as usize]);
@@ -129,11 +138,11 @@ mod tests {
         names.sort_unstable();
         assert_eq!(names, ["first", "second"]);
         // After large batches the file is only reserved, and reads the same.
-        disk.write("second", 0, &vec![1; 1 << 20]).unwrap();
+        disk.write_last("second", 0, &vec![1; 1 << 20]).unwrap();
         disk.create("reserved", LENGTH).unwrap();
         assert_eq!(disk.read("reserved").unwrap(), vec![0; LENGTH as usize]);
         // For another length a new file is created.
-        disk.write("second", LENGTH - 7, b"another").unwrap();
+        disk.write_last("second", LENGTH - 7, b"another").unwrap();
         disk.create("third", 512).unwrap();
         assert_eq!(disk.read("third").unwrap().len(), 512);
     }

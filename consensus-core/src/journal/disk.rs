@@ -51,6 +51,15 @@ pub trait Disk {
     /// [`DiskError::Failed`] otherwise.
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
+    /// Writes as [`Disk::write`] does, where the file has only zeros after `bytes`. The disk may
+    /// write some of these zeros again.
+    ///
+    /// # Errors
+    /// Those of [`Disk::write`].
+    fn write_last(&mut self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.write(file, offset, bytes)
+    }
+
     /// Writes `bytes` at the end of `file`, which grows; durable after the next [`Disk::sync`].
     ///
     /// # Errors
@@ -106,6 +115,15 @@ macro_rules! forward {
 
             fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
                 (**self).write(file, offset, bytes)
+            }
+
+            fn write_last(
+                &mut self,
+                file: &str,
+                offset: u64,
+                bytes: &[u8],
+            ) -> Result<(), DiskError> {
+                (**self).write_last(file, offset, bytes)
             }
 
             fn append(&mut self, file: &str, bytes: &[u8]) -> Result<(), DiskError> {

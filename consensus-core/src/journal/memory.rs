@@ -193,6 +193,16 @@ impl Disk for MemoryDisk {
         if is_full { Err(DiskError::Full) } else { Ok(()) }
     }
 
+    fn write_last(&mut self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        // A real disk would overwrite the rest of a block.
+        let end = usize::try_from(offset).unwrap_or(usize::MAX).saturating_add(bytes.len());
+        let after = self.contents(file).and_then(|contents| contents.get(end..));
+        if after.unwrap_or_default().iter().take(8 * SECTOR_BYTES).any(|byte| *byte != 0) {
+            return Err(failed(Operation::Write, file, "other bytes than zeros follow"));
+        }
+        self.write(file, offset, bytes)
+    }
+
     fn append(&mut self, file: &str, bytes: &[u8]) -> Result<(), DiskError> {
         // Injected faults and the count of changes treat an append as a write.
         self.open(Operation::Write, file)?;

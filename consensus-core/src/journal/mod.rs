@@ -328,7 +328,7 @@ impl<D: Disk> Journal<D> {
         let place = Place { journal: self.id, segment: tail.number, offset: tail.offset };
         let sum = batch::seal(extent, place, self.link, batch.records);
         let bytes = extent.len();
-        let written = self.disk.write(&tail.file, tail.offset as u64, extent);
+        let written = self.disk.write_last(&tail.file, tail.offset as u64, extent);
         if let Err(error) = written.and_then(|()| self.disk.sync(&tail.file)) {
             // On copy-on-write file systems, even preallocated space can run out. The next commit
             // writes the same bytes again, so that the batch on the disk is always whole or torn.
