@@ -282,6 +282,7 @@ pub struct Cx {
 
 impl Cx {
     /// Creates the context of the command at `index` of `group`, which was created at `now`.
+    #[inline]
     pub fn new(group: GroupId, index: Index, now: WallTime) -> Self {
         let last_dot = Dot { writer: Writer(index.0), number: 0 };
         Self { group, index, now, version: 1, rng: None, last_dot, is_eventual: false }
@@ -307,6 +308,7 @@ impl Cx {
 
     /// Returns the context with the group's version set to `version`.
     #[must_use]
+    #[inline]
     pub fn with_version(mut self, version: u32) -> Self {
         self.version = version;
         self

@@ -72,6 +72,7 @@ pub fn write_command<T: Serialize + DeserializeOwned>(
 ///
 /// # Errors
 /// [`EncodeError`] for a value that might be read back as something else.
+#[inline]
 pub(crate) fn write_reply(
     out: &mut Vec<u8>,
     reply: &impl Serialize,

@@ -18,6 +18,7 @@ use super::{
 type Written = Result<(), EncodeError>;
 
 /// Writes `value`, which may have up to `depth` levels. Returns `nils` with what was recorded.
+#[inline]
 pub(super) fn encode<W: Write>(
     out: W,
     value: &(impl Serialize + ?Sized),

@@ -161,7 +161,12 @@ impl<S: StateMachine> Replica<S> {
     ///
     /// It does not ask [`StateMachine::may_batch`], since releases of a program may differ in that.
     pub(super) fn read_batch(&self, batch: Batch<'_>) -> Result<Read<S::Command>, StopReason> {
-        let read = |command| catch_panic(|| self.read_users_command(command));
+        let read = |command| match catch_panic(|| self.read_users_command(command))? {
+            Read::User(command) => Ok(Some(command)),
+            Read::Panics | Read::Session | Read::Group(_) | Read::Batch(_) | Read::Checked(_) => {
+                Ok(None)
+            }
+        };
         self.map_batch(batch, read, |reason| reason).map(Read::Batch)
     }
 
@@ -187,30 +192,48 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Executes commands in order, as far as possible. Returns the batch's reply.
-    pub(super) fn execute_batch<C>(
+    pub(super) fn execute_batch(
         &mut self,
-        commands: Vec<C>,
-        execute: impl Fn(&mut Self, C) -> Reply,
+        commands: impl IntoIterator<Item = Option<S::Command>, IntoIter: ExactSizeIterator>,
     ) -> Reply {
+        let commands = commands.into_iter();
         // A reply of one byte takes six.
         let mut replies = Vec::with_capacity(1 + 6 * commands.len());
         replies.push(0);
         let mut executed = 0;
         for command in commands {
-            let reply = execute(self, command);
-            if reply == Err(Rejection::Locked) {
-                if self.bugs.has(Mutant::BatchPassesLock) {
-                    continue;
-                }
-                break;
+            let result = match command {
+                Some(command) => self.execute_in_batch(command, &mut replies),
+                None => Err(Rejection::Panicked),
+            };
+            match result {
+                Ok(()) => {}
+                Err(Rejection::Locked) if self.bugs.has(Mutant::BatchPassesLock) => continue,
+                Err(Rejection::Locked) => break,
+                Err(rejection) => put_reply(&mut replies, &Err(rejection)),
             }
             executed += 1;
-            put_reply(&mut replies, &reply);
             if replies.len() >= REPLIES_BYTES_MAX && !self.bugs.has(Mutant::BatchReplyUnbounded) {
                 break;
             }
         }
         replies.first_mut().into_iter().for_each(|count| *count = executed);
         Ok(replies.into_boxed_slice().into())
+    }
+
+    /// Executes a command and appends its reply with tag and length. An error appends nothing.
+    #[inline(always)]
+    fn execute_in_batch(
+        &mut self,
+        command: S::Command,
+        replies: &mut Vec<u8>,
+    ) -> Result<(), Rejection> {
+        let start = replies.len();
+        replies.extend_from_slice(&[0; 5]);
+        self.execute_into(command, replies).inspect_err(|_| replies.truncate(start))?;
+        let length = (replies.len() - start - 5) as u32;
+        let place = replies.get_mut(start + 1..start + 5).expect("the place was just added");
+        place.copy_from_slice(&length.to_le_bytes());
+        Ok(())
     }
 }

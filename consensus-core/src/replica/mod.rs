@@ -60,6 +60,7 @@ pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
 use self::{
     keys::Keys,
+    reply::{append_reply, collect_reply},
     sessions::{RequestCheck, Sessions},
 };
 use crate::{
@@ -111,8 +112,8 @@ enum Read<C> {
     User(C),
     /// A command of the framework. It is large, and every command moves this enum.
     Group(Box<GroupCommand>),
-    /// The commands of a batch.
-    Batch(Vec<Self>),
+    /// The commands of a batch; `None` for one that panics while it is read.
+    Batch(Vec<Option<C>>),
     /// The commands of a batch, which the leader has decoded before.
     Checked(Vec<C>),
     /// A command that panics while it is read, on every replica.
@@ -383,8 +384,8 @@ impl<S: StateMachine> Replica<S> {
     fn execute(&mut self, read: Read<S::Command>) -> Reply {
         match read {
             Read::User(command) => self.execute_user_command(command),
-            Read::Batch(commands) => self.execute_batch(commands, Self::execute),
-            Read::Checked(commands) => self.execute_batch(commands, Self::execute_user_command),
+            Read::Batch(commands) => self.execute_batch(commands),
+            Read::Checked(commands) => self.execute_batch(commands.into_iter().map(Some)),
             Read::Group(command) => self.execute_group_command(*command),
             Read::Session => Err(Rejection::Malformed),
             Read::Panics => Err(Rejection::Panicked),
@@ -393,27 +394,36 @@ impl<S: StateMachine> Replica<S> {
 
     /// Executes a command; a panic becomes its result.
     fn execute_user_command(&mut self, command: S::Command) -> Reply {
+        let mut scratch = std::mem::take(&mut self.scratch);
+        let reply = collect_reply(&mut scratch, |out| self.execute_into(command, out));
+        self.scratch = scratch;
+        reply
+    }
+
+    /// Executes a command and appends its reply to `out`. After an error, `out` may have a part of
+    /// the reply.
+    #[inline(always)]
+    fn execute_into(&mut self, command: S::Command, out: &mut Vec<u8>) -> Result<(), Rejection> {
         if self.is_locked(&command) {
             return Err(Rejection::Locked);
         }
-        let changed = match self.notes_parts {
-            true => Parts::of_key(S::command_key(&command)),
-            false => Parts::All,
-        };
+        let (table, index) = (&mut self.transactions, self.applied);
+        match self.notes_parts {
+            true => table.note_change(&Parts::of_key(S::command_key(&command)), index),
+            false => table.note_change(&Parts::All, index),
+        }
         let version = match self.bugs.has(Mutant::OwnVersionUsed) {
             true => self.program.version(),
             false => self.versions.program,
         };
         let mut cx = Cx::new(self.group, self.applied, self.now).with_version(version);
-        let (machine, scratch) = (&mut self.machine, &mut self.scratch);
         // The first framework version accepts replies that decode to another value.
         let is_checked = self.versions.framework >= 1;
         // After a panic the state is the same on every replica, so it is sound to continue with it.
         let reply = catch_unwind(AssertUnwindSafe(|| {
-            encode_reply(scratch, &machine.apply(&mut cx, command), is_checked)
+            append_reply(out, &self.machine.apply(&mut cx, command), is_checked)
         }));
         self.withhold_fields();
-        self.transactions.note_change(&changed, self.applied);
         reply.unwrap_or(Err(Rejection::Panicked))
     }
 

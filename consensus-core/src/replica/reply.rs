@@ -81,17 +81,36 @@ pub(crate) fn encode_reply(
     reply: &impl Serialize,
     is_checked: bool,
 ) -> Reply {
+    collect_reply(scratch, |out| append_reply(out, reply, is_checked))
+}
+
+/// Returns the reply that `append` writes to the empty `scratch`.
+#[inline]
+pub(super) fn collect_reply(
+    scratch: &mut Vec<u8>,
+    append: impl FnOnce(&mut Vec<u8>) -> Result<(), Rejection>,
+) -> Reply {
     scratch.clear();
-    write_reply(scratch, reply, is_checked).map_err(|error| {
+    let reply = append(scratch).map(|()| copy_reply(scratch));
+    scratch.clear();
+    scratch.shrink_to(SCRATCH_BYTES);
+    reply
+}
+
+/// Appends a reply to `out`, by the rules of [`encode_reply`]. After an error, `out` may have a
+/// part of the reply.
+#[inline]
+pub(super) fn append_reply(
+    out: &mut Vec<u8>,
+    reply: &impl Serialize,
+    is_checked: bool,
+) -> Result<(), Rejection> {
+    let start = out.len();
+    write_reply(out, reply, is_checked).map_err(|error| {
         tracing::error!(%error, "cannot encode a reply; the caller gets a panic error");
         Rejection::Panicked
     })?;
-    let reply = match scratch.as_slice() {
-        long if long.len() > REPLY_BYTES_MAX => Err(Rejection::ReplyTooLarge),
-        some => Ok(copy_reply(some)),
-    };
-    scratch.shrink_to(SCRATCH_BYTES);
-    reply
+    if out.len() - start > REPLY_BYTES_MAX { Err(Rejection::ReplyTooLarge) } else { Ok(()) }
 }
 
 /// Copies an encoded reply.

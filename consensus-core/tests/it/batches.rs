@@ -7,7 +7,8 @@ use consensus_core::{
     codec::{Decode, Encode},
     replica::{
         BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies, Body,
-        Envelope, GroupCommand, Rejection, Replica, Reply, SESSION_WINDOW, Versions,
+        Envelope, GroupCommand, REPLY_BYTES_MAX, Rejection, Replica, Reply, SESSION_WINDOW,
+        Versions,
     },
 };
 use rand_chacha::{
@@ -208,6 +209,16 @@ pub(crate) fn batch_ends_after_long_replies() {
     let batch = entry(&replica, Batch::encode(&[200_000_usize; 4].map(|it| kv::encode(&it))));
     let reply = apply(&mut replica, batch).unwrap().unwrap();
     assert_eq!((BatchReplies::new(&reply).count(), replica.machine().written), (2, 2));
+}
+
+// Goal: a reply that is too long leaves nothing in the batch's reply but its rejection.
+#[test]
+fn too_long_reply_does_not_affect_the_others() {
+    let mut replica = replica::<Pages>(BATCHES_FROM);
+    let batch = entry(&replica, Batch::encode(&[1, REPLY_BYTES_MAX, 2].map(|it| kv::encode(&it))));
+    let reply = apply(&mut replica, batch).unwrap().unwrap();
+    let expected = [Ok(&b"\xa1x"[..]), Err(Rejection::ReplyTooLarge), Ok(b"\xa2xx")];
+    assert_eq!(BatchReplies::new(&reply).collect::<Vec<_>>(), expected);
 }
 
 // Goal: each command counts for the limit of calls, and each caller is told when the client ends.
