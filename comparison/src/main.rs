@@ -19,6 +19,9 @@ mod figures;
 mod load;
 mod process;
 mod put;
+#[path = "../../consensus-actors/src/journal/sequential.rs"]
+#[allow(dead_code, reason = "the framework uses all of it")]
+mod sequential;
 mod with_etcd;
 mod with_omnipaxos;
 mod with_openraft;

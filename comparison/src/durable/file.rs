@@ -4,18 +4,17 @@
 //! A record is the length of its content, the CRC-32 of the content, and the content. Both numbers
 //! are little-endian and have four bytes. The file is filled with zeros beyond the last record, so
 //! that a sync only has to write data and no metadata. The file is never read back, because no
-//! replica restarts during a run.
+//! replica restarts during a run. Writes bypass the page cache, with the code of our journal.
 
 use std::{
     fs::{File, OpenOptions},
     io,
-    os::unix::fs::FileExt,
-    path::Path,
+    path::{Path, PathBuf},
     sync::mpsc::{Receiver, Sender, channel},
     thread,
 };
 
-use crate::Result;
+use crate::{Result, sequential::SequentialWriter};
 
 /// The number of bytes filled with zeros at the start. It is what the fastest peer writes in five
 /// seconds.
@@ -37,7 +36,8 @@ pub struct LogFile(Sender<(Vec<u8>, Callback)>);
 /// The thread that writes.
 struct Writer {
     file: File,
-    end: u64,
+    path: PathBuf,
+    records: SequentialWriter,
     allocated: u64,
 }
 
@@ -49,7 +49,9 @@ impl LogFile {
     /// If the file exists already, or cannot be created.
     pub fn create(path: &Path) -> Result<Self> {
         let file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        let mut writer = Writer { file, end: 0, allocated: 0 };
+        file.set_len(PREALLOCATED)?;
+        let records = SequentialWriter::open(&file, path, 0);
+        let mut writer = Writer { file, path: path.to_owned(), records, allocated: 0 };
         while writer.allocated < PREALLOCATED {
             writer.preallocate()?;
         }
@@ -87,18 +89,18 @@ impl Writer {
 
     /// Appends bytes; they are durable when this returns.
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        while self.end + bytes.len() as u64 > self.allocated {
+        while self.records.end() + bytes.len() as u64 > self.allocated {
             self.preallocate()?;
         }
-        self.file.write_all_at(bytes, self.end)?;
-        self.file.sync_data()?;
-        self.end += bytes.len() as u64;
-        Ok(())
+        self.records.write(&self.file, bytes)?;
+        self.file.sync_data()
     }
 
     fn preallocate(&mut self) -> io::Result<()> {
-        self.file.write_all_at(&vec![0; PREALLOCATION_STEP], self.allocated)?;
-        self.allocated += PREALLOCATION_STEP as u64;
+        self.file.set_len(PREALLOCATED.max(self.allocated + PREALLOCATION_STEP as u64))?;
+        let mut zeros = SequentialWriter::open(&self.file, &self.path, self.allocated);
+        zeros.write(&self.file, &vec![0; PREALLOCATION_STEP])?;
+        self.allocated = zeros.end();
         Ok(())
     }
 }
