@@ -25,7 +25,7 @@ pub(crate) type OnFirstRename = Box<dyn FnMut() -> io::Result<()> + Send>;
 pub(crate) struct FileDisk {
     directory: PathBuf,
     open: BTreeMap<String, File>,
-    /// The file that [`Disk::write_last`] wrote last. `None` after any other change of a file.
+    /// The file that [`Disk::write_last`] wrote last. `None` after any other change of that file.
     tail: Option<(String, SequentialWriter)>,
     /// Prepares the next file, if all files have the same length.
     spare: Option<Spare>,
@@ -60,6 +60,16 @@ impl FileDisk {
         self.open.get(name).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
+    /// Drops the writer of a file that is changed in another way, because it keeps a block of it.
+    fn drop_tail(&mut self, name: &str) {
+        self.tail.take_if(|(of, _)| of == name);
+    }
+
+    fn close(&mut self, name: &str) {
+        self.drop_tail(name);
+        self.open.remove(name);
+    }
+
     /// Creates a file of zeros. The zeros are written, not only reserved, so that a later fdatasync
     /// has no metadata to write. [`Spare`] has an exception for large batches.
     fn create_zeroed(&mut self, name: &str, length: u64) -> io::Result<()> {
@@ -70,9 +80,14 @@ impl FileDisk {
                 fs::rename(spare_path, &path)?;
                 file
             }
+            // Snapshots begin as empty files, which need no writer.
+            None if length == 0 => {
+                let file = create_sparse(&path, length)?;
+                file.sync_all()?;
+                file
+            }
             None => {
-                let file = create_empty(&path)?;
-                file.set_len(length)?;
+                let file = create_sparse(&path, length)?;
                 let writer = SequentialWriter::open(&file, &path, 0);
                 write_zeros((&file, writer), length, (1 << 20, |_| Ok(())))?;
                 file
@@ -83,11 +98,13 @@ impl FileDisk {
     }
 }
 
-/// Creates an empty file. An existing file is replaced.
-pub(super) fn create_empty(path: &Path) -> io::Result<File> {
-    descriptors::open(|| {
+/// Creates a file of `length` that has no space on the disk yet. An existing file is replaced.
+pub(super) fn create_sparse(path: &Path, length: u64) -> io::Result<File> {
+    let file = descriptors::open(|| {
         OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)
-    })
+    })?;
+    file.set_len(length)?;
+    Ok(file)
 }
 
 /// Fills a file of `length` with zeros and makes it durable. After each piece of `piece` bytes
@@ -165,17 +182,17 @@ impl Disk for FileDisk {
     }
 
     fn create(&mut self, name: &str, length: u64) -> Result<(), DiskError> {
-        self.tail = None;
+        self.close(name);
         self.create_zeroed(name, length).map_err(|error| {
             // An incomplete file would use the space that the next attempt needs.
-            self.open.remove(name);
+            self.close(name);
             fs::remove_file(self.directory.join(name)).ok();
             disk_error(Operation::Create, name)(error)
         })
     }
 
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        self.tail = None;
+        self.drop_tail(name);
         let written = self.file(name).and_then(|file| file.write_all_at(bytes, offset));
         written.map_err(disk_error(Operation::Write, name))
     }
@@ -201,7 +218,7 @@ impl Disk for FileDisk {
     }
 
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
-        self.tail = None;
+        self.drop_tail(name);
         let append = |disk: &mut Self| {
             let mut file = disk.file(name)?;
             file.seek(io::SeekFrom::End(0))?;
@@ -215,9 +232,8 @@ impl Disk for FileDisk {
     }
 
     fn rename(&mut self, from: &str, to: &str) -> Result<(), DiskError> {
-        self.tail = None;
-        self.open.remove(from);
-        self.open.remove(to);
+        self.close(from);
+        self.close(to);
         let mut rename = || {
             fs::rename(self.directory.join(from), self.directory.join(to))?;
             sync_directory(&self.directory)?;
@@ -231,8 +247,7 @@ impl Disk for FileDisk {
     }
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
-        self.tail = None;
-        self.open.remove(name);
+        self.close(name);
         fs::remove_file(self.directory.join(name))
             .and_then(|()| sync_directory(&self.directory))
             .map_err(disk_error(Operation::Remove, name))

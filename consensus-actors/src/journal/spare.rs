@@ -14,7 +14,7 @@ use std::{
 };
 
 use super::{
-    files::{create_empty, reserve, write_zeros},
+    files::{create_sparse, reserve, write_zeros},
     sequential::SequentialWriter,
 };
 
@@ -70,8 +70,7 @@ impl Spare {
         let (length, written) = (self.length, Arc::clone(&self.written));
         // The file is opened here, not on the new thread. Otherwise a thread that outlives its
         // journal could open the spare file of the next journal.
-        let created = create_empty(&self.path).and_then(|it| it.set_len(length).map(|()| it));
-        let Ok(file) = created else { return };
+        let Ok(file) = create_sparse(&self.path, length) else { return };
         let writer = SequentialWriter::open(&file, &self.path, 0);
         let is_direct = writer.is_direct();
         let make = move || {

@@ -194,9 +194,8 @@ impl<S: StateMachine> Replica<S> {
     /// Executes commands in order, as far as possible. Returns the batch's reply.
     pub(super) fn execute_batch(
         &mut self,
-        commands: impl IntoIterator<Item = Option<S::Command>, IntoIter: ExactSizeIterator>,
+        commands: impl ExactSizeIterator<Item = Option<S::Command>>,
     ) -> Reply {
-        let commands = commands.into_iter();
         // A reply of one byte takes six.
         let mut replies = Vec::with_capacity(1 + 6 * commands.len());
         replies.push(0);

@@ -384,7 +384,7 @@ impl<S: StateMachine> Replica<S> {
     fn execute(&mut self, read: Read<S::Command>) -> Reply {
         match read {
             Read::User(command) => self.execute_user_command(command),
-            Read::Batch(commands) => self.execute_batch(commands),
+            Read::Batch(commands) => self.execute_batch(commands.into_iter()),
             Read::Checked(commands) => self.execute_batch(commands.into_iter().map(Some)),
             Read::Group(command) => self.execute_group_command(*command),
             Read::Session => Err(Rejection::Malformed),
