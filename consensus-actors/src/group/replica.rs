@@ -21,6 +21,7 @@ mod releases;
 mod requester;
 mod shutdown;
 mod signed_replies;
+mod slice;
 mod snapshots;
 mod stamping;
 mod standby;
@@ -42,7 +43,7 @@ use consensus_core::{
     codec::Encode,
     pbft::Replies,
     releases::{Release, Releases},
-    replica::{self, Decoded, Versions},
+    replica::{self, Versions},
     table::Table,
 };
 use tokio::sync::oneshot;
@@ -95,7 +96,7 @@ pub struct Replica<S: StateMachine> {
     /// Requests to the protocol that do not come from this node's callers, by ticket: the
     /// requester, and the query if it is one.
     requests: Table<Ticket, (Requester, Option<Bytes>)>,
-    decoded_commands: DecodedCommands<Decoded<S::Command>>,
+    decoded_commands: DecodedCommands<S::Command>,
     transactions: Transactions,
     /// Reads that wait for an index to be applied.
     pending_reads: BTreeSet<(Index, Ticket)>,

@@ -28,6 +28,9 @@ pub(crate) trait InputSink: Send + Sync + 'static {
     /// Sends inputs to the roles that they concern.
     fn send(&self, inputs: impl IntoIterator<Item = Input<Self::Process>>);
 
+    /// Returns whether inputs wait for the role that takes commands.
+    fn has_inputs(&self) -> bool;
+
     /// Returns whether ticks can be omitted.
     fn is_at_rest(&self) -> bool;
 
@@ -121,6 +124,10 @@ impl<P: Seated> InputSink for RoleSlot<P> {
 
     fn send(&self, inputs: impl IntoIterator<Item = Input<P>>) {
         self.deliver(|mailbox| mailbox.inputs.extend(inputs));
+    }
+
+    fn has_inputs(&self) -> bool {
+        !lock(&self.mailbox).inputs.is_empty()
     }
 
     fn is_at_rest(&self) -> bool {

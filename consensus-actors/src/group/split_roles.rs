@@ -158,6 +158,11 @@ impl<R: Roles> InputSink for SplitRoles<R> {
         }
     }
 
+    fn has_inputs(&self) -> bool {
+        // The first part has the proposer.
+        self.slots.first().is_some_and(|slot| slot.has_inputs())
+    }
+
     fn is_at_rest(&self) -> bool {
         false
     }

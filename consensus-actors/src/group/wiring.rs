@@ -37,6 +37,10 @@ impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
         self.send([Input::Submit(submissions)]);
     }
 
+    fn has_inputs(&self) -> bool {
+        InputSink::has_inputs(self)
+    }
+
     fn submit_signed(&self, request: pbft::Request) {
         self.send([C::Process::signed_request(request)]);
     }

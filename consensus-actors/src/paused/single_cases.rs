@@ -220,6 +220,10 @@ struct Tickets(Mutex<Vec<Ticket>>, Mutex<Vec<bool>>);
 impl ProtocolHandle for Tickets {
     fn submit(&self, _: Vec<Submission>) {}
 
+    fn has_inputs(&self) -> bool {
+        false
+    }
+
     fn submit_signed(&self, _: consensus_core::pbft::Request) {}
 
     fn read(&self, reads: Vec<Read>) {

@@ -1,29 +1,23 @@
 //! How a replica carries out the protocol's decisions: in order, and for a limited time at once.
 
-use std::time::Duration;
-
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use consensus_core::{
-    Decided, StateMachine, Time,
+    Decided, StateMachine,
     client::{Admin, Answered, Failure, Request},
     pbft::Replies,
     replica::{BatchReplies, Decoded, Rejection, Reply},
 };
 
-use super::{Replica, ReplicaContext};
+use super::{
+    Replica, ReplicaContext,
+    slice::{LEADER_COMMANDS_MIN, Slice},
+};
 use crate::{abort::AbortOnPanic, group::role::Decision};
 
-/// How long a replica works, and how many entries it applies, before other actors on its thread get
-/// a turn. In between, callers with an answer can call again, and newer entries can be
-/// acknowledged. A batch counts as much as its commands.
-const SLICE: Duration = Duration::from_millis(2);
-const SLICE_ENTRIES: usize = 256;
-
 impl<S: StateMachine> Replica<S> {
-    /// Carries out decisions until none is left or the time is over. Returns true if some are left.
+    /// Carries out decisions until none is left or the slice ends. Returns true if some are left.
     fn carry_out_decisions(&mut self, ctx: &mut Context<Self>) -> bool {
-        let mut now = self.context.clock.now();
-        let until = now + SLICE;
+        let mut slice = Slice::begin(self.context.clock.now(), self.decoded_commands.count());
         while !self.is_restoring
             && let Some(decision) = self.backlog.pop()
         {
@@ -34,7 +28,7 @@ impl<S: StateMachine> Replica<S> {
                     self.held_decisions.push_back(decision);
                 }
                 Decision::Apply(mut decided) => {
-                    let finished = self.apply(&mut decided, (&mut now, until), ctx);
+                    let finished = self.apply(&mut decided, &mut slice, ctx);
                     self.context.group_status.set_applied(self.replica.applied());
                     self.answer_ready_reads();
                     if self.replica.stopped().is_some() {
@@ -78,7 +72,7 @@ impl<S: StateMachine> Replica<S> {
                 }
                 Decision::TakeSnapshot(cut) => {
                     self.take_snapshot(cut, ctx);
-                    now = self.context.clock.now();
+                    slice.now = self.context.clock.now();
                 }
                 Decision::Notice(notice) => self.on_notice(*notice),
                 Decision::DeclineSnapshot => self.decline_snapshot(),
@@ -88,23 +82,21 @@ impl<S: StateMachine> Replica<S> {
         false
     }
 
-    /// Applies entries in order. Returns false if the time was over first, or the replica stopped.
+    /// Applies entries in order. Returns false if the slice ended first, or the replica stopped.
     fn apply(
         &mut self,
         decided: &mut std::vec::IntoIter<Decided>,
-        (now, until): (&mut Time, Time),
+        slice: &mut Slice,
         ctx: &mut Context<Self>,
     ) -> bool {
         // The clock is read once for this number of entries.
         const ENTRIES: usize = 64;
-        let mut applied = 0;
         while !decided.as_slice().is_empty() {
-            let began = *now;
-            if began >= until || applied >= SLICE_ENTRIES {
+            if slice.is_over() {
                 return false;
             }
-            let (next_reading, mut succeeded) = (applied + ENTRIES, 0);
-            while applied < next_reading {
+            let (began, mut applied, mut succeeded) = (slice.now, 0, 0);
+            while applied < ENTRIES {
                 let Some(entry) = decided.as_slice().first() else { break };
                 let read = entry.ticket.and_then(|ticket| self.decoded_commands.take(ticket));
                 let (read, before) = (read.unwrap_or(Decoded::Nothing), self.replica.now());
@@ -139,13 +131,14 @@ impl<S: StateMachine> Replica<S> {
                     self.answer(began, ticket, answered.map_err(Failure::Rejected));
                 }
             }
-            *now = self.context.clock.now();
+            slice.now = self.context.clock.now();
+            slice.on_applied(applied);
             if let Some(metrics) = &self.context.metrics {
                 metrics.applied.increment(succeeded);
-                metrics.apply.record(now.since(began));
+                metrics.apply.record(slice.now.since(began));
             }
             self.release_waiting();
-            self.warn_if_slow("commands take", now.since(began), "to be applied");
+            self.warn_if_slow("commands take", slice.now.since(began), "to be applied");
         }
         true
     }
@@ -202,8 +195,26 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Carries out decisions for a limited time at once, because roles on this thread must send
-    /// heartbeats meanwhile.
+    /// Processes the backlog. A leader with many commands first lets its role send the newest ones,
+    /// so that the followers write them meanwhile.
+    pub(super) fn process_backlog_after_role(&mut self, ctx: &mut Context<Self>) {
+        if self.decoded_commands.count() > LEADER_COMMANDS_MIN && self.context.protocol.has_inputs()
+        {
+            self.after_yield(Self::process_backlog, ctx);
+        } else {
+            self.process_backlog(ctx);
+        }
+    }
+
+    /// Calls `then` once other tasks on this thread have had a turn.
+    fn after_yield(&self, then: fn(&mut Self, &mut Context<Self>), ctx: &mut Context<Self>) {
+        ctx.spawn(tokio::task::yield_now().into_actor(self).map(move |(), replica, ctx| {
+            let _guard = AbortOnPanic("replica");
+            then(replica, ctx);
+        }));
+    }
+
+    /// Carries out the decisions in the backlog, one [`Slice`] at a time.
     pub(super) fn process_backlog(&mut self, ctx: &mut Context<Self>) {
         let has_rest = self.carry_out_decisions(ctx);
         self.report_behind();
@@ -211,11 +222,7 @@ impl<S: StateMachine> Replica<S> {
         self.review_releases();
         self.check_caught_up();
         if has_rest {
-            let rest = tokio::task::yield_now().into_actor(self).map(|(), replica, ctx| {
-                let _guard = AbortOnPanic("replica");
-                replica.process_backlog(ctx);
-            });
-            ctx.spawn(rest);
+            self.after_yield(Self::process_backlog_after_role, ctx);
         }
         self.flush();
     }

@@ -24,6 +24,8 @@ use crate::{
 pub(crate) trait ProtocolHandle: Send + Sync {
     /// Proposes commands.
     fn submit(&self, submissions: Vec<Submission>);
+    /// Returns whether inputs, such as commands, wait for the role that takes commands.
+    fn has_inputs(&self) -> bool;
     /// Proposes the signed request of a remote client.
     fn submit_signed(&self, request: Request);
     /// Requests reads.

@@ -66,7 +66,7 @@ impl<S: StateMachine> Handler<Decisions> for Replica<S> {
         self.backlog.extend(decisions);
         self.report_behind();
         if !working {
-            self.process_backlog(ctx);
+            self.process_backlog_after_role(ctx);
         }
     }
 }

@@ -102,9 +102,7 @@ impl<S: StateMachine> Replica<S> {
         };
         match admission {
             Admission::Propose(submission) => {
-                if !matches!(read, Decoded::Nothing) {
-                    self.decoded_commands.keep(submission.ticket, read, bytes);
-                }
+                self.decoded_commands.keep(submission.ticket, read, bytes);
                 self.propose(submission);
             }
             Admission::Waits => {}
