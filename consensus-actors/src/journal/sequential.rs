@@ -181,6 +181,25 @@ mod tests {
         assert!(fs::read(path).unwrap() == expected);
     }
 
+    // Goal: if the file system refuses a direct write, this and later writes use the page cache.
+    // Method: the handle for direct writes is replaced by a file of the kernel that takes only
+    // numbers, and refuses other bytes with the same error.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn refused_direct_write_uses_the_page_cache() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (path, file) = (file.path(), file.as_file());
+        file.set_len(BLOCK as u64).unwrap();
+        let mut writer = SequentialWriter::open(file, path, 0);
+        let refusing = File::options().write(true).open("/proc/self/oom_score_adj").unwrap();
+        let memory = vec![0; WRITE_BYTES_MAX + BLOCK];
+        writer.direct = Some(DirectFile { file: refusing, memory });
+        writer.write(file, b"first ").unwrap();
+        writer.write(file, b"second").unwrap();
+        assert!(!writer.is_direct());
+        assert!(fs::read(path).unwrap().starts_with(b"first second\0"));
+    }
+
     // Goal: a file that ends within a block keeps its length, which recovery checks.
     #[test]
     fn file_that_ends_within_a_block_does_not_grow() {

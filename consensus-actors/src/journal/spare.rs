@@ -1,5 +1,8 @@
 //! The next file of a journal, prepared while the current one is written. Filling a file with zeros
 //! takes time, and no record would become durable meanwhile.
+//!
+//! A sync waits for the zeros that the disk has got before. So they are written in small pieces,
+//! at the pace of the records. In a burst, they would delay each sync by milliseconds.
 
 use std::{
     fs::{self, File},
@@ -21,12 +24,14 @@ use super::{
 /// The name of the spare file. It contains no records and is not part of the journal.
 pub(super) const NAME: &str = "spare";
 
-/// The number of bytes of the spare file that are written at once. Records that must become durable
-/// may wait for one such write.
-const PIECE: usize = 256 << 10;
+/// The smallest piece of zeros that is written at once. A piece is as long as an average batch.
+const PIECE_BYTES_MIN: u64 = 64 << 10;
 
-/// The pause after each piece of the spare file, in which more urgent writes can use the disk.
+/// The pause after which the progress of the current file is checked again.
 const PAUSE: Duration = Duration::from_millis(2);
+
+/// The maximum number of pauses after a piece. The spare file of an idle node is completed, too.
+const PAUSES_MAX: usize = 8;
 
 /// From this average size of batches on, the spare file is reserved and not filled. Zeros save each
 /// sync a write of metadata, but double the bytes that are written.
@@ -62,11 +67,11 @@ impl Spare {
         self.writes += 1;
         self.bytes += bytes;
         if written > self.length / 8 && self.preparation.is_none() {
-            self.prepare(self.bytes / self.writes >= LARGE_BATCH_BYTES);
+            self.prepare(self.bytes / self.writes);
         }
     }
 
-    fn prepare(&mut self, are_batches_large: bool) {
+    fn prepare(&mut self, batch_bytes: u64) {
         let (length, written) = (self.length, Arc::clone(&self.written));
         // The file is opened here, not on the new thread. Otherwise a thread that outlives its
         // journal could open the spare file of the next journal.
@@ -74,7 +79,7 @@ impl Spare {
         let writer = SequentialWriter::open(&file, &self.path, 0);
         let is_direct = writer.is_direct();
         let make = move || {
-            if are_batches_large && reserve(&file, length).is_ok() {
+            if batch_bytes >= LARGE_BATCH_BYTES && reserve(&file, length).is_ok() {
                 return Ok(file);
             }
             let pause = |done: u64| {
@@ -82,15 +87,13 @@ impl Spare {
                 if !is_direct {
                     file.sync_data()?;
                 }
-                // The spare file must be complete before the last eighth of the current one is
-                // written. If time is short, there is no pause.
-                let room = length.saturating_sub(written.load(Ordering::Relaxed) + length / 8);
-                if length - done <= room {
-                    thread::sleep(PAUSE);
-                }
+                let is_ahead =
+                    |_: &usize| done > zeros_due(length, written.load(Ordering::Relaxed));
+                (0..PAUSES_MAX).take_while(is_ahead).for_each(|_| thread::sleep(PAUSE));
                 Ok(())
             };
-            if let Err(error) = write_zeros((&file, writer), length, (PIECE, pause)) {
+            let piece = batch_bytes.clamp(PIECE_BYTES_MIN, LARGE_BATCH_BYTES).next_power_of_two();
+            if let Err(error) = write_zeros((&file, writer), length, (piece as usize, pause)) {
                 // An incomplete file would use space that other files need.
                 file.set_len(0).ok();
                 return Err(error);
@@ -105,9 +108,27 @@ impl Spare {
     /// it. Returns `None` if no file of this length is being prepared.
     pub(super) fn take(&mut self, length: u64) -> Option<(File, PathBuf)> {
         (self.writes, self.bytes) = (0, 0);
+        self.end_pauses();
         let file = self.preparation.take()?.join().ok()?.ok()?;
         (length == self.length).then(|| (file, self.path.clone()))
     }
+
+    /// Lets the preparation continue without pauses, as if the current file were full.
+    fn end_pauses(&self) {
+        self.written.store(self.length, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Spare {
+    fn drop(&mut self) {
+        self.end_pauses();
+    }
+}
+
+/// Returns how many zeros must be written once the current file is `written` up to there. They are
+/// spread evenly from the end of its first eighth to the start of its last one.
+fn zeros_due(length: u64, written: u64) -> u64 {
+    written.saturating_sub(length / 8) * 4 / 3
 }
 
 #[cfg(test)]
@@ -116,6 +137,14 @@ mod tests {
 
     use super::*;
     use crate::journal::FileDisk;
+
+    // Goal: no zeros are due at once when the preparation begins, and all of them in good time.
+    #[test]
+    fn zeros_follow_the_records() {
+        const EIGHTH: u64 = 3 << 20;
+        let due = [0, 1, 4, 7].map(|eighths| zeros_due(8 * EIGHTH, eighths * EIGHTH));
+        assert_eq!(due, [0, 0, 4 * EIGHTH, 8 * EIGHTH]);
+    }
 
     // Goal: the next file is ready when it is requested, has the right length and contains zeros. A
     // file in preparation is not listed. A file that an earlier process left is not used.
