@@ -15,6 +15,7 @@ use crate::{
     Result,
     durable::Member,
     figures::Figures,
+    floor,
     load::{Load, Tally},
     put::Put,
     with_etcd, with_omnipaxos, with_openraft,
@@ -38,6 +39,8 @@ pub enum Peer {
     OmnipaxosSameDuty,
     /// The program `etcd`.
     Etcd,
+    /// No library: only the work that this project promises for every command.
+    Floor,
 }
 
 /// How the three replicas are run.
@@ -83,6 +86,7 @@ impl Peer {
             Self::Consensus | Self::Openraft | Self::OpenraftSameDuty | Self::Etcd => "raft",
             Self::ConsensusMultiPaxos => "multi_paxos",
             Self::Omnipaxos | Self::OmnipaxosSameDuty => "omnipaxos",
+            Self::Floor => "none",
         }
     }
 }
@@ -94,10 +98,18 @@ impl Mode {
     /// Returns the peers that can run in this mode on this machine, without this project's Raft.
     pub fn peers(self) -> &'static [Peer] {
         match self {
-            Self::Mem | Self::Durable => &[
+            Self::Mem => &[
                 Peer::ConsensusMultiPaxos,
                 Peer::Openraft,
                 Peer::Omnipaxos,
+                Peer::OpenraftSameDuty,
+                Peer::OmnipaxosSameDuty,
+            ],
+            Self::Durable => &[
+                Peer::ConsensusMultiPaxos,
+                Peer::Openraft,
+                Peer::Omnipaxos,
+                Peer::Floor,
                 Peer::OpenraftSameDuty,
                 Peer::OmnipaxosSameDuty,
             ],
@@ -146,12 +158,14 @@ impl Cell {
                 with_omnipaxos::durable(self)?
             }
             (Peer::Etcd, Mode::DurableRemote) => with_etcd::durable_remote(self)?,
+            (Peer::Floor, Mode::Durable) => floor::durable(self)?,
             (
                 Peer::Openraft
                 | Peer::OpenraftSameDuty
                 | Peer::Omnipaxos
                 | Peer::OmnipaxosSameDuty
-                | Peer::Etcd,
+                | Peer::Etcd
+                | Peer::Floor,
                 _,
             ) => {
                 let (peer, mode) = (self.peer, self.mode);
@@ -177,19 +191,26 @@ impl Cell {
         E: Debug + Send + 'static,
     {
         let has_same_duty = matches!(self.peer, Peer::OpenraftSameDuty | Peer::OmnipaxosSameDuty);
+        self.measure_calls(move |client, operation| match has_same_duty {
+            true => call(Put::in_session(client, operation)),
+            false => call(Put::of(operation)),
+        })
+        .await
+    }
+
+    /// Does the same with a `call` that gets the numbers of the client and of the operation.
+    pub async fn measure_calls<F, A, E>(&self, call: F) -> Figures
+    where
+        F: Fn(u64, u64) -> A + Clone + Send + 'static,
+        A: Future<Output = std::result::Result<(), E>> + Send + 'static,
+        E: Debug + Send + 'static,
+    {
         let seconds = Duration::from_secs_f64;
         let load = Load::begin(seconds(self.warm_up), seconds(self.seconds));
         let clients: Vec<_> = (0..self.clients as u64)
             .map(|number| {
                 let call = call.clone();
-                let client = load.clone().client(number, move |operation| {
-                    call(if has_same_duty {
-                        Put::in_session(number, operation)
-                    } else {
-                        Put::of(operation)
-                    })
-                });
-                tokio::spawn(client)
+                tokio::spawn(load.clone().client(number, move |operation| call(number, operation)))
             })
             .collect();
         let mut total = Tally::default();
@@ -217,6 +238,7 @@ pub fn member(member: &Member) -> Result {
     match member.peer {
         Peer::Openraft | Peer::OpenraftSameDuty => with_openraft::member(member.setup()?),
         Peer::Omnipaxos | Peer::OmnipaxosSameDuty => with_omnipaxos::member(member.setup()?),
+        Peer::Floor => floor::member(member.setup()?),
         Peer::Consensus | Peer::ConsensusMultiPaxos | Peer::Etcd => {
             Err("the members of this peer are not run by this program".into())
         }

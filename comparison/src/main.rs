@@ -15,6 +15,7 @@ mod cell;
 mod driver;
 mod durable;
 mod figures;
+mod floor;
 #[path = "../../examples/bench/load.rs"]
 mod load;
 mod process;

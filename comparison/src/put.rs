@@ -25,7 +25,7 @@ const IN_SESSION: u8 = 0;
 /// A command as this project encodes it.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Command {
+pub enum Command {
     Put { key: String, value: String },
 }
 

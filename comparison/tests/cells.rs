@@ -77,15 +77,15 @@ fn wait_until(what: &str, mut happened: impl FnMut() -> bool) {
 /// Method: run each.
 #[test]
 fn cells_print_figures() {
-    for peer in ["openraft", "omnipaxos", "openraft-same-duty", "omnipaxos-same-duty"] {
-        for mode in ["mem", "durable"] {
-            let figures = figures(peer, mode);
-            assert_eq!((&figures["peer"], &figures["mode"]), (&peer.into(), &mode.into()));
-            assert_eq!(figures["clients"], 8);
-            let (p50, p99) = (figures["p50_us"].as_f64(), figures["p99_us"].as_f64());
-            assert!(figures["ops_per_s"].as_f64() > Some(0.0), "{figures}");
-            assert!(p50 > Some(0.0) && p99 >= p50, "{figures}");
-        }
+    let libraries = ["openraft", "omnipaxos", "openraft-same-duty", "omnipaxos-same-duty"];
+    let cells = libraries.into_iter().flat_map(|peer| [(peer, "mem"), (peer, "durable")]);
+    for (peer, mode) in cells.chain([("floor", "durable")]) {
+        let figures = figures(peer, mode);
+        assert_eq!((&figures["peer"], &figures["mode"]), (&peer.into(), &mode.into()));
+        assert_eq!(figures["clients"], 8);
+        let (p50, p99) = (figures["p50_us"].as_f64(), figures["p99_us"].as_f64());
+        assert!(figures["ops_per_s"].as_f64() > Some(0.0), "{figures}");
+        assert!(p50 > Some(0.0) && p99 >= p50, "{figures}");
     }
 }
 
@@ -108,7 +108,7 @@ fn etcd_is_measured_if_it_is_installed() {
 /// Method: kill a cell after all three replicas have written to their logs.
 #[test]
 fn followers_end_with_their_cell() {
-    for peer in ["openraft", "omnipaxos"] {
+    for peer in ["openraft", "omnipaxos", "floor"] {
         let data = data();
         let mut command = cell(peer, "durable", data.path());
         let mut process = command.args(["--seconds", "60"]).stdout(Stdio::null()).spawn().unwrap();

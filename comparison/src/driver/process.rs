@@ -40,7 +40,8 @@ impl Runner<'_> {
             | Peer::OpenraftSameDuty
             | Peer::Omnipaxos
             | Peer::OmnipaxosSameDuty
-            | Peer::Etcd => self.cell_command(peer)?,
+            | Peer::Etcd
+            | Peer::Floor => self.cell_command(peer)?,
         };
         let Parameters { mode, clients, seconds, warm_up } = &self.parameters;
         command.args(["--mode", &mode.to_string(), "--clients", &clients.to_string()]);
