@@ -39,7 +39,7 @@ pub enum Peer {
     OmnipaxosSameDuty,
     /// The program `etcd`.
     Etcd,
-    /// No library: only the work that this project promises for every command.
+    /// No library: commands are only encoded, sent, stored and applied.
     Floor,
 }
 

@@ -1,5 +1,5 @@
-//! The floor: a program that does only the work which this project promises for every command. No
-//! design of the project can save this work.
+//! The floor: a program that does a part of the work which this project promises for every command.
+//! No design of the project can save this part.
 //!
 //! A command is encoded with its field names, sent and stored with checksums, made durable on a
 //! majority, and decoded and applied by all three replicas. There is nothing else: no protocol,
