@@ -205,6 +205,23 @@ async fn three_nodes_replicate() {
     nodes.iter().for_each(Node::stop);
 }
 
+// Goal: a new node has the space for its first journal file once it has started, so that its first
+// vote does not wait for the file. The first record then needs no further file.
+#[actix::test]
+async fn first_journal_file_is_ready_at_the_start() {
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let lengths = || -> Vec<u64> {
+        let files = std::fs::read_dir(data.path().join("journal")).expect("the directory exists");
+        files.map(|file| file.and_then(|it| it.metadata()).expect("a file").len()).collect()
+    };
+    let node = Node::builder().data(data.path()).start().expect("a single node starts");
+    assert_eq!(lengths(), [16 << 20]);
+    let hits = node.host::<Counter>("hits").await.expect("it hosts");
+    assert_eq!(hits.add(1).await.expect("added"), 1);
+    assert_eq!(lengths(), [16 << 20]);
+    node.stop();
+}
+
 // Goal: a group name is refused if it is already hosted, or if it is not valid in a URL.
 #[actix::test]
 async fn group_name_is_checked() {

@@ -44,6 +44,14 @@ impl FileDisk {
         self
     }
 
+    /// Prepares the first file before it is needed. If that fails, [`Disk::create`] tries again and
+    /// reports the error.
+    pub(crate) fn prepare_first_file(&mut self) {
+        if let Some(spare) = &mut self.spare {
+            spare.prepare_now();
+        }
+    }
+
     /// Sets the function to call after the first rename. It records what must be true once that
     /// file exists.
     pub(crate) fn with_on_first_rename(mut self, on_first_rename: OnFirstRename) -> Self {
@@ -86,12 +94,7 @@ impl FileDisk {
                 file.sync_all()?;
                 file
             }
-            None => {
-                let file = create_sparse(&path, length)?;
-                let writer = SequentialWriter::open(&file, &path, 0);
-                write_zeros((&file, writer), length, (1 << 20, |_| Ok(())))?;
-                file
-            }
+            None => create_filled(&path, length)?,
         };
         self.open.insert(name.to_owned(), file);
         sync_directory(&self.directory)
@@ -104,6 +107,14 @@ pub(super) fn create_sparse(path: &Path, length: u64) -> io::Result<File> {
         OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)
     })?;
     file.set_len(length)?;
+    Ok(file)
+}
+
+/// Creates a durable file of `length` zeros, as fast as the disk allows.
+pub(super) fn create_filled(path: &Path, length: u64) -> io::Result<File> {
+    let file = create_sparse(path, length)?;
+    let writer = SequentialWriter::open(&file, path, 0);
+    write_zeros((&file, writer), length, (1 << 20, |_| Ok(())))?;
     Ok(file)
 }
 

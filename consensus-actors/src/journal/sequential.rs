@@ -78,6 +78,7 @@ impl DirectFile {
         if !cached.metadata()?.len().is_multiple_of(BLOCK as u64) {
             return Err(io::Error::other("the file ends within a block"));
         }
+        // At the limit of open files, the page cache is better than to wait for a descriptor.
         let file = open_direct(path)?;
         let mut memory = vec![0; WRITE_BYTES_MAX + BLOCK];
         let block = aligned(&mut memory).split_at_mut(BLOCK).0;

@@ -17,7 +17,7 @@ use std::{
 };
 
 use super::{
-    files::{create_sparse, reserve, write_zeros},
+    files::{create_filled, create_sparse, reserve, write_zeros},
     sequential::SequentialWriter,
 };
 
@@ -47,7 +47,13 @@ pub(super) struct Spare {
     /// The number of writes to the current file by this process, and their bytes.
     writes: u64,
     bytes: u64,
-    preparation: Option<JoinHandle<io::Result<File>>>,
+    preparation: Option<Preparation>,
+}
+
+#[derive(Debug)]
+enum Preparation {
+    Running(JoinHandle<io::Result<File>>),
+    Complete(File),
 }
 
 impl Spare {
@@ -59,6 +65,15 @@ impl Spare {
         Self { path, length, written: Arc::default(), writes: 0, bytes: 0, preparation: None }
     }
 
+    /// Prepares the file on this thread, without pauses. After an error there is no spare file.
+    pub(super) fn prepare_now(&mut self) {
+        match create_filled(&self.path, self.length) {
+            Ok(file) => self.preparation = Some(Preparation::Complete(file)),
+            // An incomplete file would use space that other files need.
+            Err(_) => drop(fs::remove_file(&self.path)),
+        }
+    }
+
     /// Records how far the current file is written. Beyond an eighth of it, the preparation of the
     /// next file begins.
     pub(super) fn notify_written(&mut self, offset: u64, bytes: u64) {
@@ -67,11 +82,11 @@ impl Spare {
         self.writes += 1;
         self.bytes += bytes;
         if written > self.length / 8 && self.preparation.is_none() {
-            self.prepare(self.bytes / self.writes);
+            self.prepare_in_background(self.bytes / self.writes);
         }
     }
 
-    fn prepare(&mut self, batch_bytes: u64) {
+    fn prepare_in_background(&mut self, batch_bytes: u64) {
         let (length, written) = (self.length, Arc::clone(&self.written));
         // The file is opened here, not on the new thread. Otherwise a thread that outlives its
         // journal could open the spare file of the next journal.
@@ -101,7 +116,7 @@ impl Spare {
             Ok(file)
         };
         let thread = thread::Builder::new().name("consensus-spare".to_owned());
-        self.preparation = thread.spawn(make).ok();
+        self.preparation = thread.spawn(make).ok().map(Preparation::Running);
     }
 
     /// Waits for the spare file. Returns it with its current path, from which the caller renames
@@ -109,7 +124,10 @@ impl Spare {
     pub(super) fn take(&mut self, length: u64) -> Option<(File, PathBuf)> {
         (self.writes, self.bytes) = (0, 0);
         self.end_pauses();
-        let file = self.preparation.take()?.join().ok()?.ok()?;
+        let file = match self.preparation.take()? {
+            Preparation::Running(thread) => thread.join().ok()?.ok()?,
+            Preparation::Complete(file) => file,
+        };
         (length == self.length).then(|| (file, self.path.clone()))
     }
 
@@ -133,6 +151,8 @@ fn zeros_due(length: u64, written: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::MetadataExt;
+
     use consensus_core::journal::Disk;
 
     use super::*;
@@ -144,6 +164,22 @@ mod tests {
         const EIGHTH: u64 = 3 << 20;
         let due = [0, 1, 4, 7].map(|eighths| zeros_due(8 * EIGHTH, eighths * EIGHTH));
         assert_eq!(due, [0, 0, 4 * EIGHTH, 8 * EIGHTH]);
+    }
+
+    // Goal: the first file is the one that was prepared, so its creation writes no zeros.
+    #[test]
+    fn first_file_is_prepared_in_advance() {
+        const LENGTH: u64 = 3 << 20;
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = FileDisk::new(directory.path().to_owned()).with_spare(LENGTH);
+        disk.prepare_first_file();
+        assert!(disk.list().unwrap().is_empty());
+        // The open file keeps its inode, so that no new file can get the same one.
+        let prepared = File::open(directory.path().join(NAME)).unwrap();
+        disk.create("first", LENGTH).unwrap();
+        let first = fs::metadata(directory.path().join("first")).unwrap();
+        assert_eq!(first.ino(), prepared.metadata().unwrap().ino());
+        assert_eq!(disk.read("first").unwrap(), vec![0; LENGTH as usize]);
     }
 
     // Goal: the next file is ready when it is requested, has the right length and contains zeros. A

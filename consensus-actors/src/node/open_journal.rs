@@ -22,7 +22,13 @@ pub(super) fn open_journal(
 ) -> Result<(Journal<NodeDisk>, Recovered)> {
     let (identity_file, identity_store) = (directory.identity_file(), directory.identity_store());
     let config = journal_config(settings);
-    let files = FileDisk::new(directory.journal()).with_spare(config.segment_bytes() as u64);
+    let mut files = FileDisk::new(directory.journal()).with_spare(config.segment_bytes() as u64);
+    let has_begun = identity_file.journal == Some(JournalState::Begun);
+    if !has_begun {
+        // Otherwise the first vote waits for the zeros of a whole file. That can take longer than
+        // an election timeout: the election then fails, and the disk counts as stalled.
+        files.prepare_first_file();
+    }
     // Recorded before the first batch. If the node crashes in between, there is a file without a
     // batch.
     let begin = identity_store.clone();
@@ -37,7 +43,6 @@ pub(super) fn open_journal(
         ),
         _ => journal_error(&error, settings),
     })?;
-    let has_begun = identity_file.journal == Some(JournalState::Begun);
     match opened.0.stats().segments {
         0 if has_begun => {
             Err(missing_journal::create_error(&identity_file, settings, "it has no files"))
