@@ -26,6 +26,7 @@ mod writer;
 
 use std::{
     collections::BTreeMap,
+    io::Write,
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
@@ -221,11 +222,14 @@ impl JournalActor {
 
 /// Ends the process, because after a failed write or sync the content of the disk is unknown.
 pub(crate) fn end_process(error: &JournalError) {
-    tracing::error!(
-        %error,
-        "a write to the journal failed, so this process ends; check the disk, then start the node \
-         again: no answered command is lost"
-    );
+    const MESSAGE: &str = "a write to the journal failed, so this process ends; check the disk, \
+                           then start the node again: no answered command is lost";
+    if tracing::event_enabled!(tracing::Level::ERROR) {
+        tracing::error!(%error, "{MESSAGE}");
+    } else {
+        // A program without a log must not end without a reason.
+        writeln!(std::io::stderr(), "{MESSAGE} ({error})").ok();
+    }
     std::process::exit(74)
 }
 

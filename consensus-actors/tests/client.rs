@@ -222,6 +222,27 @@ async fn first_journal_file_is_ready_at_the_start() {
     node.stop();
 }
 
+// Goal: if a failed write ends a program that has no log, the program still prints the reason.
+// Method: the test runs itself as that program, and removes the directory of its journal.
+#[actix::test]
+async fn failed_journal_is_reported_without_a_log() {
+    const DATA: &str = "FAILING_NODE_DATA";
+    if let Some(data) = std::env::var_os(DATA).map(std::path::PathBuf::from) {
+        let node = Node::builder().data(&data).start().expect("a single node starts");
+        std::fs::remove_dir_all(data.join("journal")).expect("the directory can be removed");
+        let hits = node.host::<Counter>("hits").await.expect("it hosts");
+        panic!("the process continues: {:?}", hits.add(1).await);
+    }
+    let data = tempfile::tempdir().expect("a temporary directory");
+    let mut program = std::process::Command::new(std::env::current_exe().expect("it runs"));
+    program.arg("failed_journal_is_reported_without_a_log").env(DATA, data.path());
+    let ended = program.output().expect("the program starts");
+    let printed = String::from_utf8_lossy(&ended.stderr);
+    assert_eq!(ended.status.code(), Some(74), "{ended:?}");
+    assert!(printed.contains("a write to the journal failed"), "{printed}");
+    assert!(printed.contains("No such file or directory"), "{printed}");
+}
+
 // Goal: a group name is refused if it is already hosted, or if it is not valid in a URL.
 #[actix::test]
 async fn group_name_is_checked() {
