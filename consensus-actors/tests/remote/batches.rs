@@ -6,7 +6,7 @@ use consensus_actors::{Protocol, prelude::*};
 use futures_util::future::join_all;
 use tempfile::TempDir;
 
-use super::{free_address, nodes};
+use super::{free_address, leadership::transfer_with_retries, nodes};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Tickets {
@@ -53,14 +53,15 @@ impl Cluster {
         let (data, addresses) = (TempDir::new().unwrap(), [(); 3].map(|()| free_address()));
         let builders = nodes(&addresses, &data).into_iter();
         let nodes: Vec<Node> = builders.map(|it| it.protocol(protocol).start().unwrap()).collect();
-        let mut clients = Vec::new();
-        for node in &nodes {
-            clients.push(node.host::<Tickets>("tickets").await.unwrap());
+        // After a panic, the nodes must stop before their directory is removed.
+        let mut cluster = Self { nodes, clients: Vec::new(), _data: data };
+        for node in &cluster.nodes {
+            cluster.clients.push(node.host::<Tickets>("tickets").await.unwrap());
         }
-        clients[0].client().transfer(Some(1)).deadline("30s").await.unwrap();
+        transfer_with_retries(|| cluster.clients[0].client().transfer(Some(1))).await;
         let connecting = TicketsClient::connect(addresses, "tickets").on_this_runtime();
-        clients.push(connecting.await.unwrap());
-        for client in &clients {
+        cluster.clients.push(connecting.await.unwrap());
+        for client in &cluster.clients {
             // The group is raised once its members have reported their releases.
             let mut attempts = 0;
             while entries_for(client, 200).await > 100 {
@@ -68,7 +69,7 @@ impl Cluster {
                 assert!(attempts < 1_000, "commands never share an entry");
             }
         }
-        Self { nodes, clients, _data: data }
+        cluster
     }
 }
 

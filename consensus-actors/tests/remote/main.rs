@@ -2,6 +2,8 @@
 //! with their errors and limits.
 
 mod batches;
+#[path = "../common/leadership.rs"]
+mod leadership;
 
 use std::{
     future::IntoFuture,

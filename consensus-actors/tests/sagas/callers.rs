@@ -7,6 +7,7 @@ use tempfile::TempDir;
 
 use crate::{
     handover::nodes,
+    leadership::transfer_with_retries,
     order::{PlaceOrder, Shop},
 };
 
@@ -55,7 +56,7 @@ fn s27_saga_is_undone_without_its_node() {
         let nodes = nodes(&data);
         let (shop, id) = runtime.block_on(async {
             let shop = Shop::on(&nodes, 10, 10).await;
-            shop.sagas[0].transfer(Some(in_charge)).deadline("20s").await.unwrap();
+            transfer_with_retries(|| shop.sagas[0].transfer(Some(in_charge))).await;
             let id = shop.sagas[2].start(refused()).await.unwrap().id();
             while shop.shipped() == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;

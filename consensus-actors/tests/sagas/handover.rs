@@ -5,7 +5,10 @@ use std::{net::TcpListener, time::Duration};
 use consensus_actors::{Node, saga::Saga};
 use tempfile::TempDir;
 
-use crate::order::{PlaceOrder, Rare, Shop, with_fast_elections};
+use crate::{
+    leadership::transfer_with_retries,
+    order::{PlaceOrder, Rare, Shop, with_fast_elections},
+};
 
 // Goal: sagas continue while they are transferred from node to node, repeatedly and in the middle
 // of their steps. All of them end either completed or undone, and each effect happens once.
@@ -90,7 +93,7 @@ fn another_node_continues_when_one_stops() {
     let nodes = nodes(&data);
     let (shop, runs) = runtime.block_on(async {
         let shop = Shop::on(&nodes, 100, 100).await;
-        shop.sagas[0].transfer(Some(1)).deadline("20s").await.unwrap();
+        transfer_with_retries(|| shop.sagas[0].transfer(Some(1))).await;
         let mut runs = Vec::new();
         for n in 0..12 {
             let refused = n % 3 == 0;

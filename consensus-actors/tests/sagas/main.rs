@@ -6,6 +6,8 @@ mod flawed;
 mod handover;
 mod harness;
 mod holding;
+#[path = "../common/leadership.rs"]
+mod leadership;
 mod macros;
 mod nested;
 mod operators;
