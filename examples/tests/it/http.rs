@@ -4,6 +4,8 @@ use std::{net::SocketAddr, time::Duration};
 
 use serde_json::{Value, json};
 
+use crate::{cluster, process::eventually};
+
 /// The maximum time for an answer. It is longer than a node's own deadline for a call.
 const PATIENCE: Duration = Duration::from_secs(12);
 
@@ -172,4 +174,12 @@ pub(crate) fn add(node: SocketAddr, by: i64) -> i64 {
 #[track_caller]
 pub(crate) fn value(node: SocketAddr) -> i64 {
     get(node, GET).number()
+}
+
+/// Waits until a node is not ready for a reason with these words.
+pub(crate) fn await_unready(node: SocketAddr, words: &str) {
+    eventually(&format!("a node is not ready: {words}"), cluster::PATIENCE, || {
+        let answer = Http::new().get(node, "/readyz", &[]).ok()?;
+        (answer.status == 503 && answer.text.contains(words)).then_some(())
+    });
 }

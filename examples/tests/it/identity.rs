@@ -1,21 +1,13 @@
 //! A node may only run with its latest data and in one process, at any address. Otherwise it is
 //! refused.
 
-use std::{fs, net::SocketAddr};
+use std::fs;
 
 use crate::{
     cluster::{Cluster, PATIENCE},
     http::{self, GET, Http},
     process::{copy, counter_command, eventually, free_address, run},
 };
-
-/// Waits until a node is not ready for a reason with these words.
-fn await_unready(node: SocketAddr, words: &str) {
-    eventually(&format!("a node is not ready: {words}"), PATIENCE, || {
-        let answer = Http::new().get(node, "/readyz", &[]).ok()?;
-        (answer.status == 503 && answer.text.contains(words)).then_some(())
-    });
-}
 
 // Goal: if two of three nodes restart with older copies of their data, they are refused, and
 // entries that only the third node has are not lost. They stay refused even if no peer with newer
@@ -49,7 +41,7 @@ fn old_disks_are_refused() {
         cluster.start_node(id);
     }
     for id in [1, 2] {
-        await_unready(cluster.http(id), "older copy of its disk");
+        http::await_unready(cluster.http(id), "older copy of its disk");
         cluster.await_log(
             id,
             &["ERROR", "excluded from its cluster", &format!("`replace {id} NEW ADDR")],
@@ -64,7 +56,7 @@ fn old_disks_are_refused() {
 
     cluster.kill_all();
     cluster.start_node(2);
-    await_unready(cluster.http(2), "older copy of its disk");
+    http::await_unready(cluster.http(2), "older copy of its disk");
     fs::remove_dir_all(cluster.data(1)).expect("a directory can be removed");
     fs::rename(&newest, cluster.data(1)).expect("a directory can be renamed");
     cluster.start_node(1);
@@ -82,7 +74,7 @@ fn a_copy_is_refused_while_the_node_runs() {
     let mut cluster = Cluster::start(3);
     assert_eq!(http::add(cluster.http(1), 1), 1);
     let (copied, http) = cluster.start_copy(2);
-    await_unready(http, "is running already");
+    http::await_unready(http, "is running already");
     assert!(copied.log().contains("n2 is running already"), "{}", copied.log());
     cluster.await_log(1, &["WARN", "n2 is running already"]);
     cluster.await_log(2, &["WARN", "n2 is running already"]);

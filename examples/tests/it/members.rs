@@ -36,9 +36,7 @@ fn a_node_that_joins_waits_to_be_added() {
     let address = cluster.peer(fourth).to_string();
     for _ in 0..2 {
         let advice = format!("waits to be added to cluster \"test\": run `add 4 {address}`");
-        eventually("the fourth node says what it waits for", PATIENCE, || {
-            unready(&cluster, fourth).filter(|reason| reason.contains(&advice))
-        });
+        http::await_unready(cluster.http(fourth), &advice);
         cluster.await_log(fourth, &[&advice]);
         for id in 1..=3 {
             eventually("all members know of it", PATIENCE, || {
@@ -116,9 +114,7 @@ fn a_wiped_node_reports_what_to_do() {
     std::fs::remove_dir_all(cluster.data(wiped)).expect("the directory can be removed");
     cluster.start_node(wiped);
     let advice = format!("run `replace {wiped} NEW ADDRESS`");
-    eventually("it says what to do", PATIENCE, || {
-        unready(&cluster, wiped).filter(|reason| reason.contains(&advice))
-    });
+    http::await_unready(cluster.http(wiped), &advice);
     assert!(cluster.process(wiped).ended().is_none(), "it does not end, to be started again");
     assert_eq!(http::value(cluster.http(cluster.leader_of(&[1, 2, 3]))), 1);
 }
@@ -161,5 +157,5 @@ fn a_directory_of_a_founder_or_of_a_joined_node_stays_one() {
         cluster.status(1).filter(|status| status.role == "leader")
     });
     assert_eq!(http::value(cluster.http(1)), 1);
-    assert!(unready(&cluster, second).is_some_and(|reason| reason.contains("waits to be added")));
+    http::await_unready(cluster.http(second), "waits to be added");
 }
