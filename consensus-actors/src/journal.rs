@@ -15,11 +15,13 @@
 //! is prepared while the previous one is written, in small pieces, so that no sync is delayed for
 //! long (`journal/spare.rs`). Writes bypass the page cache (`journal/sequential.rs`). A group's
 //! records are numbered without gaps. `Compact` releases records, and segments that no group needs
-//! are removed. When the disk is full, writes are refused, reads continue, and writes are accepted
-//! again when there is space. Any other failure of a write or a sync ends the process.
+//! are removed. Their files are used again (`journal/released.rs`). When the disk is full, writes
+//! are refused, reads continue, and writes are accepted again when there is space. Any other
+//! failure of a write or a sync ends the process.
 
 mod files;
 mod records;
+mod released;
 mod sequential;
 mod spare;
 mod writer;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use consensus_core::journal::{Disk, DiskError, Operation};
 
 use super::{
+    released,
     sequential::SequentialWriter,
     spare::{self, Spare},
 };
@@ -61,9 +62,7 @@ impl FileDisk {
 
     fn file(&mut self, name: &str) -> io::Result<&File> {
         if !self.open.contains_key(name) {
-            let path = self.directory.join(name);
-            let file = descriptors::open(|| OpenOptions::new().read(true).write(true).open(&path))?;
-            self.open.insert(name.to_owned(), file);
+            self.open.insert(name.to_owned(), open_existing(&self.directory.join(name))?);
         }
         self.open.get(name).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -110,6 +109,11 @@ pub(super) fn create_sparse(path: &Path, length: u64) -> io::Result<File> {
     Ok(file)
 }
 
+/// Opens an existing file to read and write it.
+pub(super) fn open_existing(path: &Path) -> io::Result<File> {
+    descriptors::open(|| OpenOptions::new().read(true).write(true).open(path))
+}
+
 /// Creates a durable file of `length` zeros, as fast as the disk allows.
 pub(super) fn create_filled(path: &Path, length: u64) -> io::Result<File> {
     let file = create_sparse(path, length)?;
@@ -136,10 +140,11 @@ pub(super) fn write_zeros(
     file.sync_all()
 }
 
-/// Allocates the `length` bytes of a new file without writing them. They read as zeros.
+/// Allocates the `length` bytes of a file without writing them. They read as zeros, whatever the
+/// file had before. Some file systems cannot do this.
 #[cfg(target_os = "linux")]
 pub(super) fn reserve(file: &File, length: u64) -> io::Result<()> {
-    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, length)?;
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::ZERO_RANGE, 0, length)?;
     file.sync_all()
 }
 
@@ -157,7 +162,8 @@ pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in descriptors::open(|| fs::read_dir(directory))? {
         let name = entry?.file_name().into_string().ok();
-        names.extend(name.filter(|name| name != spare::NAME));
+        names
+            .extend(name.filter(|name| name != spare::NAME && !name.starts_with(released::PREFIX)));
     }
     Ok(names)
 }
@@ -259,7 +265,10 @@ impl Disk for FileDisk {
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         self.close(name);
-        fs::remove_file(self.directory.join(name))
+        let path = self.directory.join(name);
+        let is_kept = self.spare.as_mut().is_some_and(|spare| spare.released.keep(&path));
+        let removed = if is_kept { Ok(()) } else { fs::remove_file(path) };
+        removed
             .and_then(|()| sync_directory(&self.directory))
             .map_err(disk_error(Operation::Remove, name))
     }

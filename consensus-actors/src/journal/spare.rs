@@ -17,7 +17,8 @@ use std::{
 };
 
 use super::{
-    files::{create_filled, create_sparse, reserve, write_zeros},
+    files::{create_filled, create_sparse, open_existing, reserve, write_zeros},
+    released::ReleasedFiles,
     sequential::SequentialWriter,
 };
 
@@ -48,6 +49,8 @@ pub(super) struct Spare {
     writes: u64,
     bytes: u64,
     preparation: Option<Preparation>,
+    /// The files that are used before a new one is created.
+    pub(super) released: ReleasedFiles,
 }
 
 #[derive(Debug)]
@@ -56,13 +59,24 @@ enum Preparation {
     Complete(File),
 }
 
+impl Preparation {
+    /// Waits for the file. Returns `None` if its preparation has failed.
+    fn wait(self) -> Option<File> {
+        match self {
+            Self::Running(thread) => thread.join().ok()?.ok(),
+            Self::Complete(file) => Some(file),
+        }
+    }
+}
+
 impl Spare {
     /// Starts without a spare file. One that an earlier process left is removed, because its
     /// content is unknown.
     pub(super) fn new(directory: &Path, length: u64) -> Self {
         let path = directory.join(NAME);
         fs::remove_file(&path).ok();
-        Self { path, length, written: Arc::default(), writes: 0, bytes: 0, preparation: None }
+        let (written, released) = (Arc::default(), ReleasedFiles::new(directory, length));
+        Self { path, length, written, writes: 0, bytes: 0, preparation: None, released }
     }
 
     /// Prepares the file on this thread, without pauses. After an error there is no spare file.
@@ -90,7 +104,11 @@ impl Spare {
         let (length, written) = (self.length, Arc::clone(&self.written));
         // The file is opened here, not on the new thread. Otherwise a thread that outlives its
         // journal could open the spare file of the next journal.
-        let Ok(file) = create_sparse(&self.path, length) else { return };
+        let opened = match self.released.move_to(&self.path) {
+            true => open_existing(&self.path),
+            false => create_sparse(&self.path, length),
+        };
+        let Ok(file) = opened else { return };
         let writer = SequentialWriter::open(&file, &self.path, 0);
         let is_direct = writer.is_direct();
         let make = move || {
@@ -120,15 +138,17 @@ impl Spare {
     }
 
     /// Waits for the spare file. Returns it with its current path, from which the caller renames
-    /// it. Returns `None` if no file of this length is being prepared.
+    /// it. Returns `None` if no file of this length is being prepared. The released files are then
+    /// deleted, because the caller needs space for a new file.
     pub(super) fn take(&mut self, length: u64) -> Option<(File, PathBuf)> {
         (self.writes, self.bytes) = (0, 0);
         self.end_pauses();
-        let file = match self.preparation.take()? {
-            Preparation::Running(thread) => thread.join().ok()?.ok()?,
-            Preparation::Complete(file) => file,
+        let file = self.preparation.take().and_then(Preparation::wait);
+        let Some(file) = file.filter(|_| length == self.length) else {
+            self.released.delete_all();
+            return None;
         };
-        (length == self.length).then(|| (file, self.path.clone()))
+        Some((file, self.path.clone()))
     }
 
     /// Lets the preparation continue without pauses, as if the current file were full.

@@ -347,7 +347,7 @@ impl<D: Disk> Journal<D> {
     }
 
     fn remove_released(&mut self) -> Result<(), JournalError> {
-        // Segments are removed and never reused, so that no old batch is found where a new one is
+        // A new segment always starts as zeros, so that no old batch is found where a new one is
         // expected.
         while let Some(number) = self.retention.pop_released() {
             self.disk.remove(&segment::name(number)).map_err(|error| self.fail(error))?;
