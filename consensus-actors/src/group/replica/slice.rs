@@ -17,7 +17,7 @@ const FOLLOWER_COMMANDS: usize = 256;
 
 /// The lowest limit for a leader. Each slice leads to a sync on every node, which costs more than
 /// a smaller slice would save.
-pub(super) const LEADER_COMMANDS_MIN: usize = 128;
+pub(super) const LEADER_COMMANDS_MIN: usize = 256;
 
 /// The highest limit for a leader. The data of more calls would leave the processor's cache.
 const LEADER_COMMANDS_MAX: usize = 512;
@@ -57,7 +57,7 @@ mod tests {
     // Goal: a leader applies half of its commands, within the limits. Every slice applies some.
     #[test]
     fn leader_applies_half_of_its_commands() {
-        for (proposed, expected) in [(0, 256), (1, 128), (256, 128), (600, 300), (4_096, 512)] {
+        for (proposed, expected) in [(0, 256), (1, 256), (300, 256), (600, 300), (4_096, 512)] {
             let mut slice = Slice::begin(Time::ZERO, proposed);
             slice.on_applied(expected - 1);
             assert!(!slice.is_over(), "{proposed}");
