@@ -16,12 +16,6 @@ fn members(cluster: &Cluster, id: u64) -> Value {
     http::get(cluster.http(id), "/v1/members").json()
 }
 
-/// Returns the reason why a node is not ready.
-fn unready(cluster: &Cluster, id: u64) -> Option<String> {
-    let answer = http::Http::new().get(cluster.http(id), "/readyz", &[]).ok()?;
-    (answer.status == 503).then_some(answer.text)
-}
-
 // Goal: a node started with `--join` hosts its groups, finds the cluster, and waits to be added
 // without disturbing it. It reports what it waits for, and the cluster shows it to operators. The
 // same holds after a restart without flags.
@@ -129,7 +123,7 @@ fn a_directory_of_a_founder_or_of_a_joined_node_stays_one() {
     assert_eq!(http::add(cluster.http(1), 1), 1);
     let second = cluster.spare();
     cluster.start_node(second);
-    eventually("the second node answers", PATIENCE, || unready(&cluster, second));
+    http::await_unready(cluster.http(second), "waits to be added");
     cluster.kill_all();
     let refused = |id: u64, flags: Vec<(&'static str, String)>, words: &[&str]| {
         let flags = [flags, cluster.restart_flags(id)].concat();
