@@ -1,7 +1,7 @@
 //! A cluster whose nodes agree once on a layout, and then use it permanently.
 //!
 //! ```console
-//! $ cargo run --release --example agree -- dev     # three nodes, each with a layout of its own
+//! $ cargo run --release -p examples --example agree -- dev   # three nodes, each with its own layout
 //! $ agree decide layout                            # what they agreed upon
 //! {"shards":4,"by":2}
 //! $ agree decide color blue                        # anything else may be decided, too

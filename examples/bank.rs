@@ -1,10 +1,10 @@
 //! A bank: each account is a replicated actor, and money is moved by transactions.
 //!
 //! ```console
-//! $ cargo run --release --example bank -- dev          # three nodes on this machine
-//! $ cargo run --release --example bank -- call bank balance --key alice
+//! $ cargo run --release -p examples --example bank -- dev          # three nodes on this machine
+//! $ cargo run --release -p examples --example bank -- call bank balance --key alice
 //! 1000
-//! $ cargo run --release --example bank -- tx run bank/alice withdraw cents=30 \
+//! $ cargo run --release -p examples --example bank -- tx run bank/alice withdraw cents=30 \
 //!     + bank/bob deposit cents=30
 //! {"Ok":970}
 //! 1030

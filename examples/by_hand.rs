@@ -1,7 +1,7 @@
 //! A state machine without any macro: an enum of commands, an enum of queries, and `apply`.
 //!
 //! ```console
-//! $ cargo run --release --example by_hand -- dev
+//! $ cargo run --release -p examples --example by_hand -- dev
 //! $ curl localhost:4701/v1/groups/stock/commands/Receive -d '{"count":5}'
 //! {"reply":{"Ok":5}}
 //! $ curl localhost:4701/v1/groups/stock/commands/Ship -d '{"count":7}'

@@ -1,7 +1,7 @@
 //! Shopping carts that stay writable on both sides of a cut link.
 //!
 //! ```console
-//! $ cargo run --release --example cart -- dev     # three nodes on this machine
+//! $ cargo run --release -p examples --example cart -- dev     # three nodes on this machine
 //! ```
 //!
 //! `docs/choosing.md` has the commands that cut the cluster, write on both sides, and heal it.

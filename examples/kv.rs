@@ -1,10 +1,10 @@
 //! A replicated key-value store.
 //!
 //! ```console
-//! $ cargo run --release --example kv -- dev
-//! $ cargo run --release --example kv -- call kv put key=color value=blue
+//! $ cargo run --release -p examples --example kv -- dev
+//! $ cargo run --release -p examples --example kv -- call kv put key=color value=blue
 //! null
-//! $ cargo run --release --example kv -- call kv cas key=color expect=blue new=green
+//! $ cargo run --release -p examples --example kv -- call kv cas key=color expect=blue new=green
 //! true
 //! $ curl 'localhost:4702/v1/groups/kv/queries/get?key=color'
 //! {"reply":"green"}

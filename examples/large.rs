@@ -1,10 +1,10 @@
 //! A state of a gigabyte, for measuring the cost of its snapshots.
 //!
 //! ```console
-//! $ cargo run --release --example large -- dev --snapshot-every 1000000
-//! $ cargo run --release --example large -- call shelf fill from=0 count=1000
+//! $ cargo run --release -p examples --example large -- dev --snapshot-every 1000000
+//! $ cargo run --release -p examples --example large -- call shelf fill from=0 count=1000
 //! 1000
-//! $ cargo run --release --example large -- snapshot save shelf
+//! $ cargo run --release -p examples --example large -- snapshot save shelf
 //! snapshot of shelf up to 4
 //! ```
 //!

@@ -1,10 +1,10 @@
 //! A queue of jobs: `docs/guide.md` explains it.
 //!
 //! ```console
-//! $ cargo run --release --example queue -- dev
-//! $ cargo run --release --example queue -- call jobs enqueue payload=resize
+//! $ cargo run --release -p examples --example queue -- dev
+//! $ cargo run --release -p examples --example queue -- call jobs enqueue payload=resize
 //! 1
-//! $ cargo run --release --example queue -- call jobs take worker=ada at_most=30s
+//! $ cargo run --release -p examples --example queue -- call jobs take worker=ada at_most=30s
 //! {"id":1,"payload":"resize"}
 //! ```
 

@@ -1,10 +1,10 @@
 //! A program that calls the counter without being a member of the cluster.
 //!
 //! ```console
-//! $ cargo run --release --example counter -- dev      # three nodes on this machine
-//! $ cargo run --release --example remote              # in another shell
+//! $ cargo run --release -p examples --example counter -- dev      # three nodes on this machine
+//! $ cargo run --release -p examples --example remote              # in another shell
 //! 1
-//! $ cargo run --release --example remote
+//! $ cargo run --release -p examples --example remote
 //! 2
 //! ```
 //!

@@ -4,10 +4,11 @@ use std::{fmt, io::Read};
 
 pub use actix;
 use consensus_core::encoded_fields;
-pub use consensus_core::eventual::{
-    FieldError, FieldReader, FieldWriter, LawCheck, Machine, Mergeable,
+pub use consensus_core::{
+    self as core, StateError,
+    eventual::{FieldError, FieldReader, FieldWriter, LawCheck, Machine, Mergeable},
+    is_default, read_state,
 };
-pub use consensus_core::{self as core, StateError, is_default, read_state};
 pub use serde;
 use serde::{Serialize, Serializer, de::DeserializeOwned, ser::Impossible};
 
@@ -15,8 +16,13 @@ use crate::client;
 pub use crate::{
     Answer, Apply, Argument, Call, Client, Command, Commands, Connecting, Cx, Deterministic, Error,
     Interface, KeyedState, MayRefuse, Operation, Protocol, Query, ReadLevel, Reads, Replica,
-    Replicated, Sim, StateDigest, StateMachine, Transacts, cli::main, cli::tools,
-    deterministic::SeenTypes, eventual::Delete, lock::Schemas, saga, saga::macro_support as steps,
+    Replicated, Sim, StateDigest, StateMachine, Transacts,
+    cli::{main, tools},
+    deterministic::SeenTypes,
+    eventual::Delete,
+    lock::Schemas,
+    saga,
+    saga::macro_support as steps,
     simulation::check_merge_laws,
 };
 

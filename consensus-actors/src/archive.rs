@@ -7,7 +7,6 @@
 //! waits for either.
 
 use std::{
-    collections::BTreeMap,
     io::{self, Read},
     sync::Arc,
 };
@@ -21,6 +20,7 @@ use consensus_core::{
         CHUNK_BYTES_MAX, Cut, Draft, Manifest, Order, Reader, Report, Saved, SnapshotError,
         SnapshotId, Store,
     },
+    sorted::SortedMap,
 };
 
 use crate::abort::AbortOnPanic;
@@ -65,13 +65,13 @@ struct SnapshotDir {
 pub(crate) struct Archive {
     disks: SnapshotDisks,
     workers: Workers,
-    groups: BTreeMap<GroupId, SnapshotDir>,
+    groups: SortedMap<GroupId, SnapshotDir>,
 }
 
 impl Archive {
     /// Creates the actor without any group.
     pub(crate) fn new(disks: SnapshotDisks, workers: Workers) -> Self {
-        Self { disks, workers, groups: BTreeMap::new() }
+        Self { disks, workers, groups: SortedMap::new() }
     }
 
     /// Starts the actor on the arbiter's thread.

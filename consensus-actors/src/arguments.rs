@@ -1,7 +1,7 @@
 //! Conversion of arguments from JSON and URL texts, as tools write them, to the serde enums of
 //! state machines, whose variants are tagged by name.
 
-use consensus_core::Outcome;
+use consensus_core::{Outcome, encoding::read_value};
 use serde::{
     Deserializer,
     de::{
@@ -101,7 +101,7 @@ impl<'de> SeqAccess<'de> for KeyThenVariant<'_> {
 
 /// Turns an encoded reply into JSON.
 pub(crate) fn to_json(reply: &[u8]) -> Result<Value> {
-    let shown = rmp_serde::from_slice(reply);
+    let shown = read_value(reply);
     shown.map(|Json(value)| value).map_err(|error| {
         let message = format!("the reply cannot be shown as JSON: {error}; use a typed client");
         Error::new(Code::Undecodable, message).with_outcome(Outcome::Applied)

@@ -149,7 +149,7 @@ impl Actor for Clock {
         }
         // This is a separate task, because an actor's own timers wait until its mailbox is empty.
         let (clock, time, period) = (ctx.address().downgrade(), self.time.clone(), self.period);
-        actix_rt::spawn(async move {
+        runtime::spawn(async move {
             let (mut last, mut skipped) = (time.now(), false);
             loop {
                 tokio::time::sleep(period).await;

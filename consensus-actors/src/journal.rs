@@ -27,7 +27,6 @@ mod spare;
 mod writer;
 
 use std::{
-    collections::BTreeMap,
     io::Write,
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
@@ -37,8 +36,8 @@ use actix::{Actor, ActorContext, Arbiter, AsyncContext, Context, Handler, Messag
 use consensus_core::{
     GroupId, Token,
     journal::{Disk, Journal, JournalError},
+    sorted::SortedMap,
 };
-
 pub(crate) use files::{FileDisk, disk_error, list_files, sync_directory};
 pub(crate) use records::Records;
 use writer::SharedJournal;
@@ -121,9 +120,9 @@ pub(crate) type OnFatalError = Box<dyn FnMut(&JournalError) + Send>;
 /// groups with one write and one sync.
 pub(crate) struct JournalActor {
     shared: Arc<SharedJournal>,
-    groups: BTreeMap<GroupId, Arc<dyn Durability>>,
+    groups: SortedMap<GroupId, Arc<dyn Durability>>,
     /// The newest waiting record of each group.
-    waiting: BTreeMap<GroupId, Token>,
+    waiting: SortedMap<GroupId, Token>,
     /// The number of messages whose records wait.
     waiting_messages: usize,
     is_commit_scheduled: bool,
@@ -137,8 +136,8 @@ impl JournalActor {
     pub(crate) fn new(journal: Journal<NodeDisk>, on_fatal_error: OnFatalError) -> Self {
         Self {
             shared: Arc::new(SharedJournal::new(journal, on_fatal_error)),
-            groups: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            groups: SortedMap::new(),
+            waiting: SortedMap::new(),
             waiting_messages: 0,
             is_commit_scheduled: false,
             segment_asked_for: None,

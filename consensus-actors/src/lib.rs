@@ -89,11 +89,12 @@ pub mod transaction;
 pub mod __private;
 
 pub use access::{Access, Role};
-pub use client::call::{
-    Call, Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes,
+pub use client::{
+    Client,
+    call::{Call, Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes},
+    encoding::COMMAND_BYTES_MAX,
+    remote::Connecting,
 };
-pub use client::remote::Connecting;
-pub use client::{Client, encoding::COMMAND_BYTES_MAX};
 pub use consensus_core::{
     Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
     Outcome, ReadLevel, StateError, StateMachine, WallTime, divergence::StateDigest, is_default,
@@ -107,9 +108,7 @@ pub use deterministic::Deterministic;
 pub use duration::IntoDuration;
 pub use error::{Code, Error, Result};
 pub use family::{Family, HostingFamily};
-pub use group::placement::Placement;
-pub use group::protocols::Protocol;
-pub use group::replica::Replica;
+pub use group::{placement::Placement, protocols::Protocol, replica::Replica};
 pub use keys::files::generate_keys;
 pub use memory::MemoryCluster;
 pub use metrics;

@@ -3,8 +3,8 @@
 pub use consensus_core::Rng as _;
 pub use serde::{Deserialize, Serialize};
 
-pub use crate::saga::SagaDefinition as _;
 pub use crate::{
     Call, Client, Code, Cx, Deterministic, Error, Node, Outcome, Replica, Replicated, Sim,
-    StateMachine, WallTime, command, query, replicated, saga, simulate, step,
+    StateMachine, WallTime, command, query, replicated, saga, saga::SagaDefinition as _, simulate,
+    step,
 };

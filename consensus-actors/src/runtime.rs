@@ -1,4 +1,17 @@
-//! Whether an actor can start tasks and timers.
+//! Starting tasks, and whether an actor can start tasks and timers.
+
+use std::pin::Pin;
+
+use tokio::task::JoinHandle;
+
+/// Starts a task on this thread.
+///
+/// The future is boxed, so that the runtime's code for a task is compiled once for each type of
+/// result, and not for each future.
+pub(crate) fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
+    actix_rt::spawn(future)
+}
 
 /// Tells whether this thread runs an async runtime.
 ///

@@ -1,7 +1,7 @@
 //! "Did you mean" suggestions: finds the known name that is most similar to an unknown one.
 
 /// Returns `; did you mean ..?` if one of `known` is similar, else an empty string.
-pub(crate) fn did_you_mean<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
+pub fn did_you_mean<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> String {
     nearest(name, known).map(|known| format!("; did you mean {known:?}?")).unwrap_or_default()
 }
 

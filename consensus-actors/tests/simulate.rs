@@ -83,7 +83,7 @@ fn a_seed_is_run_alone() {
     let program = std::env::current_exe().expect("it runs");
     let run = |seed| {
         let mut command = Command::new(&program);
-        command.args(["--exact", "counter_survives_disks"]).env("CONSENSUS_SEED", seed);
+        command.args(["--exact", "simulate::counter_survives_disks"]).env("CONSENSUS_SEED", seed);
         command.output().expect("it runs")
     };
     let passed = run("0x2a");

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 
+use crate::encoding::read_value;
+
 /// Something that can be written to a journal record or a frame.
 pub trait Encode {
     /// Appends the encoding to `out`.
@@ -218,7 +220,7 @@ pub(crate) fn from_compact<T: serde::de::DeserializeOwned>(
     bytes: &[u8],
     what: &'static str,
 ) -> Result<T, DecodeError> {
-    rmp_serde::from_slice(bytes).map_err(|_| DecodeError::Invalid(what))
+    read_value(bytes).map_err(|_| DecodeError::Invalid(what))
 }
 
 /// Implements [`Encode`] and [`Decode`] by [`to_compact`]. Decoding takes all of the input.

@@ -16,11 +16,7 @@
 //! stream in the journal, where a `RecordMux` numbers their records, and one `GroupStatus`, which
 //! combines their statuses.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    convert::Infallible,
-    fmt,
-};
+use std::{collections::VecDeque, convert::Infallible, fmt};
 
 use bytes::Bytes;
 
@@ -32,6 +28,7 @@ use crate::{
     process::{Effect, Effects, Input, Process, RoleId, Status, Token},
     record_mux::{FIRST, RecordMux},
     role::{Next, Role, Seated, Step},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -326,8 +323,8 @@ impl<R: Roles> ColocatedRoles<R> {
         now: Time,
         records: impl IntoIterator<Item = (Token, Entry<R::Record>)>,
     ) -> Result<Self, RecoverError> {
-        let mut found: BTreeMap<RoleId, Vec<(Token, R::Record)>> = BTreeMap::new();
-        let mut numbers: BTreeMap<RoleId, VecDeque<Token>> = BTreeMap::new();
+        let mut found: SortedMap<RoleId, Vec<(Token, R::Record)>> = SortedMap::new();
+        let mut numbers: SortedMap<RoleId, VecDeque<Token>> = SortedMap::new();
         let (mut oldest, mut last) = (None, Token::default());
         for (number, Entry { seat, token, record }) in records {
             let unfit = |reason| RecoverError::Contradiction { token: number.0, reason };

@@ -15,8 +15,7 @@ use bytes::Bytes;
 
 use crate::{
     codec::{Decode, DecodeError, Encode, put_bytes, take_bytes},
-    colocated_roles::Colocated,
-    colocated_roles::{Addressed, ColocatedRoles, Entry, Roles},
+    colocated_roles::{Addressed, Colocated, ColocatedRoles, Entry, Roles},
     error::{RecoverError, SubmitError},
     instances::Instances,
     log::{Decided, Index},

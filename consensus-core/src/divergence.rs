@@ -15,7 +15,9 @@ pub use self::digest::StateDigest;
 pub use self::mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 use self::mutant::Mutant;
-use crate::{log::Index, members::NodeId, membership::Membership, mutation::Bugs};
+use crate::{
+    log::Index, members::NodeId, membership::Membership, mutation::Bugs, sorted::SortedMap,
+};
 
 /// How many reports of each member are kept.
 const REPORTS_MAX: usize = 4;
@@ -45,7 +47,7 @@ pub enum Verdict {
 /// The latest reports of a group's members.
 #[derive(Clone, Debug, Default)]
 pub struct Reports {
-    by_node: BTreeMap<NodeId, BTreeMap<u64, Report>>,
+    by_node: SortedMap<NodeId, BTreeMap<u64, Report>>,
     bugs: Bugs<Mutant>,
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use serde::ser::{self, Impossible, Serialize, SerializeStruct, Serializer};
 
-use crate::encoding::{Nils, write_state};
+use crate::encoding::{Nils, write_unbuffered};
 
 /// Returns whether a value has the same encoding as the default of its type.
 ///
@@ -26,11 +26,11 @@ use crate::encoding::{Nils, write_state};
 pub fn is_default<T: Default + Serialize>(value: &T) -> bool {
     // `Some(None)` has the same encoding as `None`, but is not the default.
     let mut default = Vec::new();
-    if write_state(&mut default, &T::default(), Nils::Refused).is_err() {
+    if write_unbuffered(&mut default, &T::default(), Nils::Refused).is_err() {
         return false;
     }
     let mut left = Expected(&default);
-    write_state(&mut left, value, Nils::Refused).is_ok() && left.0.is_empty()
+    write_unbuffered(&mut left, value, Nils::Refused).is_ok() && left.0.is_empty()
 }
 
 /// Accepts the expected bytes, and refuses others.

@@ -12,6 +12,7 @@ use crate::{
     colocated_roles::{ColocatedRoles, Entry, Roles},
     error::RecoverError,
     process::{Effect, Effects, Input, Process, RoleId, Token},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -74,7 +75,7 @@ impl<R: Roles> Instance<R> {
 /// Returns the records of each role from the last one back to the first gap. Records before a gap
 /// were released, or are left from an incomplete attempt to write them again.
 fn without_gaps<R>(
-    entries: BTreeMap<(RoleId, Token), (Token, Entry<R>)>,
+    entries: SortedMap<(RoleId, Token), (Token, Entry<R>)>,
 ) -> VecDeque<(Token, Entry<R>)> {
     let mut kept: VecDeque<(Token, Entry<R>)> = VecDeque::new();
     for ((seat, token), entry) in entries.into_iter().rev() {
@@ -87,7 +88,7 @@ fn without_gaps<R>(
 }
 
 /// The records of an instance by role and number, each with its number in the common order.
-type Found<R> = BTreeMap<(RoleId, Token), (Token, Entry<R>)>;
+type Found<R> = SortedMap<(RoleId, Token), (Token, Entry<R>)>;
 
 impl<K: Ord + Clone + Debug, R: Roles> Instances<K, R> {
     /// Rebuilds the instances from their durable records. A record without an entry says that the

@@ -36,6 +36,8 @@ pub mod role;
 pub mod saga;
 pub mod sim;
 pub mod snapshot;
+#[doc(hidden)]
+pub mod sorted;
 pub mod table;
 pub mod transaction;
 
@@ -57,29 +59,27 @@ mod single_decree;
 mod state_machine;
 mod time;
 
+pub use change::{CONTACT_BYTES_MAX, Change, ChangeError, MEMBERS_MAX};
 #[deprecated(note = "renamed to `colocated_roles`")]
 pub use colocated_roles as ensemble;
-#[deprecated(note = "renamed to `record_mux`")]
-pub use record_mux as numbering;
-
-pub use change::{CONTACT_BYTES_MAX, Change, ChangeError, MEMBERS_MAX};
 pub use encoded::{encoded_fields, is_default};
 pub use error::{Outcome, RecoverError, SubmitError, TransferError};
+pub use interface::{Argument, Form, Interface, Operation};
+pub use keyed::{ForKey, Keyed};
 pub use log::{Decided, Index};
 pub use log_protocol::{LogConfig, LogProtocol, StoredLog};
 pub use members::{InvalidNodeId, Members, NodeId};
 pub use membership::Membership;
-/// The trait with the methods of the generator that [`Cx::rng`] returns.
-pub use rand_chacha::rand_core::Rng;
-
-pub use interface::{Argument, Form, Interface, Operation};
-pub use keyed::{ForKey, Keyed};
 #[allow(deprecated, reason = "the former name")]
 pub use process::Seat;
 pub use process::{
     Address, Effect, Effects, GroupId, Input, Process, RoleId, Status, Submission, Ticket, Token,
 };
+/// The trait with the methods of the generator that [`Cx::rng`] returns.
+pub use rand_chacha::rand_core::Rng;
 pub use read::{CommitToken, InvalidCommitToken, Read, ReadLevel};
+#[deprecated(note = "renamed to `record_mux`")]
+pub use record_mux as numbering;
 pub use single_decree::{fast_paxos, paxos};
 pub use state_machine::{Cx, Key, StateError, StateMachine, operation_name, read_state};
 pub use time::{Time, WallTime};

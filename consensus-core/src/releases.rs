@@ -43,9 +43,11 @@ use serde::de::IgnoredAny;
 pub use self::duties::{Duty, NotAdmitted};
 use crate::{
     codec::{Decode, DecodeError, Encode, put_bytes, put_u32, take_bool, take_bytes, take_u32},
+    encoding::read_value,
     keyed::without_key,
     members::NodeId,
     replica::{GroupCommand, Program, Versions},
+    sorted::SortedMap,
     state_machine::{StateMachine, operation_name},
 };
 
@@ -126,7 +128,7 @@ impl Release {
 #[derive(Clone, Debug)]
 pub struct Releases {
     own: Release,
-    others: BTreeMap<NodeId, Release>,
+    others: SortedMap<NodeId, Release>,
     /// The highest program version to which the group may be raised.
     limit: u32,
     /// The commands of this node that some other node does not know, or knows with fewer arguments.
@@ -152,7 +154,7 @@ impl Releases {
     /// Starts with the release of this node's own program. The group is raised to program version
     /// `limit` at most.
     pub fn new(own: Release, limit: u32) -> Self {
-        Self { own, others: BTreeMap::new(), limit, disputed: BTreeSet::new(), faulty_max: 0 }
+        Self { own, others: SortedMap::new(), limit, disputed: BTreeSet::new(), faulty_max: 0 }
     }
 
     /// Tolerates members that lie. So many of them can delay a later version of the program, but
@@ -338,7 +340,7 @@ fn fields<S: StateMachine>(program: Program) -> Vec<String> {
 /// Returns the names of the arguments in an encoded command.
 fn arguments(command: &[u8]) -> Vec<String> {
     type Named = BTreeMap<String, BTreeMap<String, IgnoredAny>>;
-    let named = rmp_serde::from_slice::<Named>(without_key(command)).unwrap_or_default();
+    let named = read_value::<Named>(without_key(command)).unwrap_or_default();
     named.into_values().flat_map(BTreeMap::into_keys).collect()
 }
 

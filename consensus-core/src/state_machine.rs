@@ -3,13 +3,13 @@
 use std::{fmt, io::Read};
 
 use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
-use serde::{Serialize, de::DeserializeOwned};
-
 /// The reason why an encoded state cannot be decoded as the requested type.
 pub use rmp_serde::decode::Error as StateError;
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     encoded::encoded_fields,
+    encoding::read_stream,
     eventual::{Dot, Writer},
     interface::Interface,
     keyed::without_key,
@@ -219,7 +219,7 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
 /// # Errors
 /// [`StateError`] if the bytes are not such a state.
 pub fn read_state<T: DeserializeOwned>(state: &mut impl Read) -> Result<T, StateError> {
-    rmp_serde::from_read(state)
+    read_stream(state)
 }
 
 /// Returns the name of an operation in named MessagePack. It is the name of the enum's variant, at

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
+use super::{
     book::Book,
     checkout::Purchase,
     orders::{Order, OrderState},

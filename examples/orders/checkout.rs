@@ -5,7 +5,7 @@ use consensus_actors::{
     saga::{Outcome, SagaCx, Undo},
 };
 
-use crate::{client::Services, layout::Service, orders::OrdersClient, payment::Bill, stock::Goods};
+use super::{client::Services, layout::Service, orders::OrdersClient, payment::Bill, stock::Goods};
 
 /// The goods that a customer orders.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, Deterministic)]

@@ -8,7 +8,7 @@ use std::{
 use consensus_actors::saga::{Outcome, SagaCx};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::layout::{Layout, Service};
+use super::layout::{Layout, Service};
 
 /// The timeout for one replica. All three replicas of a service can be tried within one attempt of
 /// a step.

@@ -9,7 +9,7 @@ use std::{
 use consensus_actors::{Error, Result};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{
+use super::{
     Dev,
     fleet::{CHECK_INTERVAL, Fleet, answers},
     layout::{Layout, Member, Service},

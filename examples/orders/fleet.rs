@@ -12,7 +12,7 @@ use std::{
 
 use consensus_actors::generate_keys;
 
-use crate::{
+use super::{
     ShopSettings,
     client::{agent, get},
     layout::{Layout, Member, Service, uses_pbft},

@@ -16,7 +16,7 @@ use consensus_actors::{Error, Result};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::{
+use super::{
     Load, ShopSettings,
     audit::{Books, CheckoutOutcome, CustomerResult, audit},
     checkout::Purchase,

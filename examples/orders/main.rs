@@ -2,10 +2,10 @@
 //! processes are killed meanwhile.
 //!
 //! ```console
-//! $ cargo run --release --example orders -- dev                  # ten processes on this machine
+//! $ cargo run --release -p examples --example orders -- dev   # ten processes on this machine
 //! $ curl localhost:4751/orders/17 -d '{"customer":"ada","sku":"tea","quantity":2,"cents":1200}'
 //! {"order":"17","parcel":"parcel-1","saga":"5d0c..","standing":"completed"}
-//! $ cargo run --release --example orders -- load --orders 1000   # kills processes, checks books
+//! $ cargo run --release -p examples --example orders -- load --orders 1000   # kills and audits
 //! ```
 //!
 //! `docs/orders.md` explains the example. `checkout.rs` is the saga. `orders.rs`, `payment.rs`,
@@ -32,7 +32,7 @@ use std::{fmt::Display, io::Write, path::PathBuf, process::ExitCode};
 use clap::{Args, Parser, Subcommand};
 use consensus_actors::saga::SagaDefinition;
 
-use crate::{checkout::Checkout, layout::Service, shipping::Database};
+use self::{checkout::Checkout, layout::Service, shipping::Database};
 
 /// A shop of four services with sagas across them.
 #[derive(Debug, Parser)]

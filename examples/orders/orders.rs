@@ -14,7 +14,7 @@ use consensus_actors::{
 };
 use serde_json::{Value, json};
 
-use crate::{
+use super::{
     book::{self, Book, ORDERS_MAX, PAGE},
     checkout::{Checkout, Purchase},
     client::Services,

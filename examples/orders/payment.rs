@@ -9,7 +9,7 @@ use consensus_actors::{
     saga::{FromSaga, Guard, Guarded, Request},
 };
 
-use crate::{
+use super::{
     ShopSettings,
     book::{self, Book, ORDERS_MAX, PAGE},
     draw::draw,

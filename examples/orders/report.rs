@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use comfy_table::{CellAlignment, Table, presets};
 
-use crate::{
+use super::{
     audit::{Books, CheckoutOutcome, CustomerResult},
     layout::Service,
     orders::OrderState,

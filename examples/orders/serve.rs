@@ -11,7 +11,7 @@ use consensus_actors::{Error, Node, NodeBuilder, Result};
 use serde_json::json;
 use tracing_subscriber::EnvFilter;
 
-use crate::{
+use super::{
     Serve,
     layout::{Layout, Member, Service},
     orders, payment, shipping, stock,

@@ -13,6 +13,7 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
+use consensus_core::encoding::read_value;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
@@ -147,7 +148,7 @@ impl<R: Read> Reader<R> {
         if checksum != self.checksum {
             return Err(damaged("a part does not match its checksum"));
         }
-        match rmp_serde::from_slice(&body).map_err(|error| damaged(&error.to_string()))? {
+        match read_value(&body).map_err(|error| damaged(&error.to_string()))? {
             Part::Failed(reason) => Err(io::Error::other(reason)),
             Part::End if self.input.read(&mut [0])? > 0 => Err(damaged("bytes follow its end")),
             part => Ok(part),

@@ -10,6 +10,7 @@ use consensus_core::{
     GroupId, NodeId,
     codec::DecodeError,
     decisions::{DECISIONS_MAX, Name},
+    encoding::read_value,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{sync::mpsc, time::timeout};
@@ -163,7 +164,7 @@ impl GroupReceiver for std::sync::Weak<BackupPeers> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         let Some(peers) = self.upgrade() else { return Ok(()) };
         for item in items {
-            let message = rmp_serde::from_slice(&item.bytes);
+            let message = read_value(&item.bytes);
             peers.on_message(from, message.map_err(|_| DecodeError::Invalid("backup message"))?);
         }
         Ok(())

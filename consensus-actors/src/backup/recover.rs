@@ -20,6 +20,7 @@ use consensus_core::{
     pbft::ByzantineConfig,
     replica::{Body, Envelope},
     snapshot::{self, Manifest, Store},
+    sorted::SortedMap,
 };
 
 use super::{
@@ -39,7 +40,7 @@ use crate::{
 pub(crate) struct Survivor {
     pub(crate) path: PathBuf,
     pub(crate) identity: IdentityFile,
-    pub(crate) groups: BTreeMap<GroupId, io::Result<GroupCopy>>,
+    pub(crate) groups: SortedMap<GroupId, io::Result<GroupCopy>>,
     journal: Recovered,
     seed: Option<Seed>,
     keys: Option<Keys>,
@@ -95,7 +96,7 @@ impl Survivor {
         let mut survivor = Self {
             path: path.to_owned(),
             identity,
-            groups: BTreeMap::new(),
+            groups: SortedMap::new(),
             journal,
             seed,
             keys,
@@ -215,7 +216,7 @@ impl GroupCopy {
 }
 
 /// Returns the best copy of each group, or `None` for a group without a usable one.
-pub(crate) fn choose(survivors: &[Survivor]) -> BTreeMap<GroupId, Option<&GroupCopy>> {
+pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&GroupCopy>> {
     let best = |group| {
         let copies = survivors.iter().filter_map(|it| it.groups.get(group)?.as_ref().ok());
         copies.max_by_key(|copy| (!copy.has_diverged, copy.log.term, copy.log.last()))

@@ -5,7 +5,6 @@ mod availability;
 mod backup;
 mod call;
 mod change;
-mod check;
 mod config;
 mod cut;
 mod decide;
@@ -13,36 +12,26 @@ mod dev;
 mod doctor;
 mod endpoint;
 mod flags;
-mod history;
 mod http;
 mod json;
 mod keys;
 mod members;
-#[cfg_attr(not(feature = "mutants"), path = "no_mutants.rs")]
-mod mutants;
-// Tests are built with the feature.
-#[cfg(all(test, feature = "mutants"))]
-#[expect(dead_code, reason = "one function is enough to test the error")]
-mod no_mutants;
 mod options;
-mod progress;
-mod protocol;
 mod recover;
 mod saga;
 mod serve;
-mod sim;
 mod snapshot;
 mod status;
-mod tally;
 mod target;
 mod tls;
+pub mod tools;
 mod tx;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser};
+use clap::{CommandFactory, FromArgMatches};
 
-use self::options::{Dev, OperatorVerb, Options, Tool, Tools, Verb};
+use self::options::{Dev, OperatorVerb, Options, Verb};
 use crate::{
     error::{Error, Result},
     node::Node,
@@ -85,16 +74,6 @@ where
     finish(done)
 }
 
-/// Runs the `consensus` command.
-pub fn tools() -> ExitCode {
-    let done = match Tools::parse().tool {
-        Tool::Check(check) => check::check(&check),
-        Tool::Sim(sim) => sim::sim(&sim),
-        Tool::Operator(verb) => operate(verb),
-    };
-    finish(done)
-}
-
 fn operate(verb: OperatorVerb) -> Result<ExitCode> {
     match verb {
         OperatorVerb::Status(status) => status::status(&status),
@@ -124,7 +103,7 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
 }
 
 /// Returns the exit code for the result of a command. Prints the error, if any.
-fn finish(done: Result<ExitCode>) -> ExitCode {
+pub fn finish(done: Result<ExitCode>) -> ExitCode {
     done.unwrap_or_else(|error| {
         report_error(&error);
         ExitCode::from(exit_code(&error))
@@ -146,14 +125,14 @@ fn report_error(error: &Error) {
 }
 
 /// Prints a message to standard error.
-fn warn(line: impl std::fmt::Display) {
+pub fn warn(line: impl std::fmt::Display) {
     use std::io::Write;
     // A closed or full standard error does not change how the command ends.
     writeln!(std::io::stderr(), "{line}").ok();
 }
 
 /// Prints a line of the command's result to standard output.
-fn say(line: impl std::fmt::Display) {
+pub fn say(line: impl std::fmt::Display) {
     use std::io::Write;
     // It is not an error if the reader has closed the pipe, as in `| head`.
     writeln!(std::io::stdout(), "{line}").ok();

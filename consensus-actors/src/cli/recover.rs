@@ -1,8 +1,9 @@
 //! `recover`: shows what the remaining disks hold, and founds a new cluster from them.
 
-use std::{collections::BTreeMap, io, path::PathBuf, process::ExitCode, time::SystemTime};
+use std::{io, path::PathBuf, process::ExitCode, time::SystemTime};
 
 use clap::Args;
+use consensus_core::sorted::SortedMap;
 
 use super::{
     backup::{failure, print_next_steps},
@@ -78,7 +79,7 @@ pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
 }
 
 fn print_copies(survivors: &[Survivor]) {
-    let names: BTreeMap<_, _> = survivors.iter().flat_map(|it| read_names(&it.path)).collect();
+    let names: SortedMap<_, _> = survivors.iter().flat_map(|it| read_names(&it.path)).collect();
     let mut rows = Vec::new();
     for (group, best) in recover::choose(survivors) {
         let name = names.get(&group).cloned().unwrap_or_else(|| format!("{group:?}"));

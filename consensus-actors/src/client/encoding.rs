@@ -4,7 +4,10 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 use consensus_core::{
-    Outcome, StateMachine, client::Ask, encoding::write_command, operation_name,
+    Outcome, StateMachine,
+    client::Ask,
+    encoding::{read_value, write_command},
+    operation_name,
     replica::KEY_BYTES_MAX,
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -97,7 +100,7 @@ pub(crate) fn query_request<S: StateMachine>(query: &S::Query) -> Result<Ask> {
 }
 
 pub(crate) fn decode<R: DeserializeOwned>(reply: &[u8]) -> Result<R> {
-    rmp_serde::from_slice(reply).map_err(|error| {
+    read_value(reply).map_err(|error| {
         let message = format!(
             "the reply cannot be decoded: {error}; use a client built from the same version as the \
              nodes"

@@ -1,13 +1,13 @@
 //! The effective settings, in the order and the sections of a configuration file.
 
+use serde_json::{Value as Json, json};
+
 use super::{
     key::{Key, Scope},
     kind::{Kind, Value},
     layers::{Layers, Selector, Sourced},
     table::{PEERS, TABLE},
 };
-
-use serde_json::{Value as Json, json};
 
 /// A setting as it is shown.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The errors of transactions.
 
 use bytes::Bytes;
-use consensus_core::{Outcome, replica::Rejection};
+use consensus_core::{Outcome, encoding::read_value, replica::Rejection};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{Code, Error};
@@ -53,7 +53,7 @@ impl Error {
     /// ```
     pub fn refusal<E: DeserializeOwned>(&self) -> Option<E> {
         let (_, reply) = self.refusal.as_deref()?;
-        let reply: Result<IgnoredAny, E> = rmp_serde::from_slice(reply).ok()?;
+        let reply: Result<IgnoredAny, E> = read_value(reply).ok()?;
         reply.err()
     }
 

@@ -126,7 +126,7 @@ impl EventualReplica {
                 Effect::Compact(before) => compacted = Some(before),
                 // The core proposes it again if it has no effect.
                 Effect::Propose(command) => {
-                    log.get().map(|log| actix_rt::spawn(log.apply(&command).into_future()));
+                    log.get().map(|log| crate::runtime::spawn(log.apply(&command).into_future()));
                 }
                 Effect::Ran(..) => {}
             }

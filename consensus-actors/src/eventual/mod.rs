@@ -40,6 +40,7 @@ mod call;
 pub(crate) mod inbox;
 pub(crate) mod request;
 
+use bytes::Bytes;
 pub use call::{LevelCall, WithSessionToken};
 use consensus_core::{
     GroupId,
@@ -55,7 +56,6 @@ pub use consensus_core::{
 pub use consensus_macros::Mergeable;
 
 use crate::{Call, Client, Replicated};
-use bytes::Bytes;
 
 /// Gives the typed client of a mergeable state the method `delete`.
 pub trait Delete {

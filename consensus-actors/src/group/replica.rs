@@ -26,17 +26,12 @@ mod snapshots;
 mod stamping;
 mod standby;
 
-pub(crate) use backup::{CopyAt, CopyState, StateCopy};
-pub(crate) use digests::{DigestFn, PeerDigest};
-pub(crate) use inbox::Inbox;
-pub(crate) use locks::{ReportTransactions, TransactionReport};
-pub(crate) use releases::{PeerReachable, PeerRelease};
-pub(crate) use shutdown::{NotifyWhenIdle, Resign};
-
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use actix::{AsyncContext, Context};
+pub(crate) use backup::{CopyAt, CopyState, StateCopy};
 use bytes::Bytes;
+use caught_up::CaughtUp;
 use consensus_core::{
     Index, NodeId, Read, StateMachine, Submission, SubmitError, Ticket, Time, WallTime,
     client::{Admin, Answered, Ask, Attempted, Client, ClientEffect, Failure, Request, Response},
@@ -44,21 +39,25 @@ use consensus_core::{
     pbft::Replies,
     releases::{Release, Releases},
     replica::{self, Versions},
+    sorted::SortedMap,
     table::Table,
 };
-use tokio::sync::oneshot;
-
-use caught_up::CaughtUp;
 use decoded_commands::DecodedCommands;
 use digests::Digests;
+pub(crate) use digests::{DigestFn, PeerDigest};
+pub(crate) use inbox::Inbox;
 use locks::Transactions;
+pub(crate) use locks::{ReportTransactions, TransactionReport};
+pub(crate) use releases::{PeerReachable, PeerRelease};
 pub(crate) use requester::Origin;
 use requester::{FIRST_OTHER_TICKET, Requester, own_attempt};
+pub(crate) use shutdown::{NotifyWhenIdle, Resign};
 use signed_replies::SignedReplies;
 use snapshots::SnapshotWaiter;
 pub(crate) use snapshots::{SnapshotServices, TakeSnapshot};
 use stamping::Stamps;
 use standby::Standby;
+use tokio::sync::oneshot;
 
 use crate::{
     client::{
@@ -139,7 +138,7 @@ struct Outbox {
     submissions: Vec<Submission>,
     reads: Vec<Read>,
     admins: Vec<(Ticket, Admin)>,
-    items: BTreeMap<NodeId, Vec<Item>>,
+    items: SortedMap<NodeId, Vec<Item>>,
     effects: Vec<ClientEffect<Caller>>,
 }
 

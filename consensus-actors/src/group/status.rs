@@ -2,7 +2,6 @@
 //! it.
 
 use std::{
-    collections::BTreeMap,
     path::PathBuf,
     sync::{
         Mutex,
@@ -12,7 +11,7 @@ use std::{
 
 use consensus_core::{
     Index, Membership, NodeId, Status, Time, WallTime, divergence::Verdict, pbft::Verifier,
-    replica::Versions, snapshot::Manifest,
+    replica::Versions, snapshot::Manifest, sorted::SortedMap,
 };
 use tokio::sync::broadcast;
 
@@ -72,7 +71,7 @@ pub(crate) struct ReleaseStatus {
     pub(crate) program: u32,
     /// The versions that each member's program knows. `None` for a member that has not reported
     /// them.
-    pub(crate) members: BTreeMap<NodeId, Option<Versions>>,
+    pub(crate) members: SortedMap<NodeId, Option<Versions>>,
     /// Why this node applies no more entries of the group, if that is so.
     pub(crate) stopped: Option<String>,
     /// The other members that have reported the same.
@@ -88,7 +87,7 @@ impl GroupStatus {
         let release = Mutex::new(ReleaseStatus {
             versions: Versions::FIRST,
             program: 1,
-            members: BTreeMap::new(),
+            members: SortedMap::new(),
             stopped: None,
             stopped_on: Vec::new(),
         });

@@ -9,6 +9,7 @@ use consensus_core::{
     Ticket, Token,
     client::{Admin, Attempted, Response},
     codec::{Decode, DecodeError},
+    encoding::read_value,
     pbft,
     releases::Release,
     snapshot::{Order, Report},
@@ -188,8 +189,8 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
                     self.replica.do_send(PeerRelease(from, Release::decode(&mut bytes)?));
                 }
                 Kind::Digest => {
-                    let report = rmp_serde::from_slice(&item.bytes)
-                        .map_err(|_| DecodeError::Invalid("digest"))?;
+                    let report =
+                        read_value(&item.bytes).map_err(|_| DecodeError::Invalid("digest"))?;
                     self.replica.do_send(PeerDigest(from, report));
                 }
                 Kind::Trace => self.replica.do_send(TraceContext(item.bytes)),

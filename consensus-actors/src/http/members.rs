@@ -6,7 +6,7 @@ use std::{
 };
 
 use actix_web::{HttpResponse, web};
-use consensus_core::{Index, Membership, NodeId, Status};
+use consensus_core::{Index, Membership, NodeId, Status, sorted::SortedMap};
 use serde_json::{Value, json};
 
 use crate::node::{Group, Shared};
@@ -33,7 +33,7 @@ struct GroupView {
     name: String,
     status: Status,
     /// How far the log of each follower is known to match, if this node leads.
-    followers: BTreeMap<NodeId, Index>,
+    followers: SortedMap<NodeId, Index>,
 }
 
 fn describe(node: &Shared, groups: &[GroupView]) -> Value {

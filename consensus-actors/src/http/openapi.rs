@@ -1,9 +1,9 @@
 //! `GET /openapi.json`: the routes, and each group's commands and queries, in OpenAPI 3.1.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use actix_web::{HttpResponse, web};
-use consensus_core::Operation;
+use consensus_core::{Operation, sorted::SortedMap};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
@@ -27,7 +27,7 @@ pub(super) async fn openapi(node: web::Data<Shared>) -> Result<HttpResponse> {
 
 #[derive(Default)]
 struct Document {
-    paths: BTreeMap<String, BTreeMap<String, Value>>,
+    paths: SortedMap<String, SortedMap<String, Value>>,
     ids: BTreeSet<String>,
     arguments: Schemas,
     replies: Schemas,
@@ -45,7 +45,7 @@ fn describe_node(node: &Shared) -> Value {
     let by_name = groups.iter().filter(|(_, group)| !group.keeps_sagas()).map(|(name, group)| {
         (family_of(name).filter(|it| node.is_family(it)).unwrap_or(name), group)
     });
-    for (name, group) in by_name.collect::<BTreeMap<_, _>>() {
+    for (name, group) in by_name.collect::<SortedMap<_, _>>() {
         document.add_group(name, node.is_family(name), &**group);
     }
     let mut schemas = document.arguments.components;

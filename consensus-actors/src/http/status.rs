@@ -1,9 +1,7 @@
 //! The state of the node and its groups.
 
-use std::collections::BTreeMap;
-
 use actix_web::{HttpRequest, HttpResponse, web};
-use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions};
+use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions, sorted::SortedMap};
 use serde_json::{Value, json};
 
 use super::changes;
@@ -45,8 +43,9 @@ fn find_unready_reason(node: &Shared, only: Option<&str>) -> Option<String> {
         return Some(format!("{which} is hosted yet"));
     }
     // An eventual group needs no leader.
-    let eventual = groups.extract_if(.., |_, group| group.is_eventual());
-    let without_data = eventual.filter(|(_, group)| {
+    let (eventual, groups): (SortedMap<_, _>, SortedMap<_, _>) =
+        groups.into_iter().partition(|(_, group)| group.is_eventual());
+    let without_data = eventual.into_iter().filter(|(_, group)| {
         let status = group.eventual().map(Inbox::status).unwrap_or_default();
         !status.is_replica || !status.is_counted && status.voters.contains(&node.id)
     });
@@ -75,7 +74,7 @@ fn find_unready_reason(node: &Shared, only: Option<&str>) -> Option<String> {
 }
 
 /// Returns a message if the state of some groups on this node is behind that of their leaders.
-fn find_groups_behind(groups: &BTreeMap<String, std::sync::Arc<dyn Group>>) -> Option<String> {
+fn find_groups_behind(groups: &SortedMap<String, std::sync::Arc<dyn Group>>) -> Option<String> {
     let behind = groups.iter().filter(|(_, group)| !group.has_caught_up());
     let behind: Vec<String> =
         behind.map(|(name, group)| format!("{name} (at {})", group.status().2)).collect();
@@ -120,7 +119,7 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
     let known = |(node, versions): (&NodeId, &Option<Versions>)| {
         (node.number().to_string(), versions.map(|versions| versions.program))
     };
-    let versions: BTreeMap<String, Option<u32>> = release.members.iter().map(known).collect();
+    let versions: SortedMap<String, Option<u32>> = release.members.iter().map(known).collect();
     let (transactions, oldest) = group.transaction_status();
     let mut described = json!({
         "name": name,
@@ -210,10 +209,10 @@ pub(super) async fn group(
     let interface = group.interface();
     let describe = |operations: &[consensus_core::Operation], are_queries: bool| -> Vec<Value> {
         let describe = |operation: &consensus_core::Operation| {
-            let arguments: Vec<BTreeMap<&str, &str>> = operation
+            let arguments: Vec<SortedMap<&str, &str>> = operation
                 .arguments
                 .iter()
-                .map(|argument| BTreeMap::from([("name", argument.name), ("type", argument.kind)]))
+                .map(|argument| SortedMap::from([("name", argument.name), ("type", argument.kind)]))
                 .collect();
             let mut described =
                 json!({ "name": operation.name, "arguments": arguments, "doc": operation.doc });

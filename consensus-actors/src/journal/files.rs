@@ -1,7 +1,6 @@
 //! The file system as the journal and snapshots see it.
 
 use std::{
-    collections::BTreeMap,
     fs::{self, File, OpenOptions},
     io::{self, Seek, Write},
     os::unix::fs::FileExt,
@@ -9,7 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::journal::{Disk, DiskError, Operation};
+use consensus_core::{
+    journal::{Disk, DiskError, Operation},
+    sorted::SortedMap,
+};
 
 use super::{
     released,
@@ -25,7 +27,7 @@ pub(crate) type OnFirstRename = Box<dyn FnMut() -> io::Result<()> + Send>;
 /// A directory of files.
 pub(crate) struct FileDisk {
     directory: PathBuf,
-    open: BTreeMap<String, File>,
+    open: SortedMap<String, File>,
     /// The file that [`Disk::write_last`] wrote last. `None` after any other change of that file.
     tail: Option<(String, SequentialWriter)>,
     /// Prepares the next file, if all files have the same length.
@@ -36,7 +38,7 @@ pub(crate) struct FileDisk {
 impl FileDisk {
     /// Makes the disk that keeps its files in `directory`, which must exist.
     pub(crate) fn new(directory: PathBuf) -> Self {
-        Self { directory, open: BTreeMap::new(), tail: None, spare: None, on_first_rename: None }
+        Self { directory, open: SortedMap::new(), tail: None, spare: None, on_first_rename: None }
     }
 
     /// Prepares the next file of `length` while the current one is written.

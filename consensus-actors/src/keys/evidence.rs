@@ -14,10 +14,8 @@ use consensus_core::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    durable_file::read_text,
-    durable_file::{create_durably, replace_file},
-    error::Error,
-    error::Result,
+    durable_file::{create_durably, read_text, replace_file},
+    error::{Error, Result},
 };
 
 /// Evidence as `status` shows it and a file has it.

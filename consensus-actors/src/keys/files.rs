@@ -16,8 +16,7 @@ use consensus_core::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    durable_file::read_text,
-    durable_file::{create_durably, replace_file},
+    durable_file::{create_durably, read_text, replace_file},
     error::{Error, Result},
 };
 

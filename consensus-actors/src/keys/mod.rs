@@ -17,7 +17,7 @@ use self::files::{PUBLIC_FILE, node_file, read_keyring, read_secret};
 use crate::error::{Error, Result};
 
 /// The fewest nodes among which one may lie.
-pub(crate) const NODES_MIN: u64 = 4;
+pub const NODES_MIN: u64 = 4;
 
 /// The environment variable with the path of a remote client's key.
 pub(crate) const CLIENT_KEY: &str = "CONSENSUS_CLIENT_KEY";

@@ -1,6 +1,6 @@
 //! The differences between two releases, whether each is safe, and what makes it safe.
 
-use std::{collections::BTreeSet, fmt};
+use std::fmt;
 
 use super::{
     file::Section,
@@ -38,6 +38,7 @@ pub(super) enum Verdict {
 }
 
 use Verdict::{Safe, SafeIf, Unsafe};
+use consensus_core::sorted::SortedSet;
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -54,7 +55,7 @@ impl fmt::Display for Change {
 pub(super) fn find_changes(locked: &Section, program: &Program) -> Vec<Change> {
     let comparison = Comparison::new(locked, program);
     let mut changes: Vec<Change> = comparison.check_version().into_iter().collect();
-    let keys: BTreeSet<&Key> = comparison.former.keys().chain(program.lines.keys()).collect();
+    let keys: SortedSet<&Key> = comparison.former.keys().chain(program.lines.keys()).collect();
     for key in keys {
         let (old, new) = (comparison.former.get(key), program.lines.get(key));
         if old == new || comparison.is_part_of_larger_change(key) {
@@ -105,8 +106,8 @@ struct Comparison<'a> {
     /// The version that introduces the changes: the program's version if it was raised, else the
     /// next one.
     next_version: u32,
-    in_state: BTreeSet<String>,
-    in_commands: BTreeSet<String>,
+    in_state: SortedSet<String>,
+    in_commands: SortedSet<String>,
 }
 
 impl<'a> Comparison<'a> {
@@ -395,7 +396,7 @@ impl<'a> Comparison<'a> {
 
     /// Returns the text for a type that is part of the state, of commands, or of both.
     fn choose_by_use(&self, of: &str, state: &str, command: &str) -> String {
-        let is_in = |types: &BTreeSet<String>| types.contains(outer_type(of));
+        let is_in = |types: &SortedSet<String>| types.contains(outer_type(of));
         match (is_in(&self.in_state) && !self.is_upcast(), is_in(&self.in_commands)) {
             (true, true) => format!("{state}; and in commands, {command}"),
             (false, true) => command.to_owned(),

@@ -10,7 +10,9 @@
 //! 1..2  Counter.old = text
 //! ```
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{fmt, str::FromStr};
+
+use consensus_core::sorted::SortedMap;
 
 use super::shape::{Key, Lines};
 
@@ -24,17 +26,17 @@ const HEAD: &str = "\
 ";
 
 /// The content of the file, by the names of state machines.
-pub(super) type Sections = BTreeMap<String, Section>;
+pub(super) type Sections = SortedMap<String, Section>;
 
 /// How the commands and the state of a state machine are encoded, now and in former versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Section {
     pub(super) version: u32,
     /// The lines that are valid, each with the version since which it is.
-    pub(super) lines: BTreeMap<Key, (u32, String)>,
+    pub(super) lines: SortedMap<Key, (u32, String)>,
     /// The lines that are no longer valid, each with the version since which it was and the version
     /// that changed it.
-    pub(super) former_lines: BTreeMap<(Key, u32, u32), String>,
+    pub(super) former_lines: SortedMap<(Key, u32, u32), String>,
 }
 
 impl Section {

@@ -1,6 +1,8 @@
 //! The formats in which values are encoded.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
+
+use consensus_core::sorted::SortedMap;
 
 /// A type by its Rust name, or the fields of one of its variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +69,7 @@ impl Format {
     }
 
     /// Returns the format as text, with the names that types have in the file.
-    pub(super) fn text(&self, labels: &BTreeMap<Id, String>) -> String {
+    pub(super) fn text(&self, labels: &SortedMap<Id, String>) -> String {
         match self {
             Self::Unknown | Self::Untraced => UNTRACED.to_owned(),
             Self::Plain(name) => (*name).to_owned(),

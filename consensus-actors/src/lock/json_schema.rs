@@ -1,7 +1,6 @@
 //! The JSON Schemas of arguments and replies, from the formats that the tracer finds.
 
-use std::collections::BTreeMap;
-
+use consensus_core::sorted::SortedMap;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
@@ -15,11 +14,11 @@ use super::{
 #[derive(Default)]
 pub struct Schemas {
     traces: TypeTraces,
-    names: BTreeMap<Id, String>,
+    names: SortedMap<Id, String>,
     /// The named types, which other schemas refer to.
     pub(crate) components: Map<String, Value>,
     /// The schemas that were added last, by whether they are of a command, and by its name.
-    pub(crate) operations: BTreeMap<(bool, &'static str), Value>,
+    pub(crate) operations: SortedMap<(bool, &'static str), Value>,
 }
 
 impl Schemas {
@@ -121,7 +120,7 @@ impl Schemas {
         json!({ "type": "object", "properties": properties, "required": required })
     }
 
-    fn define_enum(&mut self, id: Id, variants: BTreeMap<&str, Format>) -> Value {
+    fn define_enum(&mut self, id: Id, variants: SortedMap<&str, Format>) -> Value {
         let (mut names, mut forms) = (Vec::new(), Vec::new());
         for (name, format) in variants {
             if id.is_tag() || self.traces.unit_variants.contains(&(id.name, name)) {

@@ -1,9 +1,12 @@
 //! The commands and the state of a state machine as lines of text: `add.by = i64`,
 //! `state = Counter`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use consensus_core::StateMachine;
+use consensus_core::{
+    StateMachine,
+    sorted::{SortedMap, SortedSet},
+};
 
 use super::{
     format::{Format, Id, UNTRACED},
@@ -33,7 +36,7 @@ pub(super) enum Key {
 }
 
 /// The lines of a state machine: its commands, its state and their types.
-pub(super) type Lines = BTreeMap<Key, String>;
+pub(super) type Lines = SortedMap<Key, String>;
 
 /// The end of the format of an argument or a field that may be missing.
 pub(super) const OPTIONAL: &str = ", optional";
@@ -77,7 +80,7 @@ pub(crate) fn state_schema<S: StateMachine>() -> u64 {
 struct Shape {
     traces: TypeTraces,
     lines: Lines,
-    labels: BTreeMap<Id, String>,
+    labels: SortedMap<Id, String>,
     /// The types that have a label and no lines yet.
     next: VecDeque<Id>,
 }
@@ -197,7 +200,7 @@ impl Key {
     }
 
     /// Returns the same line with other names of types.
-    fn renamed(&self, names: &BTreeMap<String, String>) -> Self {
+    fn renamed(&self, names: &SortedMap<String, String>) -> Self {
         let label = |label: &String| {
             let (of, variant) = label.split_at(label.find("::").unwrap_or(label.len()));
             names.get(of).map_or(of, String::as_str).to_owned() + variant
@@ -224,7 +227,7 @@ impl Key {
 /// Gives types the names that they have in `locked`, if they are used in the same places. Renaming
 /// a type is no change, since logs and snapshots do not contain the names of types.
 pub(super) fn restore_type_names(lines: Lines, locked: &Lines) -> Lines {
-    let mut names: BTreeMap<String, String> = BTreeMap::new();
+    let mut names: SortedMap<String, String> = SortedMap::new();
     let mut next: VecDeque<String> = VecDeque::new();
     let mut places: Vec<&Key> =
         lines.keys().filter(|key| matches!(key, Key::Argument(..) | Key::State)).collect();
@@ -255,9 +258,9 @@ pub(super) fn restore_type_names(lines: Lines, locked: &Lines) -> Lines {
 }
 
 /// Gives the types that are not in `locked` names that `locked` does not use.
-fn name_new_types(lines: &Lines, locked: &Lines, names: &mut BTreeMap<String, String>) {
+fn name_new_types(lines: &Lines, locked: &Lines, names: &mut SortedMap<String, String>) {
     let outer = |label: &str| label.split("::").next().unwrap_or_default().to_owned();
-    let new: BTreeSet<String> = lines.keys().filter_map(Key::label).map(outer).collect();
+    let new: SortedSet<String> = lines.keys().filter_map(Key::label).map(outer).collect();
     for label in new {
         let is_known = |name: &String| {
             names.values().any(|other| other == name)
@@ -273,7 +276,7 @@ fn name_new_types(lines: &Lines, locked: &Lines, names: &mut BTreeMap<String, St
 }
 
 /// Returns the text of a line with other names of types.
-fn replace_type_names(text: &str, names: &BTreeMap<String, String>) -> String {
+fn replace_type_names(text: &str, names: &SortedMap<String, String>) -> String {
     let (mut replaced, mut rest) = (String::new(), text);
     for label in type_names_in(text) {
         if let Some((before, after)) = rest.split_once(label) {
@@ -288,8 +291,8 @@ fn replace_type_names(text: &str, names: &BTreeMap<String, String>) -> String {
 pub(super) fn find_reachable_types(
     lines: &Lines,
     is_root: impl Fn(&Key) -> bool,
-) -> BTreeSet<String> {
-    let mut reached = BTreeSet::new();
+) -> SortedSet<String> {
+    let mut reached = SortedSet::new();
     let roots = lines.iter().filter(|(key, _)| is_root(key));
     let mut next: Vec<String> =
         roots.flat_map(|(_, text)| type_names_in(text)).map(str::to_owned).collect();

@@ -1,10 +1,8 @@
 //! What is known so far about the types being traced, and which sample values to build next.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::fmt;
 
+use consensus_core::sorted::{SortedMap, SortedSet};
 use serde::de;
 
 use super::format::{Format, Id};
@@ -15,24 +13,24 @@ const ATTEMPTS_MAX: usize = 60;
 /// All that is known about the traced types.
 #[derive(Default)]
 pub(super) struct TypeTraces {
-    pub(super) structs: BTreeMap<Id, Fields>,
-    pub(super) enums: BTreeMap<Id, Variants>,
+    pub(super) structs: SortedMap<Id, Fields>,
+    pub(super) enums: SortedMap<Id, Variants>,
     /// The variants without content, by type. They are encoded as their names.
-    pub(super) unit_variants: BTreeSet<(&'static str, &'static str)>,
+    pub(super) unit_variants: SortedSet<(&'static str, &'static str)>,
     /// Whether the formats are those in JSON. Logs and snapshots are not human-readable.
     pub(super) is_human_readable: bool,
     /// Newtype structs that contain themselves, with their formats.
-    pub(super) aliases: BTreeMap<Id, Format>,
+    pub(super) aliases: SortedMap<Id, Format>,
     /// The formats of the contents of options, lists and maps, by type.
-    pub(super) contents: BTreeMap<&'static str, Format>,
+    pub(super) contents: SortedMap<&'static str, Format>,
     /// The options, lists and maps that are left empty, because nothing more can be learnt from
     /// their contents.
-    left_empty: BTreeSet<&'static str>,
+    left_empty: SortedSet<&'static str>,
     /// How many values each type has refused.
-    refusals: BTreeMap<&'static str, usize>,
+    refusals: SortedMap<&'static str, usize>,
     /// How often in a row a variant, or the contents of an option, a list or a map, refused all
     /// values without anything new being learnt.
-    rounds_without_news: BTreeMap<(&'static str, &'static str), usize>,
+    rounds_without_news: SortedMap<(&'static str, &'static str), usize>,
     /// The types of the value being built and of the values around it, outermost first.
     pub(super) type_names: Vec<&'static str>,
     /// The structs and enums being built, outermost first.
@@ -58,13 +56,13 @@ pub(super) struct TypeTraces {
 pub(super) struct Fields {
     /// The names that serde lists, including aliases.
     pub(super) listed: Vec<&'static str>,
-    pub(super) formats: BTreeMap<&'static str, Format>,
+    pub(super) formats: SortedMap<&'static str, Format>,
     /// The names that are aliases of other listed names.
-    pub(super) aliases: BTreeSet<&'static str>,
+    pub(super) aliases: SortedSet<&'static str>,
     /// The fields that have aliases.
-    aliased: BTreeSet<&'static str>,
+    aliased: SortedSet<&'static str>,
     /// The fields whose types refuse all values.
-    pub(super) refused: BTreeSet<&'static str>,
+    pub(super) refused: SortedSet<&'static str>,
     /// The fields that must not be missing.
     pub(super) needed: Vec<&'static str>,
     /// Whether `needed` is complete.
@@ -77,7 +75,7 @@ pub(super) struct Fields {
 #[derive(Default)]
 pub(super) struct Variants {
     pub(super) listed: &'static [&'static str],
-    pub(super) formats: BTreeMap<&'static str, Format>,
+    pub(super) formats: SortedMap<&'static str, Format>,
     /// The variants that still have to be tried.
     untried: Vec<&'static str>,
     /// The variants that were built successfully, in the order of their first success.

@@ -3,13 +3,14 @@
 
 pub(crate) mod shared_disk;
 
-use std::{collections::BTreeMap, io, sync::Arc, thread::JoinHandle, time::Duration};
+use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
 
 use actix::Actor;
 use consensus_core::{
     NodeId,
     identity::{Greeting, Process},
     journal::Recovered,
+    sorted::SortedMap,
 };
 use tokio::sync::oneshot;
 
@@ -132,7 +133,7 @@ impl Drop for MemoryCluster {
 /// Starts the nodes' actors on this thread, each with links to the others.
 fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
     let ids: Vec<_> = settings.iter().map(|settings| settings.id).collect();
-    let failure_detectors: BTreeMap<_, _> =
+    let failure_detectors: SortedMap<_, _> =
         ids.iter().map(|id| (*id, FailureDetector::new(Duration::MAX))).collect();
     settings
         .into_iter()
@@ -143,14 +144,14 @@ fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
             let links = Links::in_process(node, &failure_detectors);
             let time = NodeClock::start(Arc::new(NodeTimeSource));
             // These nodes have no disks, and send no greetings.
-            let disks = Disks::new(Greeting { process: Process(0), began: 0 }, BTreeMap::new());
+            let disks = Disks::new(Greeting { process: Process(0), began: 0 }, SortedMap::new());
             let identity = Identity {
                 seed_id: Default::default(),
                 cluster: settings.cluster.as_str().into(),
                 node,
                 incarnation: u128::from(node.number()),
                 address: None,
-                peer_table: PeerTable::new(node, true, BTreeMap::new(), Box::new(NoStore)),
+                peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
                 failure_detector,
                 features: Features::of_this_build(ids.iter().copied()),
                 reports: Reports::new(time.clone(), Arc::default(), disks),
@@ -199,7 +200,7 @@ fn node_deps(
 pub(crate) struct NoStore;
 
 impl Store for NoStore {
-    fn store(&mut self, _: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
+    fn store(&mut self, _: &SortedMap<NodeId, Peer>) -> io::Result<()> {
         Ok(())
     }
 

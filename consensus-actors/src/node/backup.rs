@@ -14,7 +14,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{GroupId, Index, Outcome, decisions::Name, snapshot, transaction::WaitsFor};
+use consensus_core::{
+    GroupId, Index, Outcome, decisions::Name, snapshot, sorted::SortedMap, transaction::WaitsFor,
+};
 use tokio::time::{Instant, sleep};
 
 use super::{Group, Shared, read_families};
@@ -39,7 +41,7 @@ const IN_DOUBT_MAX: Duration = Duration::from_secs(5);
 /// How many decisions are read at once.
 const DECISIONS_AT_ONCE: usize = 256;
 
-type Groups = BTreeMap<String, Arc<dyn Group>>;
+type Groups = SortedMap<String, Arc<dyn Group>>;
 
 /// The copies of all groups, in memory.
 pub(crate) struct Backup {

@@ -7,14 +7,13 @@
 //! says so before the first record is written. So a node whose journal is gone does not start.
 
 use std::{
-    collections::BTreeMap,
     fs::{File, TryLockError},
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
 };
 
-use consensus_core::NodeId;
+use consensus_core::{NodeId, sorted::SortedMap};
 
 use super::{
     identity_file::{IdentityFile, JournalState, SavedPeer},
@@ -181,7 +180,7 @@ impl IdentityStore {
 }
 
 impl Store for Directory {
-    fn store(&mut self, peers: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
+    fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()> {
         let peers = peers.iter().map(|(node, peer)| (*node, peer.clone().into())).collect();
         self.shared.change(|identity_file| identity_file.peers = peers)
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
-use consensus_core::NodeId;
+use consensus_core::{NodeId, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -183,7 +183,7 @@ impl IdentityFile {
     }
 
     /// Returns what is known of the peers.
-    pub(super) fn peer_table(&self) -> BTreeMap<NodeId, Peer> {
+    pub(super) fn peer_table(&self) -> SortedMap<NodeId, Peer> {
         self.peers.iter().map(|(node, saved)| (*node, saved.clone().into())).collect()
     }
 }

@@ -59,6 +59,7 @@ use consensus_core::{
     encoding::STATE_STACK_BYTES,
     identity::{Greeting, Process},
     journal::Recovered,
+    sorted::SortedMap,
 };
 use tokio::{sync::oneshot, task::JoinHandle};
 
@@ -360,8 +361,8 @@ pub(crate) fn assemble(
         client_limit: ConnectionLimit::default(),
         records,
         settings: Mutex::new(settings),
-        groups: Mutex::new(BTreeMap::new()),
-        sagas: Mutex::new(BTreeMap::new()),
+        groups: Mutex::new(SortedMap::new()),
+        sagas: Mutex::new(SortedMap::new()),
         transactions,
         all_hosted: AtomicBool::new(false),
         started: Instant::now(),
@@ -374,7 +375,7 @@ pub(crate) fn assemble(
     });
     let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;
     let listen =
-        |incoming| actix_rt::spawn(transport::listen(incoming, identity, dispatch, acceptor));
+        |incoming| crate::runtime::spawn(transport::listen(incoming, identity, dispatch, acceptor));
     tasks.extend(incoming.map(listen));
     Ok((shared, tasks))
 }
@@ -390,7 +391,11 @@ fn connect_to_peers(
     let link_updates = links.clone().follow(Arc::clone(network), identity.clone());
     let discovery = discover_peers(Arc::clone(network), identity.clone(), join);
     let clearance_wait = identity.clearance.clone().wait(identity.peer_table.clone());
-    vec![actix_rt::spawn(link_updates), actix_rt::spawn(discovery), actix_rt::spawn(clearance_wait)]
+    vec![
+        crate::runtime::spawn(link_updates),
+        crate::runtime::spawn(discovery),
+        crate::runtime::spawn(clearance_wait),
+    ]
 }
 
 /// Starts to answer the peers' requests about transactions and backups.
@@ -449,15 +454,19 @@ async fn run(
             return true;
         }
     };
-    tasks.push(actix_rt::spawn(Arc::clone(&shared.security).watch()));
-    tasks.push(actix_rt::spawn(shared.metrics.clone().run_upkeep()));
+    tasks.push(crate::runtime::spawn(Arc::clone(&shared.security).watch()));
+    tasks.push(crate::runtime::spawn(shared.metrics.clone().run_upkeep()));
     let disks = shared.identity.reports.disks().clone();
-    tasks.push(actix_rt::spawn(peer_disk_file.store_changes(disks)));
+    tasks.push(crate::runtime::spawn(peer_disk_file.store_changes(disks)));
     if let Some(previous_address) = previous_address {
         let (network, identity) = (Arc::clone(&shared.network), shared.identity.clone());
-        tasks.push(actix_rt::spawn(check_previous_address(network, identity, previous_address)));
+        tasks.push(crate::runtime::spawn(check_previous_address(
+            network,
+            identity,
+            previous_address,
+        )));
     }
-    let serving = server.map(|server| (server.handle(), actix_rt::spawn(server)));
+    let serving = server.map(|server| (server.handle(), crate::runtime::spawn(server)));
     tracing::info!(node = %shared.id, cluster = %shared.cluster, "started");
     started.send(Ok(Arc::clone(&shared))).ok();
     let grace = stopped.await.unwrap_or_default();

@@ -26,7 +26,6 @@ mod start_eventual;
 mod start_group;
 
 use std::{
-    collections::BTreeMap,
     net::SocketAddr,
     sync::{
         Arc, Mutex, MutexGuard,
@@ -36,13 +35,8 @@ use std::{
 };
 
 use actix::{Addr, ArbiterHandle};
-use consensus_core::NodeId;
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    sync::oneshot,
-};
-
 pub use builder::NodeBuilder;
+use consensus_core::{NodeId, sorted::SortedMap};
 pub(crate) use deciding::check_decision_name;
 pub use deciding::{Decided, Deciding};
 pub(crate) use family_file::{FILE as FAMILIES_FILE, read_all as read_families};
@@ -55,6 +49,10 @@ pub(crate) use missing_journal::is_empty as is_empty_directory;
 pub(crate) use named_call::{Arguments, NamedCall};
 pub(crate) use shutdown::{RequestGate, RunningRequest};
 pub(crate) use start_group::{GroupName, StartGroup, Started};
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    sync::oneshot,
+};
 
 use crate::{
     backup::{peers::BackupPeers, seed::Seed},
@@ -104,9 +102,9 @@ pub(crate) struct Shared {
     pub(crate) records: Records,
     /// All settings, including those that code sets for hosted groups.
     settings: Mutex<Settings>,
-    groups: Mutex<BTreeMap<String, Arc<dyn Group>>>,
+    groups: Mutex<SortedMap<String, Arc<dyn Group>>>,
     /// The hosted sagas, by the names of the groups that keep their logs.
-    sagas: Mutex<BTreeMap<String, Sagas>>,
+    sagas: Mutex<SortedMap<String, Sagas>>,
     pub(crate) transactions: Arc<TransactionServices>,
     /// Whether all groups are hosted. Until then, an unknown group may still be added.
     all_hosted: AtomicBool,
@@ -262,7 +260,7 @@ const STARTING_PERIOD: Duration = Duration::from_secs(10);
 
 impl Shared {
     /// Returns the hosted groups by name.
-    pub(crate) fn groups(&self) -> MutexGuard<'_, BTreeMap<String, Arc<dyn Group>>> {
+    pub(crate) fn groups(&self) -> MutexGuard<'_, SortedMap<String, Arc<dyn Group>>> {
         lock(&self.groups)
     }
 

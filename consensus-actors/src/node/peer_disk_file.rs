@@ -6,7 +6,6 @@
 //! the node received. If the machine loses power, only the last seconds are lost.
 
 use std::{
-    collections::BTreeMap,
     fs::{File, OpenOptions},
     io::{self, Read},
     os::unix::fs::FileExt,
@@ -19,6 +18,7 @@ use std::{
 use consensus_core::{
     NodeId,
     identity::{Process, Record},
+    sorted::SortedMap,
 };
 use tokio::time::{Instant, sleep};
 
@@ -38,7 +38,7 @@ const SYNC_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct PeerDiskFile {
     file: File,
     /// The record of each peer, and the number of its sector.
-    written: BTreeMap<NodeId, (u64, Record)>,
+    written: SortedMap<NodeId, (u64, Record)>,
     sectors: u64,
     synced: Instant,
 }
@@ -66,12 +66,12 @@ impl PeerDiskFile {
     }
 
     /// Returns the stored records.
-    pub(super) fn records(&self) -> BTreeMap<NodeId, Record> {
+    pub(super) fn records(&self) -> SortedMap<NodeId, Record> {
         self.written.iter().map(|(peer, (_, record))| (*peer, *record)).collect()
     }
 
     /// Writes the records that have changed.
-    fn write(&mut self, records: &BTreeMap<NodeId, Record>) -> io::Result<()> {
+    fn write(&mut self, records: &SortedMap<NodeId, Record>) -> io::Result<()> {
         let mut is_urgent = self.synced.elapsed() >= SYNC_EVERY;
         for (peer, record) in records {
             let former = self.written.get(peer).copied();
@@ -109,7 +109,7 @@ impl PeerDiskFile {
         }
     }
 
-    fn write_all(mut self, records: &Receiver<BTreeMap<NodeId, Record>>) {
+    fn write_all(mut self, records: &Receiver<SortedMap<NodeId, Record>>) {
         let mut has_failed = false;
         while let Ok(records) = records.recv() {
             let written = self.write(&records);
@@ -154,7 +154,7 @@ mod tests {
         let record = |process, batches| Record::kept(Some(Process(process)), batches);
         let mut file = PeerDiskFile::open(&path).expect("it is made");
         assert!(file.records().is_empty());
-        let mut records = BTreeMap::from([(node(2), record(7, 1)), (node(3), record(8, 2))]);
+        let mut records = SortedMap::from([(node(2), record(7, 1)), (node(3), record(8, 2))]);
         file.write(&records).expect("there is room");
         records.insert(node(2), record(u64::MAX, u64::MAX));
         file.write(&records).expect("there is room");
@@ -162,7 +162,7 @@ mod tests {
         assert_eq!(file.records(), records);
         file.file.write_all_at(&[0; 9], 0).expect("there is room");
         let mut file = PeerDiskFile::open(&path).expect("it is there");
-        assert_eq!(file.records(), BTreeMap::from([(node(3), record(8, 2))]));
+        assert_eq!(file.records(), SortedMap::from([(node(3), record(8, 2))]));
         file.write(&records).expect("there is room");
         assert_eq!(PeerDiskFile::open(&path).expect("it is there").records(), records);
     }

@@ -76,7 +76,7 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
     shared.request_gate.close();
     let groups: Vec<Arc<dyn Group>> = shared.groups().values().cloned().collect();
     let handed_over: Vec<_> =
-        groups.iter().map(|group| actix_rt::spawn(hand_over(Arc::clone(group)))).collect();
+        groups.iter().map(|group| crate::runtime::spawn(hand_over(Arc::clone(group)))).collect();
     let finish = async {
         for group in handed_over {
             group.await.ok();

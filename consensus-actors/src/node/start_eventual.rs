@@ -78,7 +78,7 @@ impl NodeActor {
         let log = self.start_on_one_slot::<Metadata, Raft>(config, (name, id), None)?;
         log_slot.set(log.0.clone()).ok();
         let (has_seed, seeded) = oneshot::channel();
-        actix_rt::spawn(follow_log(log.clone(), Arc::clone(&inbox), (seed_index, has_seed)));
+        crate::runtime::spawn(follow_log(log.clone(), Arc::clone(&inbox), (seed_index, has_seed)));
         Ok(StartedEventual { inbox, log, seeded })
     }
 

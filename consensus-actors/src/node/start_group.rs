@@ -18,10 +18,6 @@ use super::{
     host::{NodeActor, RunningGroup},
     seeding,
 };
-use crate::group::{
-    split_roles::{RecoveredParts, SplitRoles},
-    wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
-};
 use crate::{
     Protocol,
     archive::Open,
@@ -41,8 +37,10 @@ use crate::{
         },
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
+        split_roles::{RecoveredParts, SplitRoles},
         status::GroupStatus,
         threads::start_on,
+        wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
     },
     lock::state_schema,
     replicated::Replicated,

@@ -1,13 +1,12 @@
 //! Tests that a link between two nodes keeps the order of its items.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use bytes::Bytes;
-use consensus_core::{GroupId, NodeId, codec::DecodeError};
+use consensus_core::{GroupId, NodeId, codec::DecodeError, sorted::SortedMap};
 use tokio::{task::spawn_local, time::sleep};
 
 use super::{
@@ -31,7 +30,7 @@ use crate::{
 
 fn identity(node: u64, peer: u64) -> Identity {
     let [node, peer] = [node, peer].map(|number| NodeId::new(number).expect("positive"));
-    let peers = BTreeMap::from([(peer, Peer::default())]);
+    let peers = SortedMap::from([(peer, Peer::default())]);
     let peer_table = PeerTable::new(node, true, peers, Box::new(NoStore));
     let failure_detector = FailureDetector::new(Duration::from_secs(5));
     let reports =

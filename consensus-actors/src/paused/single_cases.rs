@@ -18,6 +18,7 @@ use consensus_core::{
     identity,
     journal::MemoryDisk,
     replica::{Body, Envelope, Replica as Restored},
+    sorted::SortedMap,
 };
 use tokio::{
     sync::oneshot,
@@ -267,7 +268,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<Chronicl
         features: Features::default(),
         failure_detector: FailureDetector::new(Duration::MAX),
         network: Arc::new(NoNetwork),
-        peer_table: PeerTable::new(node, true, BTreeMap::new(), Box::new(NoStore)),
+        peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
         machine: "chronicle",
         clock: clock.clone(),
         reports: Reports::new(clock.clone(), Arc::default(), disks()),
@@ -399,5 +400,5 @@ fn backlog_of_a_replica_is_bounded() {
 /// Returns the disks of a node that knows nothing about the disks of others.
 pub(super) fn disks() -> Disks {
     let own = identity::Greeting { process: identity::Process(1), began: 0 };
-    Disks::new(own, BTreeMap::new())
+    Disks::new(own, SortedMap::new())
 }

@@ -17,7 +17,9 @@ use actix::{Actor, Handler, Message};
 use consensus_core::{
     CommitToken, GroupId, NodeId, StateMachine, Status, WallTime, identity,
     journal::{self, Journal, JournalId, Recovered},
+    sorted::SortedMap,
 };
+use skewed::SkewedClock;
 use tokio::{sync::oneshot, task::LocalSet, time::Instant};
 
 use super::{
@@ -47,7 +49,6 @@ use crate::{
         Store,
     },
 };
-use skewed::SkewedClock;
 
 /// The name of the group that every node hosts.
 pub(super) const GROUP: &str = "chronicle";
@@ -97,7 +98,7 @@ struct NodeSlot {
     snapshots: SnapshotDisks,
     disk: TestDisk,
     calendar: Arc<SkewedClock>,
-    known: Arc<Mutex<BTreeMap<NodeId, Peer>>>,
+    known: Arc<Mutex<SortedMap<NodeId, Peer>>>,
     disks: Option<Disks>,
     generation: u64,
     running: Option<RunningNode>,
@@ -139,10 +140,10 @@ impl From<RunningNode> for CallTarget {
 const NOON: u64 = 1_700_000_000_000;
 
 /// The store of a peer table that remains when the node crashes.
-struct KeptPeers(Arc<Mutex<BTreeMap<NodeId, Peer>>>);
+struct KeptPeers(Arc<Mutex<SortedMap<NodeId, Peer>>>);
 
 impl Store for KeptPeers {
-    fn store(&mut self, peers: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
+    fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()> {
         lock(&self.0).clone_from(peers);
         Ok(())
     }

@@ -47,7 +47,7 @@ pub(super) fn launch(
         let key = report.call.key;
         // The step has a task of its own, so that its panic does not end this task.
         let work = with_reason(registered.definition.run(input, cx, output));
-        let mut work = actix_rt::spawn(work);
+        let mut work = crate::runtime::spawn(work);
         tokio::select! {
             biased;
             ended = timeout(limit, &mut work) => match ended {
@@ -81,6 +81,6 @@ pub(super) fn launch(
     };
     match arbiter {
         Some(arbiter) => drop(arbiter.spawn(attempt)),
-        None => drop(actix_rt::spawn(attempt)),
+        None => drop(crate::runtime::spawn(attempt)),
     }
 }

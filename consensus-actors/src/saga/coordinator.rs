@@ -157,7 +157,7 @@ impl Coordinator {
                 self.role = Role::Claiming;
                 let (client, coordinator) = (self.context.client.clone(), ctx.address());
                 let id = self.context.id;
-                actix_rt::spawn(async move {
+                runtime::spawn(async move {
                     coordinator.do_send(Claimed(claim(&client, id).await));
                 });
             }
@@ -201,7 +201,7 @@ impl Coordinator {
         let here = CommitToken::new(GroupId::named(&self.context.name), Index::ZERO);
         let call = self.context.client.answer(&query).after(here).deadline(DEADLINE).token();
         let coordinator = ctx.address();
-        actix_rt::spawn(async move {
+        runtime::spawn(async move {
             let heard = call.await.and_then(|(answer, token)| match answer {
                 Answer::News(news) => Ok((news, token.index())),
                 other => Err(unexpected_answer(&other)),
@@ -248,7 +248,7 @@ impl Coordinator {
         let epoch = executor.epoch;
         let call = self.context.client.apply(&Command::Write { epoch, facts }).deadline(DEADLINE);
         let coordinator = ctx.address();
-        actix_rt::spawn(async move {
+        runtime::spawn(async move {
             let written = call.await.and_then(|reply| match reply {
                 Reply::Written(written) => Ok(written),
                 other => Err(unexpected_answer(&other)),
@@ -314,7 +314,7 @@ where
     M: Message<Result = ()> + Send + 'static,
     Coordinator: Handler<M>,
 {
-    actix_rt::spawn(async move {
+    runtime::spawn(async move {
         // A missed notification counts like a received one.
         while !matches!(changes.recv().await, Err(broadcast::error::RecvError::Closed)) {
             if to.send(message()).await.is_err() {

@@ -2,12 +2,14 @@
 
 use std::{
     any::{Any, TypeId, type_name},
-    collections::BTreeMap,
     sync::{Arc, OnceLock},
 };
 
 use bytes::Bytes;
-use consensus_core::saga::{EffectKey, Epoch, Op, Request, StepId};
+use consensus_core::{
+    saga::{EffectKey, Epoch, Op, Request, StepId},
+    sorted::SortedMap,
+};
 use serde::de::DeserializeOwned;
 
 use super::handle::Sagas;
@@ -20,7 +22,7 @@ pub(super) struct Common {
     /// The sagas of the same group, so that a step can run another saga.
     pub(super) sagas: OnceLock<Sagas>,
     /// The values that the program gave to its sagas, one of each type.
-    values: BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>,
+    values: SortedMap<TypeId, Arc<dyn Any + Send + Sync>>,
 }
 
 impl Common {
@@ -38,7 +40,7 @@ impl Common {
 pub struct SagaCx {
     pub(super) request: Request,
     pub(super) attempt: u32,
-    pub(super) outputs: BTreeMap<StepId, Bytes>,
+    pub(super) outputs: SortedMap<StepId, Bytes>,
     pub(super) common: Arc<Common>,
 }
 
@@ -46,7 +48,7 @@ impl SagaCx {
     /// Makes a context without a saga.
     #[cfg(test)]
     pub(super) fn of(request: Request) -> Self {
-        Self { request, attempt: 1, outputs: BTreeMap::new(), common: Arc::default() }
+        Self { request, attempt: 1, outputs: SortedMap::new(), common: Arc::default() }
     }
 
     /// Returns the key of the effect. It is the same for all attempts of all executors, and no

@@ -1,15 +1,12 @@
 //! The trait by which users define a saga, and the definitions that are registered on a node.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::Future,
-    marker::PhantomData,
-    pin::Pin,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, future::Future, marker::PhantomData, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
-use consensus_core::saga::{self as core, Graph, Op, StepId};
+use consensus_core::{
+    saga::{self as core, Graph, Op, StepId},
+    sorted::SortedMap,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -182,13 +179,13 @@ impl<S: SagaDefinition> Definition for Typed<S> {
 pub(super) struct Registered {
     pub(super) definition: Arc<dyn Definition>,
     /// For each step, all steps that it waits for, directly or indirectly.
-    before: Arc<BTreeMap<StepId, BTreeSet<StepId>>>,
+    before: Arc<SortedMap<StepId, BTreeSet<StepId>>>,
 }
 
 impl Registered {
     pub(super) fn new<S: SagaDefinition>() -> Self {
         let graph = Arc::new(S::graph());
-        let mut before: BTreeMap<StepId, BTreeSet<StepId>> = BTreeMap::new();
+        let mut before: SortedMap<StepId, BTreeSet<StepId>> = SortedMap::new();
         for (id, _) in graph.steps() {
             let mut all: BTreeSet<StepId> = graph.before(id).collect();
             let through: Vec<StepId> = all.iter().copied().collect();
@@ -211,7 +208,7 @@ impl Registered {
 
 /// The definitions that are registered on a node, by digest.
 #[derive(Clone, Default)]
-pub(super) struct Definitions(BTreeMap<u128, Registered>);
+pub(super) struct Definitions(SortedMap<u128, Registered>);
 
 impl Definitions {
     pub(super) fn add<S: SagaDefinition>(&mut self) -> Result {

@@ -6,13 +6,12 @@ use bytes::Bytes;
 use consensus_core::saga::{Graph, Step, StepId};
 use serde::{Serialize, de::DeserializeOwned};
 
+pub use super::lock::check_lock;
 use super::{
     cx::SagaCx,
     outcome::{Outcome, Undo},
 };
 use crate::client::encoding::decode;
-
-pub use super::lock::check_lock;
 
 /// The return type of a step.
 #[diagnostic::on_unimplemented(

@@ -123,7 +123,6 @@ pub use consensus_core::saga::{
     Age, Class, CoordinatorId, EffectKey, Entry, Epoch, Graph, GraphError, Op, Order, Place,
     Reason, Record, Request, Retry, SagaId, Seq, Step, StepId,
 };
-
 pub use cx::SagaCx;
 pub use definition::{BoxFuture, SagaDefinition};
 pub use guard::{Guard, Guarded};

@@ -3,14 +3,14 @@
 //! `Outcome::Unknown` has no field for a reason. The reason is kept in a task-local variable of the
 //! step's task, until the coordinator receives it.
 
-use std::{cell::RefCell, collections::BTreeMap, fmt::Display, future::Future};
+use std::{cell::RefCell, fmt::Display, future::Future};
 
-use consensus_core::saga::StepId;
+use consensus_core::{saga::StepId, sorted::SortedMap};
 
 use super::outcome::truncate_cause;
 
 /// For each step whose last outcome is unknown, the reason.
-pub(super) type Reasons = BTreeMap<StepId, String>;
+pub(super) type Reasons = SortedMap<StepId, String>;
 
 tokio::task_local! {
     static REASON: RefCell<Option<String>>;

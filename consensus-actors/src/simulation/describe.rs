@@ -1,5 +1,6 @@
 //! Operations and replies as readable text: `add {"by":3}` and `4`.
 
+use consensus_core::encoding::read_value;
 use serde_json::Value;
 
 use crate::json::Json;
@@ -26,7 +27,7 @@ pub(super) fn reply(bytes: &[u8]) -> String {
 }
 
 fn read(bytes: &[u8]) -> Option<Value> {
-    rmp_serde::from_slice(bytes).map(|Json(value)| value).ok()
+    read_value(bytes).map(|Json(value)| value).ok()
 }
 
 fn unreadable(bytes: &[u8]) -> String {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use consensus_core::{
     StateMachine,
+    encoding::read_value,
     eventual::{LawCheck, Machine, Merge, Mergeable},
     sim::{Body, Operation, Random, Subject, Workload},
 };
@@ -34,7 +35,7 @@ impl<S: StateMachine> Subject for EventualSubject<'_, S> {
         if self.operations.invariants.is_empty() {
             return Ok(());
         }
-        self.operations.check(&rmp_serde::from_slice(state).map_err(|error| error.to_string())?)
+        self.operations.check(&read_value(state).map_err(|error| error.to_string())?)
     }
 
     fn describe(&self, body: &Body) -> String {

@@ -80,7 +80,7 @@ pub(super) fn word(fault: Fault) -> &'static str {
 ///
 /// # Errors
 /// A message for the user if there is no such profile.
-pub(crate) fn profile(name: &str) -> Result<Faults, String> {
+pub fn profile(name: &str) -> Result<Faults, String> {
     match name.parse::<Profile>() {
         Ok(Profile::All) => Ok(all()),
         Ok(profile) => Ok(profile.faults()),
@@ -96,9 +96,10 @@ pub(crate) fn profile(name: &str) -> Result<Faults, String> {
 }
 
 /// The profile in which replicas lie in every run, and the word for lies.
-pub(crate) const BYZANTINE: &str = "byzantine";
+pub const BYZANTINE: &str = "byzantine";
 
-pub(crate) fn profile_names() -> impl Iterator<Item = &'static str> {
+/// Returns the names of the profiles of faults.
+pub fn profile_names() -> impl Iterator<Item = &'static str> {
     Profile::ALL.into_iter().map(Profile::name).chain([BYZANTINE])
 }
 

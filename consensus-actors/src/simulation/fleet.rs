@@ -1,7 +1,6 @@
 //! Runs many seeds on all cores, and returns their results in the order of the seeds.
 
 use std::{
-    collections::BTreeMap,
     num::NonZeroUsize,
     ops::{ControlFlow, Range},
     sync::{
@@ -11,11 +10,13 @@ use std::{
     thread,
 };
 
+use consensus_core::sorted::SortedMap;
+
 /// Calls `work` for each seed, on several threads. Passes the results to `take` in the order of the
 /// seeds, until `take` breaks.
 ///
 /// What `take` receives does not depend on the number of threads.
-pub(crate) fn in_order<T: Send>(
+pub fn in_order<T: Send>(
     threads: NonZeroUsize,
     seeds: Range<u64>,
     work: impl Fn(u64) -> T + Sync,
@@ -41,7 +42,7 @@ pub(crate) fn in_order<T: Send>(
         }
         drop(done);
         let mut wanted = seeds.start;
-        let mut early = BTreeMap::new();
+        let mut early = SortedMap::new();
         for (seed, result) in results {
             early.insert(seed, result);
             while let Some(result) = early.remove(&wanted) {

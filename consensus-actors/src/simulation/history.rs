@@ -14,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use consensus_core::{
     ReadLevel, Time,
+    encoding::read_value,
     sim::{Asked, Body, Change, Ended, Look, history::Moment, in_true_time},
 };
 use serde::Serialize;
@@ -40,7 +41,7 @@ struct Event {
 ///
 /// # Errors
 /// Any error of writing the file.
-pub(crate) fn write(path: &Path, history: &[Asked]) -> io::Result<()> {
+pub fn write(path: &Path, history: &[Asked]) -> io::Result<()> {
     let mut events: Vec<(Moment, Event)> = history.iter().flat_map(events).flatten().collect();
     events.sort_by_key(|(moment, _)| *moment);
     let mut file = BufWriter::new(File::create(path)?);
@@ -102,10 +103,10 @@ fn nanoseconds(time: Duration) -> u64 {
 fn called(body: &Body) -> Option<(&'static str, String, Option<String>)> {
     match body {
         Body::Query(bytes) => {
-            let Look::Get { key } = rmp_serde::from_slice(bytes).ok()?;
+            let Look::Get { key } = read_value(bytes).ok()?;
             Some(("get", key, None))
         }
-        Body::Command(bytes) => match rmp_serde::from_slice(bytes).ok()? {
+        Body::Command(bytes) => match read_value(bytes).ok()? {
             // The command sets the text before it panics, on every replica.
             Change::Put { key, value } | Change::Panic { key, value } => {
                 Some(("put", key, Some(value)))
@@ -120,5 +121,5 @@ fn called(body: &Body) -> Option<(&'static str, String, Option<String>)> {
 /// Returns the answer to a query. An answer that a store cannot give becomes a text that no caller
 /// ever wrote.
 fn answer(reply: &Bytes) -> Option<String> {
-    rmp_serde::from_slice(reply).unwrap_or_else(|_| Some(format!("no text but {reply:?}")))
+    read_value(reply).unwrap_or_else(|_| Some(format!("no text but {reply:?}")))
 }

@@ -23,40 +23,44 @@ mod trace;
 mod tests;
 
 use consensus_core::{
-    LogProtocol, StateMachine,
+    StateMachine,
     sim::{Deciding, Flaw, Plan, Report, Shrunk, Subject, Workload},
 };
 
 pub use self::{
     eventual::check_merge_laws,
+    fleet::in_order,
     generator::{Generator, Whole},
+    history::write as write_history,
     sim::{Checked, Sim},
+    timeline::page,
+    trace::write as write_trace,
 };
-pub(crate) use self::{
-    fleet::in_order, history::write as write_history, timeline::page, trace::write as write_trace,
-};
+use crate::group::protocols::{Protocol, with_protocol};
 
 /// The run that a timeline shows.
 #[derive(Clone, Debug)]
-pub(crate) struct About {
+pub struct About {
     /// The name of the run, and its outcome if that is known.
-    pub(crate) title: String,
+    pub title: String,
     /// The command line that repeats this run.
-    pub(crate) command: String,
+    pub command: String,
     /// The number of nodes. Their ids begin with 1.
-    pub(crate) nodes: u64,
+    pub nodes: u64,
 }
 
 /// Runs `plan` without printing panics. A panic is a finding, with its location as evidence.
 ///
 /// # Errors
 /// A message for the user if the workload cannot generate an operation.
-pub(crate) fn run<P: LogProtocol, S: StateMachine>(
+pub fn run<S: StateMachine>(
+    protocol: Protocol,
     plan: &Plan,
     workload: &dyn Workload<S>,
 ) -> Result<Report, String> {
-    let (report, location) =
-        quiet::without_panic_output(|| consensus_core::sim::run::<P, S>(plan, workload));
+    let (report, location) = quiet::without_panic_output(
+        || with_protocol!(protocol, P => consensus_core::sim::run::<P, S>(plan, workload)),
+    );
     let mut report = report?;
     add_panic_location(&mut report, location);
     Ok(report)
@@ -66,12 +70,14 @@ pub(crate) fn run<P: LogProtocol, S: StateMachine>(
 ///
 /// # Errors
 /// A message for the user if the workload cannot generate an operation.
-pub(crate) fn shrink<P: LogProtocol, S: StateMachine>(
+pub fn shrink<S: StateMachine>(
+    protocol: Protocol,
     plan: &Plan,
     workload: &dyn Workload<S>,
 ) -> Result<Option<Shrunk>, String> {
-    let (shrunk, location) =
-        quiet::without_panic_output(|| consensus_core::sim::shrink::<P, S>(plan, workload));
+    let (shrunk, location) = quiet::without_panic_output(
+        || with_protocol!(protocol, P => consensus_core::sim::shrink::<P, S>(plan, workload)),
+    );
     let mut shrunk = shrunk?;
     if let Some(shrunk) = &mut shrunk {
         add_panic_location(&mut shrunk.report, location);
@@ -80,38 +86,19 @@ pub(crate) fn shrink<P: LogProtocol, S: StateMachine>(
 }
 
 /// Runs the decisions of `plan` without printing panics, as [`run`] does.
-pub(crate) fn decide<P: Deciding>(plan: &Plan) -> Report {
+pub fn decide<P: Deciding>(plan: &Plan) -> Report {
     run_quietly(|| consensus_core::sim::decide::<P>(plan))
 }
 
 /// Shrinks the run of a plan of decisions without printing panics. Returns `None` if the run does
 /// not fail.
-pub(crate) fn shrink_decisions<P: Deciding>(plan: &Plan) -> Option<Shrunk> {
+pub fn shrink_decisions<P: Deciding>(plan: &Plan) -> Option<Shrunk> {
     shrink_quietly(|| consensus_core::sim::shrink_decisions::<P>(plan))
 }
 
-/// Runs the sagas of `plan` without printing panics, as [`run`] does.
-pub(crate) fn sagas(plan: &Plan) -> Report {
-    run_quietly(|| consensus_core::sim::sagas(plan))
-}
-
-/// Shrinks the run of a plan of sagas, as [`shrink_decisions`] does for decisions.
-pub(crate) fn shrink_sagas(plan: &Plan) -> Option<Shrunk> {
-    shrink_quietly(|| consensus_core::sim::shrink_sagas(plan))
-}
-
-/// Runs the transactions of `plan` without printing panics, as [`run`] does.
-pub(crate) fn transactions(plan: &Plan) -> Report {
-    run_quietly(|| consensus_core::sim::transactions(plan))
-}
-
-/// Shrinks the run of a plan of transactions, as [`shrink_decisions`] does for decisions.
-pub(crate) fn shrink_transactions(plan: &Plan) -> Option<Shrunk> {
-    shrink_quietly(|| consensus_core::sim::shrink_transactions(plan))
-}
-
 /// Runs an eventual group without printing panics, as [`run`] does.
-pub(crate) fn run_eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Result<Report, String> {
+#[inline]
+pub fn run_eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Result<Report, String> {
     let (report, location) =
         quiet::without_panic_output(|| consensus_core::sim::eventual(plan, subject));
     let mut report = report?;
@@ -120,17 +107,20 @@ pub(crate) fn run_eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Result
 }
 
 /// Shrinks the run of an eventual group, as [`shrink_decisions`] does for decisions.
-pub(crate) fn shrink_eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Option<Shrunk> {
+#[inline]
+pub fn shrink_eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Option<Shrunk> {
     shrink_quietly(|| consensus_core::sim::shrink_eventual(plan, subject))
 }
 
-fn run_quietly(run: impl FnOnce() -> Report) -> Report {
+/// Makes a run without printing panics, as [`run`] does.
+pub fn run_quietly(run: impl FnOnce() -> Report) -> Report {
     let (mut report, location) = quiet::without_panic_output(run);
     add_panic_location(&mut report, location);
     report
 }
 
-fn shrink_quietly(shrink: impl FnOnce() -> Option<Shrunk>) -> Option<Shrunk> {
+/// Shrinks a run without printing panics, as [`shrink`] does.
+pub fn shrink_quietly(shrink: impl FnOnce() -> Option<Shrunk>) -> Option<Shrunk> {
     let (shrunk, location) = quiet::without_panic_output(shrink);
     let mut shrunk = shrunk?;
     add_panic_location(&mut shrunk.report, location);

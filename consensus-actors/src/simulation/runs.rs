@@ -8,10 +8,7 @@ use consensus_core::{
 };
 
 use super::{eventual::EventualSubject, fleet::in_order, operations::Operations};
-use crate::{
-    Replicated,
-    group::protocols::{Protocol, with_protocol},
-};
+use crate::{Replicated, group::protocols::Protocol};
 
 /// What all runs have in common. Only the seed differs.
 pub(super) struct Runs<'a, S: StateMachine> {
@@ -86,14 +83,14 @@ impl<S: Replicated> Runs<'_, S> {
         if let Some(subject) = self.eventual() {
             return Ok(super::shrink_eventual(&plan, Some(&subject)));
         }
-        with_protocol!(self.protocol, P => super::shrink::<P, S>(&plan, self.operations))
+        super::shrink::<S>(self.protocol, &plan, self.operations)
     }
 
     fn run(&self, plan: &Plan) -> Result<Report, String> {
         if let Some(subject) = self.eventual() {
             return super::run_eventual(plan, Some(&subject));
         }
-        with_protocol!(self.protocol, P => super::run::<P, S>(plan, self.operations))
+        super::run::<S>(self.protocol, plan, self.operations)
     }
 
     fn eventual(&self) -> Option<EventualSubject<'_, S>> {

@@ -4,11 +4,12 @@
 //! The page is one file, and fetches nothing from a network. The run is embedded as data and never
 //! as markup, since a caller's text may have any character.
 
-use std::{borrow::Cow, collections::BTreeMap};
+use std::borrow::Cow;
 
 use consensus_core::{
     Time,
     sim::{Failure, Fault, Line, Report, What},
+    sorted::SortedMap,
 };
 use serde::Serialize;
 
@@ -32,7 +33,7 @@ const SCRIPTS: [&str; 7] = [
 const TEXT_BYTES_MAX: usize = 4_096;
 
 /// Returns the page of a run, in HTML. The same run gives the same page.
-pub(crate) fn page(about: &About, report: &Report) -> String {
+pub fn page(about: &About, report: &Report) -> String {
     let run = serde_json::to_string(&Run::new(about, report));
     let run = run.expect("texts and numbers are JSON");
     // A browser looks for the end tag of a script in the script's text. In JSON, `<` occurs only in
@@ -123,7 +124,7 @@ impl<'a> Broken<'a> {
 #[derive(Default)]
 struct Texts<'a> {
     all: Vec<Cow<'a, str>>,
-    places: BTreeMap<&'a str, u64>,
+    places: SortedMap<&'a str, u64>,
 }
 
 impl<'a> Texts<'a> {

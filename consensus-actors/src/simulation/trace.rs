@@ -12,7 +12,7 @@ use consensus_core::sim::Line;
 ///
 /// # Errors
 /// Any error of writing the file.
-pub(crate) fn write(path: &Path, lines: &[Line]) -> io::Result<()> {
+pub fn write(path: &Path, lines: &[Line]) -> io::Result<()> {
     let mut file = BufWriter::new(File::create(path)?);
     for line in lines {
         serde_json::to_writer(&mut file, line)?;

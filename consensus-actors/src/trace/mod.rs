@@ -18,6 +18,7 @@ use consensus_core::{
     Decided, NodeId, Ticket,
     client::{Ask, CallError, CallId, Request},
     codec::Decode,
+    encoding::read_value,
     operation_name,
     replica::{Body, Envelope},
 };
@@ -136,7 +137,7 @@ impl Spans {
         if message.len() > CONTEXT_BYTES_MAX {
             return;
         }
-        let Ok((command, headers)) = rmp_serde::from_slice::<(u64, Headers)>(message) else {
+        let Ok((command, headers)) = read_value::<(u64, Headers)>(message) else {
             return;
         };
         if self.contexts.len().max(self.proposals.len()) >= CONTEXTS_MAX {

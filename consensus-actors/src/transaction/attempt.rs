@@ -169,7 +169,7 @@ impl Attempt {
     pub(super) fn request(&mut self, request: impl Future<Output = Received> + 'static) {
         self.waiting += 1;
         let events = self.events.0.clone();
-        actix_rt::spawn(async move {
+        crate::runtime::spawn(async move {
             events.send(request.await).ok();
         });
     }

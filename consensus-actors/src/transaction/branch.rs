@@ -1,11 +1,12 @@
 //! The calls of a transaction, by participant.
 
-use std::{collections::BTreeMap, pin::Pin, sync::Arc};
+use std::{pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use consensus_core::{
     GroupId,
     client::Ask,
+    sorted::SortedMap,
     transaction::{Call, Participant as ParticipantId, Role, TransactionKey},
 };
 
@@ -95,8 +96,8 @@ impl Plan {
     ) -> Result<Self> {
         let count = calls.len();
         let key = key.map(|key| TransactionKey { key, digest: digest(&calls) });
-        let mut groups: BTreeMap<GroupId, Branch> = BTreeMap::new();
-        let mut services: BTreeMap<String, Branch> = BTreeMap::new();
+        let mut groups: SortedMap<GroupId, Branch> = SortedMap::new();
+        let mut services: SortedMap<String, Branch> = SortedMap::new();
         for (position, call) in calls.into_iter().enumerate() {
             match call {
                 PlannedCall::Group { sink, ask } => {

@@ -1,12 +1,13 @@
 //! The actor that runs the transactions of a node. It makes no decisions:
 //! [`consensus_core::transaction::Coordinator`] does.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
 use bytes::Bytes;
 use consensus_core::{
     GroupId, Outcome,
+    sorted::SortedMap,
     transaction::{FORGET_MAX, TransactionCommand, TransactionId},
 };
 use tokio::{
@@ -37,7 +38,7 @@ pub(crate) struct Coordinator {
     services: Arc<TransactionServices>,
     write_pause: Arc<WritePause>,
     /// Transactions whose homes can forget the decision.
-    finished: BTreeMap<GroupId, Vec<TransactionId>>,
+    finished: SortedMap<GroupId, Vec<TransactionId>>,
 }
 
 /// Runs a transaction.
@@ -86,7 +87,7 @@ impl Coordinator {
     /// Starts the coordinator of a node on this thread.
     pub(crate) fn launch(services: &Arc<TransactionServices>, write_pause: Arc<WritePause>) {
         let coordinator =
-            Self { services: Arc::clone(services), write_pause, finished: BTreeMap::new() };
+            Self { services: Arc::clone(services), write_pause, finished: SortedMap::new() };
         services.set_coordinator(coordinator.start());
     }
 }
@@ -180,7 +181,7 @@ async fn repeat(
             (ended, coordinator.clone()),
         )?;
         // It continues after the caller has its answer, until the participants have theirs.
-        actix_rt::spawn(attempt.run());
+        crate::runtime::spawn(attempt.run());
         match end.await {
             Ok(End::Answered(result)) => return result,
             Ok(End::Conflict) if Instant::now() < deadline => {}

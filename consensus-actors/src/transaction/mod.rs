@@ -31,11 +31,10 @@ mod services;
 mod tests;
 
 pub use atomic_commit::CommitProtocol;
-pub use bytes::Bytes;
-
 pub(crate) use branch::PlannedCall;
 pub use builder::{Append, Each, One, Part, Parts, Transaction};
 pub(crate) use builder::{Home, run};
+pub use bytes::Bytes;
 pub use consensus_core::transaction::TransactionId;
 pub(crate) use coordinator::Coordinator;
 pub(crate) use heuristic::HeuristicDecision;

@@ -3,7 +3,7 @@
 use std::{future::Future, pin::Pin};
 
 use bytes::Bytes;
-use consensus_core::{GroupId, WallTime, transaction::TransactionId};
+use consensus_core::{GroupId, WallTime, encoding::read_value, transaction::TransactionId};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
@@ -53,7 +53,7 @@ impl Vote {
 /// # Errors
 /// [`Code::InvalidArgument`] if the request has another type.
 pub fn decode_request<T: DeserializeOwned>(request: &[u8]) -> Result<T> {
-    rmp_serde::from_slice(request).map_err(|error| {
+    read_value(request).map_err(|error| {
         let message = format!(
             "the request to the participant cannot be decoded: {error}; use the same type where \
              the transaction begins"

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Outcome, WallTime,
     codec::{Decode, DecodeError, Encode},
+    encoding::read_value,
     transaction::{self, TransactionCommand, TransactionId},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -263,7 +264,7 @@ fn item(kind: Kind, number: u64, content: &impl Serialize) -> Item {
 }
 
 fn read<T: DeserializeOwned>(bytes: &[u8]) -> std::result::Result<Numbered<T>, DecodeError> {
-    rmp_serde::from_slice(bytes).map_err(|_| DecodeError::Invalid("request about a transaction"))
+    read_value(bytes).map_err(|_| DecodeError::Invalid("request about a transaction"))
 }
 
 impl GroupReceiver for PeerRequests {

@@ -1,7 +1,7 @@
 //! The replies to the calls of a transaction.
 
 use bytes::Bytes;
-use consensus_core::Outcome;
+use consensus_core::{Outcome, encoding::read_value};
 
 use crate::error::{Code, Error, Result};
 
@@ -45,7 +45,7 @@ impl Replies {
     ) -> Result<Vec<Bytes>> {
         let others: Vec<Option<Vec<u8>>> = match others {
             [] => vec![None; self.0.len()],
-            others => rmp_serde::from_slice(others).map_err(|_| missing())?,
+            others => read_value(others).map_err(|_| missing())?,
         };
         let mut replies = Self(others.into_iter().map(|reply| reply.map(Bytes::from)).collect());
         replies.set(home_positions, home);

@@ -2,7 +2,6 @@
 //! the coordinator.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex, OnceLock, Weak},
     time::Duration,
 };
@@ -14,6 +13,7 @@ use consensus_core::{
     client::Ask,
     codec::{Decode, Encode},
     replica::GroupCommand,
+    sorted::SortedMap,
     transaction::{Answer, TransactionCommand},
 };
 use tokio::sync::oneshot;
@@ -39,16 +39,16 @@ type NamedSink = (Arc<str>, Weak<dyn CallSink>);
 /// The groups and services of a node that can take part in transactions.
 #[derive(Default)]
 pub(crate) struct TransactionServices {
-    groups: Mutex<BTreeMap<GroupId, NamedSink>>,
-    services: Mutex<BTreeMap<String, Arc<dyn Participant>>>,
+    groups: Mutex<SortedMap<GroupId, NamedSink>>,
+    services: Mutex<SortedMap<String, Arc<dyn Participant>>>,
     /// How many branches of each service are in doubt; `None` if the service cannot tell.
-    in_doubt: Mutex<BTreeMap<String, Option<usize>>>,
+    in_doubt: Mutex<SortedMap<String, Option<usize>>>,
     /// The hosted families, with the number of their groups.
-    families: Mutex<BTreeMap<String, usize>>,
+    families: Mutex<SortedMap<String, usize>>,
     coordinator: OnceLock<Addr<Coordinator>>,
     peers: OnceLock<Arc<PeerRequests>>,
     /// The actors for transactions without a home group, by the id that stands for the group.
-    branch_hosts: Mutex<BTreeMap<GroupId, Addr<BranchHost>>>,
+    branch_hosts: Mutex<SortedMap<GroupId, Addr<BranchHost>>>,
 }
 
 /// A hosted group, as the receiver of calls knows it.
@@ -92,7 +92,7 @@ impl TransactionServices {
 
     /// Returns how many branches of each service of this node are in doubt for more than a second;
     /// `None` if the service cannot tell.
-    pub(crate) fn in_doubt(&self) -> BTreeMap<String, Option<usize>> {
+    pub(crate) fn in_doubt(&self) -> SortedMap<String, Option<usize>> {
         lock(&self.in_doubt).clone()
     }
 

@@ -5,7 +5,6 @@
 //! ignores them, and sends none.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -13,6 +12,7 @@ use std::{
 use consensus_core::{
     NodeId,
     identity::{Greeting, Impostor, Process, Record},
+    sorted::SortedMap,
 };
 use tokio::{sync::Notify, time::Instant};
 
@@ -28,7 +28,7 @@ pub(crate) struct Disks(Arc<Inner>);
 
 struct Inner {
     own: Greeting,
-    peers: Mutex<BTreeMap<NodeId, Known>>,
+    peers: Mutex<SortedMap<NodeId, Known>>,
     /// Notifies that there is something new to be stored.
     changed: Notify,
 }
@@ -43,7 +43,7 @@ struct Known {
 
 impl Disks {
     /// Starts with this node's own greeting, and with the stored records of its peers.
-    pub(crate) fn new(own: Greeting, kept: BTreeMap<NodeId, Record>) -> Self {
+    pub(crate) fn new(own: Greeting, kept: SortedMap<NodeId, Record>) -> Self {
         let known = |(node, record)| (node, Known { record, last_report: None });
         let peers = Mutex::new(kept.into_iter().map(known).collect());
         Self(Arc::new(Inner { own, peers, changed: Notify::new() }))
@@ -103,7 +103,7 @@ impl Disks {
     }
 
     /// Returns the records of the peers.
-    pub(crate) fn records(&self) -> BTreeMap<NodeId, Record> {
+    pub(crate) fn records(&self) -> SortedMap<NodeId, Record> {
         lock(&self.0.peers).iter().map(|(node, known)| (*node, known.record)).collect()
     }
 }
@@ -121,7 +121,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(1);
 
     fn disks(process: u64, began: u64) -> Disks {
-        Disks::new(Greeting { process: Process(process), began }, BTreeMap::new())
+        Disks::new(Greeting { process: Process(process), began }, SortedMap::new())
     }
 
     // Goal: a peer's process and disk are checked by the features that it names. A node of the

@@ -7,7 +7,7 @@
 //! frames come irregularly gets more time. No decision about safety depends on this.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -15,6 +15,7 @@ use std::{
 use consensus_core::{
     NodeId,
     phi_accrual::{PHI_MAX, PhiAccrual},
+    sorted::SortedMap,
 };
 use tokio::time::Instant;
 
@@ -32,7 +33,7 @@ struct Inner {
     /// How long a peer may always send nothing and still count as present.
     silence_max: Duration,
     dispatch: Dispatch,
-    contacts: Mutex<BTreeMap<NodeId, Contact>>,
+    contacts: Mutex<SortedMap<NodeId, Contact>>,
     /// The peers whose frames are dropped, after `dev cut`.
     cut: Mutex<BTreeSet<NodeId>>,
 }
@@ -111,7 +112,7 @@ impl FailureDetector {
     }
 
     /// Returns the level of suspicion, phi, of each peer.
-    pub(crate) fn suspicion(&self) -> BTreeMap<NodeId, f64> {
+    pub(crate) fn suspicion(&self) -> SortedMap<NodeId, f64> {
         let phi =
             |it: &Contact| it.last_frame.map_or(PHI_MAX, |last| it.intervals.phi(last.elapsed()));
         lock(&self.0.contacts)

@@ -3,12 +3,9 @@
 //! Each node names its features when it greets and when it answers. A node of the first release
 //! names none, and is sent nothing new.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::sync::{Arc, Mutex};
 
-use consensus_core::NodeId;
+use consensus_core::{NodeId, sorted::SortedMap};
 
 use crate::sync::lock;
 
@@ -58,7 +55,7 @@ impl Feature {
 
 /// The features that each peer named last. Clones share the same state.
 #[derive(Clone, Default)]
-pub(crate) struct Features(Arc<Mutex<BTreeMap<NodeId, Vec<Feature>>>>);
+pub(crate) struct Features(Arc<Mutex<SortedMap<NodeId, Vec<Feature>>>>);
 
 impl Features {
     /// Returns the features of peers that are in this process, and so run this build.

@@ -37,7 +37,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::{GroupId, NodeId, identity::Impostor};
+use consensus_core::{GroupId, NodeId, encoding::read_value, identity::Impostor};
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt},
@@ -276,7 +276,7 @@ where
 
 pub(super) fn parse<M: for<'de> Deserialize<'de>>(body: &[u8]) -> io::Result<M> {
     let reason = "the first frame is not a greeting";
-    rmp_serde::from_slice(body).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, reason))
+    read_value(body).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, reason))
 }
 
 /// Greets `peer` as the caller.

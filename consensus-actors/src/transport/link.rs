@@ -324,7 +324,7 @@ impl Actor for Link {
         }
         self.connect(ctx);
         let (link, clearance) = (ctx.address().downgrade(), self.identity.clearance.clone());
-        actix_rt::spawn(async move {
+        runtime::spawn(async move {
             clearance.given().await;
             if let Some(link) = link.upgrade() {
                 link.do_send(ItemsWaiting);
@@ -333,7 +333,7 @@ impl Actor for Link {
         // This is a task of its own, since an actor's timers wait until its mailbox is empty.
         let (link, pause) =
             (ctx.address().downgrade(), self.identity.failure_detector.keep_alive_interval());
-        actix_rt::spawn(async move {
+        runtime::spawn(async move {
             loop {
                 sleep(pause).await;
                 let Some(link) = link.upgrade() else { return };

@@ -1,13 +1,12 @@
 //! The links to all peers. They are created and closed as the peer table changes.
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
 use actix::Addr;
-use consensus_core::{GroupId, NodeId};
+use consensus_core::{GroupId, NodeId, sorted::SortedMap};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
@@ -25,7 +24,7 @@ const LINGER: Duration = Duration::from_secs(10);
 
 /// The links to all peers.
 #[derive(Clone, Default)]
-pub(crate) struct Links(Arc<Mutex<BTreeMap<NodeId, Route>>>);
+pub(crate) struct Links(Arc<Mutex<SortedMap<NodeId, Route>>>);
 
 /// How items are sent to a peer.
 enum Route {
@@ -45,7 +44,7 @@ struct LinkEntry {
 
 impl Links {
     /// Creates the links of `from` to the other nodes of the same process.
-    pub(crate) fn in_process(from: NodeId, nodes: &BTreeMap<NodeId, FailureDetector>) -> Self {
+    pub(crate) fn in_process(from: NodeId, nodes: &SortedMap<NodeId, FailureDetector>) -> Self {
         let others = nodes.iter().filter(|(peer, _)| **peer != from);
         let routes = others.map(|(peer, failure_detector)| {
             (*peer, Route::InProcess { from, dispatch: failure_detector.dispatch() })

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use consensus_core::NodeId;
+use consensus_core::{NodeId, sorted::SortedMap};
 use tokio::{
     io::AsyncRead,
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -42,7 +42,7 @@ const CONNECTIONS_MAX: usize = 64;
 /// so a peer that connects again has lost its former connection. If the peer's machine lost power,
 /// nothing else would show this.
 #[derive(Clone, Default)]
-struct LatestConnections(Arc<Mutex<BTreeMap<NodeId, oneshot::Sender<Infallible>>>>);
+struct LatestConnections(Arc<Mutex<SortedMap<NodeId, oneshot::Sender<Infallible>>>>);
 
 impl LatestConnections {
     /// Closes the peer's former connection. The returned receiver is ready when the peer connects
@@ -107,7 +107,7 @@ pub(crate) async fn listen(
             continue;
         };
         let port = port.clone();
-        actix_rt::spawn(async move {
+        crate::runtime::spawn(async move {
             port.serve(stream, address, permit).await;
         });
     }

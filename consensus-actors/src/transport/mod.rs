@@ -51,16 +51,14 @@ use std::{
     sync::{Arc, Mutex},
 };
 
+pub(crate) use arena::Arena;
 use bytes::Bytes;
+pub(crate) use clearance::Clearance;
 use consensus_core::{
     GroupId, NodeId,
     codec::{Decode, DecodeError, Encode, put_bytes, put_u64, take_bytes, take_u8, take_u64},
+    sorted::SortedMap,
 };
-
-use crate::sync::lock;
-
-pub(crate) use arena::Arena;
-pub(crate) use clearance::Clearance;
 pub(crate) use discovery::{check_previous_address, discover_peers, query_address};
 pub(crate) use disks::Disks;
 pub(crate) use failure_detector::FailureDetector;
@@ -79,6 +77,8 @@ pub(crate) use probe::known_commands;
 pub(crate) use queue::Queue;
 pub(crate) use reports::Reports;
 pub(crate) use seed_id::SeedId;
+
+use crate::sync::lock;
 
 /// The kind of an item.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -214,7 +214,7 @@ pub(crate) trait GroupReceiver: Send + Sync {
 
 /// The groups of a node, by their ids in frames.
 #[derive(Clone, Default)]
-pub(crate) struct Dispatch(Arc<Mutex<BTreeMap<GroupId, Arc<dyn GroupReceiver>>>>);
+pub(crate) struct Dispatch(Arc<Mutex<SortedMap<GroupId, Arc<dyn GroupReceiver>>>>);
 
 impl Dispatch {
     /// Adds a group, which receives its items from then on.
@@ -249,7 +249,7 @@ impl Dispatch {
 
     /// Delivers items to their groups. The items of each group stay in order.
     fn deliver_items(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let mut by_group: BTreeMap<GroupId, Vec<Item>> = BTreeMap::new();
+        let mut by_group: SortedMap<GroupId, Vec<Item>> = SortedMap::new();
         for item in items {
             by_group.entry(item.group).or_default().push(item);
         }

@@ -4,16 +4,14 @@
 //! signature, so a faulty node cannot pose as another. This does not protect against an attacker
 //! who reads the network.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId,
     codec::{Decode, Encode},
     pbft::{Connect, Signed, Signer},
+    sorted::SortedMap,
 };
 
 use super::peer_rejection::{Cause, PeerRejection};
@@ -24,7 +22,7 @@ pub(crate) struct PeerAuth {
     pub(crate) keys: Keys,
     node: NodeId,
     signer: Signer,
-    refusals: Mutex<BTreeMap<NodeId, Cause>>,
+    refusals: Mutex<SortedMap<NodeId, Cause>>,
 }
 
 impl PeerAuth {

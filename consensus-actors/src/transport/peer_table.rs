@@ -14,13 +14,13 @@ use std::{
     time::Duration,
 };
 
-use consensus_core::{GroupId, Membership, NodeId};
+use consensus_core::{GroupId, Membership, NodeId, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
+pub(crate) use standing::Standing;
 use tokio::{sync::Notify, time::Instant};
 
 use super::peer_rejection::{Cause, PeerRejection};
 use crate::sync::lock;
-pub(crate) use standing::Standing;
 
 /// The greatest number of nodes in a peer table. Further nodes that a peer lists are ignored.
 const PEERS_MAX: usize = 256;
@@ -50,7 +50,7 @@ pub(crate) struct Peer {
 /// Stores the peer table, so that it survives restarts.
 pub(crate) trait Store: Send {
     /// Makes the table of all peers durable.
-    fn store(&mut self, peers: &BTreeMap<NodeId, Peer>) -> io::Result<()>;
+    fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()>;
 
     /// Makes durable that this node must never take part again with this data directory, and why.
     fn retire(&mut self, reason: &str) -> io::Result<()>;
@@ -65,7 +65,7 @@ pub(crate) trait Store: Send {
 struct Closed;
 
 impl Store for Closed {
-    fn store(&mut self, _: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
+    fn store(&mut self, _: &SortedMap<NodeId, Peer>) -> io::Result<()> {
         Err(io::Error::other("the node has ended"))
     }
 
@@ -114,23 +114,23 @@ struct Shared {
 }
 
 struct Inner {
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SortedMap<NodeId, Peer>,
     store: Box<dyn Store>,
-    memberships: BTreeMap<GroupId, Membership>,
+    memberships: SortedMap<GroupId, Membership>,
     /// The protocols that replicate the hosted groups.
     protocols: BTreeMap<GroupId, String>,
     /// Whether the node counts as a member as long as its groups have no membership yet.
     is_founder: bool,
     /// The reasons for which there is no connection to a peer, because one of the nodes refuses the
     /// other.
-    refusals: BTreeMap<NodeId, PeerRejection>,
+    refusals: SortedMap<NodeId, PeerRejection>,
     /// Why a node at an address to join refuses this one.
     join_refusal: Option<PeerRejection>,
     /// Why this node must never take part again.
     retired: Option<String>,
     /// Other possible addresses of peers, as other nodes report them.
-    other_addresses: BTreeMap<NodeId, BTreeSet<String>>,
-    waiting: BTreeMap<NodeId, Applicant>,
+    other_addresses: SortedMap<NodeId, BTreeSet<String>>,
+    waiting: SortedMap<NodeId, Applicant>,
 }
 
 impl PeerTable {
@@ -144,20 +144,20 @@ impl PeerTable {
     pub(crate) fn new(
         node: NodeId,
         is_founder: bool,
-        peers: BTreeMap<NodeId, Peer>,
+        peers: SortedMap<NodeId, Peer>,
         store: Box<dyn Store>,
     ) -> Self {
         let inner = Inner {
             peers,
             store,
-            memberships: BTreeMap::new(),
+            memberships: SortedMap::new(),
             protocols: BTreeMap::new(),
             is_founder,
-            refusals: BTreeMap::new(),
+            refusals: SortedMap::new(),
             join_refusal: None,
             retired: None,
-            other_addresses: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            other_addresses: SortedMap::new(),
+            waiting: SortedMap::new(),
         };
         let (changed, unknown_caller) = (Notify::new(), Notify::new());
         // The first notification makes the waiting task read the initial content.
@@ -166,7 +166,7 @@ impl PeerTable {
     }
 
     /// Returns all peers, including those that were removed.
-    pub(crate) fn peers(&self) -> BTreeMap<NodeId, Peer> {
+    pub(crate) fn peers(&self) -> SortedMap<NodeId, Peer> {
         lock(&self.0.inner).peers.clone()
     }
 
@@ -186,7 +186,7 @@ impl PeerTable {
     }
 
     /// Returns the reasons for which peers refuse this node, or this node refuses them.
-    pub(crate) fn refusals(&self) -> BTreeMap<NodeId, PeerRejection> {
+    pub(crate) fn refusals(&self) -> SortedMap<NodeId, PeerRejection> {
         lock(&self.0.inner).refusals.clone()
     }
 

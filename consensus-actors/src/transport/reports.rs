@@ -3,12 +3,9 @@
 //!
 //! Each frame to a peer that knows reports has one.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+use std::sync::{
+    Arc, Mutex,
+    atomic::{AtomicU64, Ordering},
 };
 
 use bytes::Bytes;
@@ -16,6 +13,7 @@ use consensus_core::{
     GroupId, NodeId, Time, WallTime,
     codec::{Decode, DecodeError, Encode, put_u64, take_u64},
     replica::ClockReading,
+    sorted::SortedMap,
 };
 
 use super::{Disks, Kind, put_item};
@@ -54,7 +52,7 @@ struct Inner {
     clock: NodeClock,
     journal: Arc<AtomicU64>,
     disks: Disks,
-    peers: Mutex<BTreeMap<NodeId, (Report, Time)>>,
+    peers: Mutex<SortedMap<NodeId, (Report, Time)>>,
 }
 
 impl Reports {
@@ -93,7 +91,7 @@ impl Reports {
     }
 
     /// Returns the last report of each peer, and when it came.
-    pub(crate) fn peers(&self) -> BTreeMap<NodeId, (Report, Time)> {
+    pub(crate) fn peers(&self) -> SortedMap<NodeId, (Report, Time)> {
         lock(&self.0.peers).clone()
     }
 }

@@ -3,7 +3,7 @@
 use consensus_actors::prelude::*;
 use serde_json::json;
 
-use crate::{apply, apply_at};
+use crate::macros::{apply, apply_at};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Replicated)]
 struct Lottery {

@@ -3,7 +3,7 @@
 use consensus_actors::{Answer, Apply, Command, Commands, Query, Replicated as _, prelude::*};
 use serde_json::{Value, json};
 
-use crate::{answer, apply, cx, names};
+use crate::macros::{answer, apply, cx, names};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Replicated)]
 #[replica(protocol = raft)]

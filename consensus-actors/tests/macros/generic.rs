@@ -6,7 +6,7 @@ use consensus_actors::{Reads, Replicated as _, prelude::*};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::{answer, apply};
+use crate::macros::{answer, apply};
 
 trait Key: Serialize + DeserializeOwned + Deterministic + Clone + Debug + Ord + Send + 'static {}
 impl<T: Serialize + DeserializeOwned + Deterministic + Clone + Debug + Ord + Send + 'static> Key

@@ -3,7 +3,7 @@
 use consensus_actors::prelude::*;
 use serde_json::{Value, json};
 
-use crate::{answer, apply};
+use crate::macros::{answer, apply};
 
 #[allow(dead_code, non_camel_case_types)]
 mod hostile {

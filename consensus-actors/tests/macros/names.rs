@@ -3,7 +3,7 @@
 use consensus_actors::{Command, Replicated as _, prelude::*};
 use serde_json::json;
 
-use crate::{answer, apply, apply_at, names};
+use crate::macros::{answer, apply, apply_at, names};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(settings(deadline = "2s", pre_vote = false, many = 1_000))]

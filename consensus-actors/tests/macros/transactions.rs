@@ -6,7 +6,7 @@ use consensus_actors::{InTransaction, MayRefuse, Reads, Transacts, prelude::*};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::cx;
+use crate::macros::cx;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Account {

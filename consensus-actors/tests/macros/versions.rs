@@ -13,7 +13,7 @@ use consensus_actors::{
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::apply;
+use crate::macros::apply;
 
 /// The state of the first release.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]

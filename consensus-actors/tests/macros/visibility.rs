@@ -3,7 +3,7 @@
 use consensus_actors::{Apply, prelude::*};
 use serde_json::json;
 
-use crate::{answer, apply, cx};
+use crate::macros::{answer, apply, cx};
 
 mod bank {
     //! A module with private types, and with messages that are visible outside.

@@ -6,7 +6,7 @@ use actix_web::{http::StatusCode, rt::System};
 use consensus_actors::saga::{Op, http::Once};
 use tokio::time::{Instant, timeout};
 
-use crate::hotel::{Hotel, REFUSED, request, room, start_node, start_service};
+use crate::once::hotel::{Hotel, REFUSED, request, room, start_node, start_service};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actix_web::http::StatusCode;
 use consensus_actors::saga::{Age, EffectKey, Epoch, Op, Place, Request, SagaId};
 
-use crate::hotel::{
+use crate::once::hotel::{
     Hotel, REFUSED, headers, request, room, start_node, start_service, start_service_if,
 };
 

@@ -9,7 +9,7 @@ use consensus_actors::{
     saga::{Outcome, Saga, SagaCx, Undo, http::Once},
 };
 
-use crate::hotel::{Hotel, routes};
+use crate::once::hotel::{Hotel, routes};
 
 /// The address of the hotel.
 struct Hotels(SocketAddr);

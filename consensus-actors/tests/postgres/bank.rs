@@ -21,7 +21,7 @@ use consensus_actors::{
 use tokio::time::{sleep, timeout};
 use tokio_postgres::{Config, NoTls, Transaction};
 
-use crate::server::Server;
+use crate::postgres::server::Server;
 
 /// How long to wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -16,7 +16,7 @@ use consensus_actors::{
 };
 use tokio::time::sleep;
 
-use crate::{
+use crate::postgres::{
     bank::{Ledger, prepare},
     server::Server,
 };

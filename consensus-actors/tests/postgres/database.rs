@@ -16,7 +16,7 @@ use consensus_actors::saga::{
 use tokio::{task::JoinHandle, time::timeout};
 use tokio_postgres::{Client, Config, NoTls, Transaction};
 
-use crate::server::Server;
+use crate::postgres::server::Server;
 
 /// How long to wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(60);

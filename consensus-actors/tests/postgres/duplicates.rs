@@ -9,7 +9,7 @@ use consensus_actors::saga::{
 use tokio::sync::oneshot;
 use tokio_postgres::Transaction;
 
-use crate::database::{TestDatabase, done, insert_trace, of_saga, request};
+use crate::postgres::database::{TestDatabase, done, insert_trace, of_saga, request};
 
 /// A saga that deletes the rows of ended sagas. One saga in 64 does that.
 const DELETES: u128 = 64 * 80;

@@ -9,7 +9,7 @@ use consensus_actors::saga::{
 use tokio::sync::oneshot;
 use tokio_postgres::Transaction;
 
-use crate::database::{TestDatabase, done, insert_trace, of_saga, request, with_epoch};
+use crate::postgres::database::{TestDatabase, done, insert_trace, of_saga, request, with_epoch};
 
 // Goal: all requests of a replaced executor are refused after the database has received a request
 // of the next one. Executors of another coordinator are not affected.

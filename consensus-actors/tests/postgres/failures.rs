@@ -9,7 +9,7 @@ use consensus_actors::saga::{
 use tokio::sync::oneshot;
 use tokio_postgres::{Client, Transaction};
 
-use crate::{
+use crate::postgres::{
     database::{TestDatabase, done, insert_trace, of_saga, request},
     server::Server,
 };

@@ -3,7 +3,7 @@
 use consensus_actors::saga::Op;
 use consensus_core::saga::Mutant;
 
-use crate::database::{TestDatabase, done, of_saga, request, with_epoch};
+use crate::postgres::database::{TestDatabase, done, of_saga, request, with_epoch};
 
 async fn with_mutant(mutant: Mutant) -> Option<TestDatabase> {
     let mut database = TestDatabase::open().await?;

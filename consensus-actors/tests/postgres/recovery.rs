@@ -17,7 +17,7 @@ use consensus_actors::{
 };
 use tokio::task::JoinSet;
 
-use crate::{
+use crate::postgres::{
     bank::{Account, Ledger, add_to_row, prepare},
     branches::branch,
     proxy::{self, Cut, Rule},

@@ -9,7 +9,7 @@ use consensus_actors::{
 };
 use tokio_postgres::Transaction;
 
-use crate::database::TestDatabase;
+use crate::postgres::database::TestDatabase;
 
 /// An order: goods are taken from the stock and then shipped, each by one SQL statement.
 #[derive(Clone, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use consensus_actors::saga::{
     postgres::{Barrier, Error},
 };
 
-use crate::{
+use crate::postgres::{
     database::{TestDatabase, done, insert_trace, request},
     server::Server,
 };
@@ -54,7 +54,7 @@ async fn many_services_create_the_tables_at_once() {
 #[tokio::test]
 async fn too_large_epoch_is_an_error() {
     let Some(database) = TestDatabase::open().await else { return };
-    let of = crate::database::with_epoch(request(Op::Action), u64::MAX);
+    let of = crate::postgres::database::with_epoch(request(Op::Action), u64::MAX);
     let told = database.act(&mut database.client().await, of).await.unwrap_err();
     assert!(matches!(told, Error::Odd(_)), "{told:?}");
 }

@@ -15,7 +15,7 @@ use consensus_actors::{
 use tokio::task::JoinSet;
 use tokio_postgres::Transaction;
 
-use crate::bank::{Account, Ledger, add_to_row};
+use crate::postgres::bank::{Account, Ledger, add_to_row};
 
 /// What each side of a test has at its beginning.
 const CENTS: i64 = 1_000;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus_actors::saga::Saga;
 use tempfile::TempDir;
 
-use crate::{
+use crate::sagas::{
     handover::nodes,
     leadership::transfer_with_retries,
     order::{PlaceOrder, Shop},

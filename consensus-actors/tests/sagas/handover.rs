@@ -5,7 +5,7 @@ use std::{net::TcpListener, time::Duration};
 use consensus_actors::{Node, saga::Saga};
 use tempfile::TempDir;
 
-use crate::{
+use crate::sagas::{
     leadership::transfer_with_retries,
     order::{PlaceOrder, Rare, Shop, with_fast_elections},
 };

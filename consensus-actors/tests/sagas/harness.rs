@@ -20,7 +20,7 @@ use consensus_actors::{
     },
 };
 
-use crate::{
+use crate::sagas::{
     flawed::{Fetch, Flaw, Shop, fetch, put_back, take},
     order::{self, Services},
 };

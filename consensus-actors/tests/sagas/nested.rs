@@ -8,7 +8,7 @@ use consensus_actors::{
     saga::{LockKeys, Outcome, Record, Saga, SagaCx, SagaId, Sagas, Undo},
 };
 
-use crate::order::{Store, StoreClient, with_fast_elections};
+use crate::sagas::order::{Store, StoreClient, with_fast_elections};
 
 /// The participants of the steps.
 #[derive(Clone)]

@@ -7,7 +7,7 @@ use consensus_actors::{
     saga::{Entry, Order, Record, Saga, SagaId},
 };
 
-use crate::order::{PlaceOrder, Shop};
+use crate::sagas::order::{PlaceOrder, Shop};
 
 fn locked() -> PlaceOrder {
     PlaceOrder { goods: 1, money: 1, refused: true, keeps_goods: true, ..PlaceOrder::default() }

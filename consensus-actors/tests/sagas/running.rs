@@ -2,7 +2,7 @@
 
 use consensus_actors::{Code, Protocol, saga::Saga};
 
-use crate::order::{PlaceOrder, Shop};
+use crate::sagas::order::{PlaceOrder, Shop};
 
 // Goal: a saga that is started on any node is carried out once, and its caller gets the output of
 // the last step, under both protocols.

@@ -10,7 +10,7 @@ use consensus_actors::{Node, saga::Saga};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::order::{PlaceOrder, Shop, with_fast_elections};
+use crate::sagas::order::{PlaceOrder, Shop, with_fast_elections};
 
 fn get(at: SocketAddr, path: &str) -> (u16, Value) {
     let agent: ureq::Agent =

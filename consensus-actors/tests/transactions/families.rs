@@ -2,7 +2,7 @@
 
 use consensus_actors::{Code, MemoryCluster, Node};
 
-use crate::bank::{Account, Bank};
+use crate::transactions::bank::{Account, Bank};
 
 // Goal: each key has a state of its own, and the same state on every node.
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use consensus_actors::Code;
 
-use crate::bank::Bank;
+use crate::transactions::bank::Bank;
 
 // Goal: a transaction with a key is committed once. A repetition gets the first replies, on every
 // node, whether it changes one group or several.

@@ -8,7 +8,7 @@ use std::sync::{
 use consensus_actors::{Code, Family};
 use tokio::task::JoinSet;
 
-use crate::bank::{Account, Bank};
+use crate::transactions::bank::{Account, Bank};
 
 const NAMES: [&str; 5] = ["alice", "bob", "carol", "dave", "erin"];
 

@@ -2,7 +2,7 @@
 
 use consensus_actors::{Code, Outcome, Protocol};
 
-use crate::bank::{Bank, BankError};
+use crate::transactions::bank::{Bank, BankError};
 
 // Goal: a transfer changes both accounts, wherever they are, and returns both replies.
 #[tokio::test]

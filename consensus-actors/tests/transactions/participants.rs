@@ -16,7 +16,7 @@ use consensus_actors::{
 };
 use tempfile::TempDir;
 
-use crate::bank::{Account, Bank};
+use crate::transactions::bank::{Account, Bank};
 
 /// A list of entries outside of the cluster. It survives the nodes, as a database does.
 #[derive(Clone, Debug, Default)]

@@ -41,7 +41,6 @@ pub use transactions::{
 };
 
 pub use crate::transaction::{Decision, TransactionId};
-
 use crate::{
     error::RecoverError,
     log::Index,

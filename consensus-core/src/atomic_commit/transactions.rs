@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use super::hosted_message::{IDS_MAX, Message, Record};
 use crate::{
     atomic_commit::{
         Control as RoleControl, DECIDED, Decision, Transaction, TransactionId, VOTE_REQUESTED, Vote,
@@ -23,10 +24,9 @@ use crate::{
     members::NodeId,
     process::{Address, Effect, Effects, Input, Process, RoleId, Status, Ticket, Token},
     role::{Next, Role, Seated, Step},
+    sorted::SortedMap,
     time::Time,
 };
-
-use super::hosted_message::{IDS_MAX, Message, Record};
 
 /// The maximum number of transactions that a node keeps.
 pub const TRANSACTIONS_MAX: usize = 1 << 16;
@@ -290,7 +290,7 @@ impl<R: CommitRole> Transactions<R> {
     /// Deletes the transactions that have ended on all of their nodes. Asks the other nodes about
     /// the rest.
     fn delete_ended(&mut self, out: &mut Effects<Self>) {
-        let mut questions: BTreeMap<NodeId, Vec<TransactionId>> = BTreeMap::new();
+        let mut questions: SortedMap<NodeId, Vec<TransactionId>> = SortedMap::new();
         let mut deletable = Vec::new();
         for (id, nodes) in &self.ended {
             if nodes.is_empty() {

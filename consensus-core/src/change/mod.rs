@@ -8,10 +8,10 @@ mod error;
 mod waiting;
 mod wire;
 
+use std::collections::BTreeSet;
+
 pub use error::ChangeError;
 pub(crate) use waiting::{ChangeProgress, WaitingChanges};
-
-use std::collections::BTreeSet;
 
 use crate::{
     members::{Members, NodeId},

@@ -11,7 +11,7 @@ use serde::{
 };
 use twox_hash::XxHash3_64;
 
-use crate::encoded::encoded_fields;
+use crate::{encoded::encoded_fields, encoding::read_value};
 
 /// The digest by which replicas compare their states.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,12 +34,12 @@ impl StateDigest {
         let skipped: BTreeSet<String> = skipped.iter().map(|name| (*name).to_owned()).collect();
         let encoded = rmp_serde::to_vec_named(state).ok()?;
         if encoded_fields(state).is_empty() {
-            let Hash(whole) = rmp_serde::from_slice(&encoded).ok()?;
+            let Hash(whole) = read_value(&encoded).ok()?;
             return skipped
                 .is_empty()
                 .then(|| Self { fields: [(String::new(), whole)].into(), skipped });
         }
-        let fields: BTreeMap<String, Hash> = rmp_serde::from_slice(&encoded).ok()?;
+        let fields: BTreeMap<String, Hash> = read_value(&encoded).ok()?;
         let fields = fields.into_iter().filter(|(name, _)| !skipped.contains(name));
         Some(Self { fields: fields.map(|(name, Hash(hash))| (name, hash)).collect(), skipped })
     }

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Read, Write};
 
 use serde::Serialize;
 
-use super::{EncodeError, Nils, STATE_DEPTH_MAX, error::Reason, serializer::encode};
+use super::{EncodeError, Nils, error::Reason, write_state, write_unbuffered};
 
 /// Compares a value with the encoding `written`, for which `nils` were recorded.
 ///
@@ -17,7 +17,7 @@ pub(crate) fn compare(
 ) -> Result<(), EncodeError> {
     let expected = Nils::Expected { of: nils.places(), seen: 0, next: 0 };
     let mut same = ComparingWriter { written, differs: false };
-    let compared = encode(&mut same, value, STATE_DEPTH_MAX, expected);
+    let compared = write_unbuffered(&mut same, value, expected);
     match compared {
         Err(error) if same.differs => Err(error.with_reason(Reason::Other)),
         Err(error) => Err(error),
@@ -28,12 +28,12 @@ pub(crate) fn compare(
 
 /// Tells whether a value seems to differ from `written` only in its order, as the entries of a hash
 /// table may. Then both encodings have the same number of each byte.
-pub(crate) fn is_reordered(value: &impl Serialize, written: &mut impl Read, nils: &Nils) -> bool {
+pub(crate) fn is_reordered(value: &impl Serialize, written: &mut dyn Read, nils: &Nils) -> bool {
     let (mut former, mut present) = (ByteCounts::default(), ByteCounts::default());
     if io::copy(written, &mut former).is_err() {
         return false;
     }
-    let encoded = encode(&mut present, value, STATE_DEPTH_MAX, Nils::noted());
+    let encoded = write_state(&mut present, value, Nils::noted());
     let same_nils = |present: Nils| present.places().count() == nils.places().count();
     encoded.is_ok_and(same_nils) && former == present
 }

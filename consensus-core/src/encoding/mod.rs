@@ -12,21 +12,25 @@
 //! that is left out and has no default: see [`Draft::save`](crate::snapshot::Draft::save).
 
 mod comparing;
+mod deserializer;
 mod error;
 mod flat;
+mod items;
 mod nesting;
 mod nils;
+mod path;
 mod serializer;
 
-use std::io::Write;
-
-use serde::{Serialize, de::DeserializeOwned};
+use std::io::{BufWriter, Read, Write};
 
 pub(crate) use comparing::{compare, is_reordered};
+pub(crate) use deserializer::Deserializer;
 pub use error::EncodeError;
 pub(crate) use flat::read_flat;
 pub(crate) use nesting::{first_value, is_deeper, is_wholly_known};
 pub(crate) use nils::Nils;
+use rmp_serde::decode::Error;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use self::serializer::encode;
 
@@ -87,11 +91,34 @@ pub(crate) fn write_reply(
 
 /// Writes a state. With [`Nils::noted`], returns what [`compare`] needs.
 pub(crate) fn write_state(
-    out: &mut impl Write,
+    out: &mut dyn Write,
     state: &impl Serialize,
     nils: Nils,
 ) -> Result<Nils, EncodeError> {
-    encode(out, state, STATE_DEPTH_MAX, nils)
+    write_stream(BufWriter::new(out), state, nils)
+}
+
+/// Writes a state without a buffer, so that an error of `out` has the path of the refused value.
+pub(crate) fn write_unbuffered(
+    out: &mut dyn Write,
+    state: &impl Serialize,
+    nils: Nils,
+) -> Result<Nils, EncodeError> {
+    write_stream(BufWriter::with_capacity(0, out), state, nils)
+}
+
+/// All streams have this one type, so that a state's `Serialize` code is compiled once for them.
+fn write_stream(
+    mut out: BufWriter<&mut dyn Write>,
+    state: &impl Serialize,
+    nils: Nils,
+) -> Result<Nils, EncodeError> {
+    let written = encode(&mut out, state, STATE_DEPTH_MAX, nils);
+    // Dropping the buffer would write it, also after an error.
+    let (out, rest) = out.into_parts();
+    let nils = written?;
+    out.write_all(&rest.unwrap_or_default()).map_err(<EncodeError as serde::ser::Error>::custom)?;
+    Ok(nils)
 }
 
 /// Appends `value` to `out`, and reads it back.
@@ -106,25 +133,34 @@ pub(crate) fn read_back<T: Serialize + DeserializeOwned>(
     let start = out.len();
     let nils = encode(&mut *out, value, depth, Nils::noted())?;
     let written = out.get(start..).unwrap_or_default();
-    let read: T = rmp_serde::from_slice(written)
-        .map_err(|error| EncodeError::unreadable(&locate::<T>(written, error)))?;
+    let read: T = read_value(written)
+        .map_err(|error| EncodeError::unreadable(&locate::<T>(&mut &*written, error)))?;
     match compare(&read, &mut &*written, &nils) {
         Err(_) if is_reordered(&read, &mut &*written, &nils) => Ok(read),
         compared => compared.map(|()| read),
     }
 }
 
+/// Reads a value from the start of `encoded`.
+///
+/// # Errors
+/// The bytes are not such a value.
+#[inline]
+pub fn read_value<'de, T: Deserialize<'de>>(encoded: &'de [u8]) -> Result<T, Error> {
+    T::deserialize(&mut Deserializer::of_slice(encoded))
+}
+
+/// Reads a value from `stream`, and no byte after it.
+pub(crate) fn read_stream<T: DeserializeOwned>(stream: &mut dyn Read) -> Result<T, Error> {
+    T::deserialize(&mut Deserializer::of_stream(stream))
+}
+
 /// Adds to `error` where the encoding does not fit its type.
-pub(crate) fn locate<T: DeserializeOwned>(
-    encoded: impl std::io::Read,
-    error: rmp_serde::decode::Error,
-) -> rmp_serde::decode::Error {
-    let mut deserializer = rmp_serde::Deserializer::new(encoded);
-    match serde_path_to_error::deserialize::<_, T>(&mut deserializer) {
-        Err(located) if located.path().iter().next().is_some() => {
-            let text = format!("{} at `{}`", located.inner(), located.path());
-            rmp_serde::decode::Error::Syntax(text)
-        }
-        Ok(_) | Err(_) => error,
+pub(crate) fn locate<T: DeserializeOwned>(encoded: &mut dyn Read, error: Error) -> Error {
+    let mut deserializer = Deserializer::of_stream(encoded).with_path();
+    let Err(located) = T::deserialize(&mut deserializer) else { return error };
+    match deserializer.path() {
+        path if path.is_empty() => error,
+        path => Error::Syntax(format!("{located} at `{path}`")),
     }
 }

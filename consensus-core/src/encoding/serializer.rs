@@ -72,6 +72,18 @@ fn check_length(length: usize) -> Written {
     }
 }
 
+/// Adds a field or a variant to the path of an error. A closure would be compiled for each type.
+#[inline]
+fn within_name(written: Written, name: &'static str) -> Written {
+    written.map_err(|error| error.within(PathPart::Name(name)))
+}
+
+/// Adds the place in a list to the path of an error.
+#[inline]
+fn within_item(written: Written, place: usize) -> Written {
+    written.map_err(|error| error.within(PathPart::Item(place)))
+}
+
 /// Serializes one value.
 struct Encoder<'a, W: Write> {
     out: &'a mut Output<W>,
@@ -200,7 +212,7 @@ impl<'a, W: Write> serde::Serializer for Encoder<'a, W> {
         let depth = self.deeper(1)?;
         self.out.variant(variant)?;
         let written = value.serialize(Encoder { out: self.out, depth, in_some: false });
-        written.map_err(|error| error.within(PathPart::Name(variant)))
+        within_name(written, variant)
     }
 
     #[inline]
@@ -208,7 +220,7 @@ impl<'a, W: Write> serde::Serializer for Encoder<'a, W> {
         let depth = self.deeper(1)?;
         let unsized_part = match length {
             Some(length) => self.out.array(length).map(|()| None)?,
-            None => Some(Box::new(Unsized::of(self.out))),
+            None => Some(Box::default()),
         };
         Ok(Items { out: self.out, depth, count: 0, unsized_part })
     }
@@ -246,7 +258,7 @@ impl<'a, W: Write> serde::Serializer for Encoder<'a, W> {
         let depth = self.deeper(1)?;
         let unsized_part = match length {
             Some(length) => self.out.map(length).map(|()| None)?,
-            None => Some(Box::new(Unsized::of(self.out))),
+            None => Some(Box::default()),
         };
         Ok(Entries(Items { out: self.out, depth, count: 0, unsized_part }))
     }
@@ -278,16 +290,21 @@ impl<'a, W: Write> serde::Serializer for Encoder<'a, W> {
 }
 
 /// Items whose number is not known before they are written.
+#[derive(Default)]
 struct Unsized {
-    out: Output<Vec<u8>>,
+    bytes: Vec<u8>,
     count: usize,
 }
 
 impl Unsized {
-    /// Takes over the nils that were handled so far.
-    fn of<W: Write>(out: &mut Output<W>) -> Self {
-        let (inner, nils) = (rmp_serde::Serializer::new(Vec::new()), std::mem::take(&mut out.nils));
-        Self { out: Output { inner, nils }, count: 0 }
+    /// Writes an item. It uses the writer type of commands, so that its code is not compiled again.
+    fn write<T: Serialize + ?Sized>(&mut self, value: &T, depth: u16, nils: &mut Nils) -> Written {
+        self.count += 1;
+        let inner = rmp_serde::Serializer::new(&mut self.bytes);
+        let mut out = Output { inner, nils: std::mem::take(nils) };
+        let written = value.serialize(Encoder { out: &mut out, depth, in_some: false });
+        *nils = out.nils;
+        written
     }
 
     /// Writes the items to `out`, after the header that `begin` writes for their number.
@@ -296,10 +313,8 @@ impl Unsized {
         out: &mut Output<W>,
         begin: impl FnOnce(&mut Output<W>, usize) -> Written,
     ) -> Written {
-        out.nils = self.out.nils;
         begin(out, self.count)?;
-        let written = out.inner.get_mut().write_all(self.out.inner.get_ref());
-        written.map_err(serde::ser::Error::custom)
+        out.inner.get_mut().write_all(&self.bytes).map_err(serde::ser::Error::custom)
     }
 }
 
@@ -319,10 +334,7 @@ impl<W: Write> Items<'_, W> {
         let depth = self.depth;
         match &mut self.unsized_part {
             None => value.serialize(Encoder { out: &mut *self.out, depth, in_some: false }),
-            Some(part) => {
-                part.count += 1;
-                value.serialize(Encoder { out: &mut part.out, depth, in_some: false })
-            }
+            Some(part) => part.write(value, depth, &mut self.out.nils),
         }
     }
 
@@ -330,7 +342,7 @@ impl<W: Write> Items<'_, W> {
     fn item<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         let place = self.count;
         self.count += 1;
-        self.write(value).map_err(|error| error.within(PathPart::Item(place)))
+        within_item(self.write(value), place)
     }
 
     #[inline]
@@ -357,7 +369,7 @@ impl<W: Write> Fields<'_, W> {
         self.out.inner.serialize_str(name)?;
         let written =
             value.serialize(Encoder { out: &mut *self.out, depth: self.depth, in_some: false });
-        written.map_err(|error| error.within(PathPart::Name(name)))
+        within_name(written, name)
     }
 }
 

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     clocks::HybridTime,
     codec::to_compact,
-    encoding::{COMMAND_DEPTH_MAX, first_value, is_deeper, write_command},
+    encoding::{COMMAND_DEPTH_MAX, first_value, is_deeper, read_value, write_command},
 };
 
 /// A type with its own rule for concurrent changes.
@@ -254,7 +254,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FieldError>
     if is_deeper(bytes, COMMAND_DEPTH_MAX) {
         return Err(unreadable(&"it is nested too deeply"));
     }
-    rmp_serde::from_slice(bytes).map_err(|error| unreadable(&error))
+    read_value(bytes).map_err(|error| unreadable(&error))
 }
 
 /// Merges the concurrent values of a type with its own rule. Returns `None` if there are none.

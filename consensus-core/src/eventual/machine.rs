@@ -11,7 +11,7 @@ use super::{
     record::Record,
 };
 use crate::{
-    encoding::{COMMAND_DEPTH_MAX, is_deeper},
+    encoding::{COMMAND_DEPTH_MAX, is_deeper, read_value},
     replica::{Rejection, encode_reply},
     state_machine::{Cx, StateMachine, operation_name},
 };
@@ -70,7 +70,7 @@ fn decode<T: DeserializeOwned>(operation: &[u8]) -> Result<T, Failure> {
     if is_deeper(operation, COMMAND_DEPTH_MAX) {
         return Err(Failure::Invalid(format!("the call has over {COMMAND_DEPTH_MAX} levels")));
     }
-    rmp_serde::from_slice(operation).map_err(|error| {
+    read_value(operation).map_err(|error| {
         Failure::Invalid(format!("this node cannot read the call: {error}; check its release"))
     })
 }

@@ -68,6 +68,7 @@ pub use last_write::LastWrite;
 pub use machine::Machine;
 pub use map::AddWinsMap;
 pub use message::Message;
+pub(crate) use message::RequestId;
 pub use metadata::{Metadata, MetadataCommand};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
@@ -78,5 +79,3 @@ pub use set::AddWinsSet;
 pub use token::{InvalidSessionToken, SessionToken};
 pub use versions::{Siblings, VersionContext, Versions};
 pub use view::{Members, View};
-
-pub(crate) use message::RequestId;

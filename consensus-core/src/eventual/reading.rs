@@ -20,6 +20,7 @@ use super::{
 use crate::{
     members::NodeId,
     process::{Ticket, Token},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -42,7 +43,7 @@ struct Read {
     keys: Vec<Bytes>,
     calls: Vec<Call>,
     /// For each peer, how many keys it has answered, and whether it counted for all of them.
-    progress: BTreeMap<NodeId, (usize, bool)>,
+    progress: SortedMap<NodeId, (usize, bool)>,
     retry_at: Time,
 }
 
@@ -63,7 +64,7 @@ impl Replica {
         let mut keys: Vec<Bytes> = calls.iter().map(|call| call.key.clone()).collect();
         keys.sort_unstable();
         keys.dedup();
-        let read = Read { keys, calls, progress: BTreeMap::new(), retry_at: self.now };
+        let read = Read { keys, calls, progress: SortedMap::new(), retry_at: self.now };
         let id = self.next_id();
         self.review_read(id, read, out);
     }

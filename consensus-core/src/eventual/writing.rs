@@ -18,6 +18,7 @@ use super::{
 use crate::{
     members::NodeId,
     process::{Ticket, Token},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -44,7 +45,7 @@ pub(super) struct Batch {
     /// The peers that were sent the batch, and have not answered.
     pub(super) missing: BTreeSet<NodeId>,
     /// The peers that have it on disk, each with whether it counted then.
-    stored: BTreeMap<NodeId, bool>,
+    stored: SortedMap<NodeId, bool>,
     retry_at: Time,
     /// Whether the keys come from hints.
     pub(super) is_hinted: bool,

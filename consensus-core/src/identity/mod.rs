@@ -27,12 +27,12 @@
 
 mod mutant;
 
-use crate::mutation::Bugs;
-
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
+
+use crate::mutation::Bugs;
 
 /// A process of a node, from its start to its end. The process draws the number when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,9 +3,12 @@
 //! Segments are removed in order, oldest first. So the remaining records of each group are always
 //! consecutive.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use crate::process::{GroupId, Token};
+use crate::{
+    process::{GroupId, Token},
+    sorted::SortedMap,
+};
 
 /// The progress of a group. Each token is that of the first record that has not reached the state.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +48,7 @@ struct Closed {
 /// The progress of all groups, and the segments before the current one.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
-    groups: BTreeMap<GroupId, Progress>,
+    groups: SortedMap<GroupId, Progress>,
     closed: VecDeque<Closed>,
     /// Whether a release took effect since the last search for segments to remove.
     changed: bool,

@@ -7,12 +7,11 @@
 //! the next one.
 
 use std::{
-    collections::BTreeMap,
     hash::{Hash, Hasher},
     mem,
 };
 
-use crate::{log::Index, members::NodeId, process::Ticket, time::Time};
+use crate::{log::Index, members::NodeId, process::Ticket, sorted::SortedMap, time::Time};
 
 /// The reads of a leader's term.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +39,7 @@ pub(crate) struct Batch {
     /// The leader's own reads.
     pub(crate) tickets: Vec<Ticket>,
     /// The latest request of each follower. A new request replaces the follower's previous one.
-    pub(crate) requests: BTreeMap<NodeId, u64>,
+    pub(crate) requests: SortedMap<NodeId, u64>,
 }
 
 impl ReadRounds {
@@ -135,6 +134,6 @@ impl Batch {
         let Self { tickets, requests } = self;
         tickets.hash(out);
         let requests = requests.iter().map(|(follower, id)| (name(*follower), id));
-        requests.collect::<BTreeMap<_, _>>().hash(out);
+        requests.collect::<SortedMap<_, _>>().hash(out);
     }
 }

@@ -23,6 +23,7 @@ use crate::{
     process::{Effect, Token},
     sim::Broken,
     snapshot::Order,
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -58,11 +59,11 @@ pub struct Observer {
     /// The configuration of some node, for the sizes of quorums.
     config: Option<Config>,
     /// The slot of the configuration that a ballot has proposed, if any.
-    stops: BTreeMap<Ballot, Index>,
+    stops: SortedMap<Ballot, Index>,
     decrees: BTreeMap<(Index, Ballot), Decree>,
     /// The digest of the chosen value of each slot, and the first ballot that chose it.
     chosen: BTreeMap<Index, (Ballot, u64)>,
-    mirrors: BTreeMap<NodeId, Mirror>,
+    mirrors: SortedMap<NodeId, Mirror>,
 }
 
 fn digest(value: &Value) -> u64 {

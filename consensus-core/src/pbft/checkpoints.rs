@@ -3,8 +3,6 @@
 //! A replica whose log has grown requests a checkpoint through the log, so all replicas take their
 //! snapshots at the same position. Each reads its snapshot back, and signs the digest.
 
-use std::collections::BTreeMap;
-
 use super::{
     Pbft,
     client_table::ClientTable,
@@ -20,6 +18,7 @@ use crate::{
     members::NodeId,
     process::{Effect, Effects},
     snapshot::{Cut, Order, SnapshotId},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -38,13 +37,13 @@ pub(super) struct Checkpoints {
     pub(super) stable: StableCheckpoint,
     /// The latest stable checkpoint. This replica may lack its snapshot.
     pub(super) latest: StableCheckpoint,
-    pub(super) votes: BTreeMap<NodeId, BTreeMap<Sequence, Signed<Checkpoint>>>,
+    pub(super) votes: SortedMap<NodeId, SortedMap<Sequence, Signed<Checkpoint>>>,
     /// The positions whose snapshots are being written or read back.
     pub(super) saving: Vec<Sequence>,
     /// The client table at each checkpoint that is not stable yet.
-    tables: BTreeMap<Sequence, ClientTable>,
+    tables: SortedMap<Sequence, ClientTable>,
     /// The snapshots on this replica's disk.
-    pub(super) snapshots: BTreeMap<SnapshotId, PartDigests>,
+    pub(super) snapshots: SortedMap<SnapshotId, PartDigests>,
     pub(super) host_state: HostState,
     /// The commands and bytes since the last checkpoint.
     growth: (u64, usize),
@@ -75,7 +74,7 @@ impl Checkpoints {
     }
 
     pub(super) fn votes_of(&self, replica: NodeId) -> impl Iterator<Item = &Signed<Checkpoint>> {
-        self.votes.get(&replica).into_iter().flat_map(BTreeMap::values)
+        self.votes.get(&replica).into_iter().flat_map(SortedMap::values)
     }
 
     pub(super) fn keep_vote(&mut self, vote: Signed<Checkpoint>) {

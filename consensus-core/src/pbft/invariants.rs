@@ -15,6 +15,7 @@ use crate::{
     membership::Membership,
     process::{Effect, Token},
     sim::{Broken, Judge},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -22,7 +23,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub struct Observer {
     membership: Membership,
-    replicas: BTreeMap<NodeId, DiskMirror>,
+    replicas: SortedMap<NodeId, DiskMirror>,
     /// The decision at each position, in the earliest view that has made it.
     decided: BTreeMap<Sequence, PrePrepare>,
     /// The commits in the proofs of these decisions.

@@ -1,6 +1,6 @@
 //! What a new view must keep. The primary and each backup compute it from the same view changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{
     config::Config,
@@ -8,6 +8,7 @@ use super::{
     mutant::Mutant,
     request::Batch,
 };
+use crate::sorted::SortedMap;
 
 /// The beginning of a view.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +30,7 @@ impl Beginning {
         let changes = || view_changes.iter().map(|signed| &signed.body);
         let watermark = changes().map(|it| &it.watermark).max_by_key(|it| it.sequence());
         let watermark = watermark.cloned().unwrap_or_default();
-        let mut latest: BTreeMap<Sequence, PrePrepare> = BTreeMap::new();
+        let mut latest: SortedMap<Sequence, PrePrepare> = SortedMap::new();
         for proof in changes().flat_map(|change| &change.prepared) {
             let proposal = proof.pre_prepare.body;
             let known = latest.entry(proposal.sequence).or_insert(proposal);

@@ -3,10 +3,7 @@
 //! It takes the attempts of a [`Client`](crate::client::Client), signs them as one request, and
 //! accepts a reply that `f + 1` replicas have signed. Queries of all levels go through the log.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use super::{
     keys::Digest,
@@ -21,6 +18,7 @@ use crate::{
     error::SubmitError,
     members::NodeId,
     mutation::Bugs,
+    sorted::SortedMap,
     time::{Time, WallTime},
 };
 
@@ -49,7 +47,7 @@ struct PendingRequest {
     request: Request,
     digest: Digest,
     attempts: Vec<Attempt>,
-    replies: BTreeMap<NodeId, Reply>,
+    replies: SortedMap<NodeId, Reply>,
     sent: u32,
     due: Time,
 }
@@ -133,7 +131,7 @@ impl RemoteClient {
             request,
             digest,
             attempts,
-            replies: BTreeMap::new(),
+            replies: SortedMap::new(),
             sent: 0,
             due: Time::ZERO,
         })

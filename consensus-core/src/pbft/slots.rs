@@ -1,14 +1,12 @@
 //! What a replica knows about the positions of its log.
 
-use std::collections::BTreeMap;
-
 use super::{
     evidence::Evidence,
     message::{
         Commit, CommitProof, PrePrepare, Prepare, PreparedProof, Sequence, Signable, Signed, View,
     },
 };
-use crate::{members::NodeId, time::Time};
+use crate::{members::NodeId, sorted::SortedMap, time::Time};
 
 /// What a replica knows about one position.
 #[derive(Clone, Debug, Default)]
@@ -17,15 +15,15 @@ pub(super) struct Slot {
     pub(super) accepted: Option<Signed<PrePrepare>>,
     pub(super) accepted_at: Time,
     /// The latest vote of each backup, and of each replica.
-    prepares: BTreeMap<NodeId, Signed<Prepare>>,
-    commits: BTreeMap<NodeId, Signed<Commit>>,
+    prepares: SortedMap<NodeId, Signed<Prepare>>,
+    commits: SortedMap<NodeId, Signed<Commit>>,
     /// The proof of the latest view in which the position was prepared. It outlives the view
     /// (PBFT-P05).
     pub(super) prepared: Option<PreparedProof>,
 }
 
 /// The positions, by number.
-pub(super) type Slots = BTreeMap<Sequence, Slot>;
+pub(super) type Slots = SortedMap<Sequence, Slot>;
 
 /// A vote for a proposal.
 pub(super) trait Vote: Signable + Copy {
@@ -55,7 +53,7 @@ impl Vote for Commit {
 
 /// Keeps a vote if it is of a later view than the known one of the same replica. Returns the proof
 /// that the replica has voted for two proposals in one view, if it has.
-fn keep<T: Vote>(votes: &mut BTreeMap<NodeId, Signed<T>>, vote: Signed<T>) -> Option<Evidence> {
+fn keep<T: Vote>(votes: &mut SortedMap<NodeId, Signed<T>>, vote: Signed<T>) -> Option<Evidence> {
     let Some(known) = votes.get(&vote.signer) else {
         votes.insert(vote.signer, vote);
         return None;
@@ -72,7 +70,7 @@ fn keep<T: Vote>(votes: &mut BTreeMap<NodeId, Signed<T>>, vote: Signed<T>) -> Op
 
 /// Returns the votes for exactly this proposal (PBFT-P04).
 fn votes_for<T: Vote>(
-    votes: &BTreeMap<NodeId, Signed<T>>,
+    votes: &SortedMap<NodeId, Signed<T>>,
     proposal: PrePrepare,
 ) -> impl Iterator<Item = &Signed<T>> {
     votes.values().filter(move |vote| vote.body.proposal() == proposal)

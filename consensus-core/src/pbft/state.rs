@@ -1,9 +1,6 @@
 //! The state that all roles share.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::atomic::Ordering::Relaxed,
-};
+use std::{collections::VecDeque, sync::atomic::Ordering::Relaxed};
 
 use super::{
     Pbft,
@@ -30,6 +27,7 @@ use crate::{
     log::Index,
     members::NodeId,
     process::{Address, Effect, Effects, RoleId, Ticket, Token},
+    sorted::SortedMap,
     time::{Time, WallTime},
 };
 
@@ -46,19 +44,19 @@ pub struct State {
     /// The message that began the last view; `None` in the first view.
     pub(super) new_view: Option<Signed<NewView>>,
     /// The latest view change of each replica.
-    pub(super) view_changes: BTreeMap<NodeId, Signed<ViewChange>>,
+    pub(super) view_changes: SortedMap<NodeId, Signed<ViewChange>>,
     pub(super) suspicion: Suspicion,
 
     pub(super) watermark: Watermark,
     /// How far each replica has executed.
-    pub(super) executed_votes: BTreeMap<NodeId, Signed<Executed>>,
+    pub(super) executed_votes: SortedMap<NodeId, Signed<Executed>>,
     /// The votes between the watermarks.
     pub(super) slots: Slots,
     /// The decisions after the stable checkpoint, and a few before it for slow replicas.
-    pub(super) decisions: BTreeMap<Sequence, CommitProof>,
+    pub(super) decisions: SortedMap<Sequence, CommitProof>,
     /// The decided batches, and all that this replica has accepted for other positions. A later
     /// view may decide any of them.
-    pub(super) batches: BTreeMap<Sequence, BTreeMap<Digest, Batch>>,
+    pub(super) batches: SortedMap<Sequence, SortedMap<Digest, Batch>>,
 
     pub(super) pool: RequestPool,
     pub(super) calls: LocalCalls,
@@ -73,7 +71,7 @@ pub struct State {
     /// Whether the host has too many entries to apply.
     pub(super) is_behind: bool,
     pub(super) retry: RetryTimer,
-    pub(super) evidence: BTreeMap<NodeId, Evidence>,
+    pub(super) evidence: SortedMap<NodeId, Evidence>,
     pub(super) notices: Vec<Notice>,
     /// The number of operations of remote clients that this process has executed.
     pub(super) remote_operations: u64,
@@ -108,13 +106,13 @@ impl State {
             clock: None,
             view: View::default(),
             new_view: None,
-            view_changes: BTreeMap::new(),
+            view_changes: SortedMap::new(),
             suspicion: Suspicion::default(),
             watermark: Watermark::default(),
-            executed_votes: BTreeMap::new(),
+            executed_votes: SortedMap::new(),
             slots: Slots::new(),
-            decisions: BTreeMap::new(),
-            batches: BTreeMap::new(),
+            decisions: SortedMap::new(),
+            batches: SortedMap::new(),
             pool: RequestPool::default(),
             calls: LocalCalls::default(),
             executed: Sequence::default(),
@@ -126,7 +124,7 @@ impl State {
             is_storage_full: false,
             is_behind: false,
             retry: RetryTimer::default(),
-            evidence: BTreeMap::new(),
+            evidence: SortedMap::new(),
             notices: Vec::new(),
             remote_operations: 0,
         }

@@ -4,7 +4,7 @@
 //! the others, and still votes. It leaves once `f + 1` replicas want to, and passes their
 //! statements on, so that all correct replicas leave with it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::{
     Pbft,
@@ -12,7 +12,7 @@ use super::{
     mutant::Mutant,
     state::State,
 };
-use crate::{members::NodeId, process::Effects, time::Time};
+use crate::{members::NodeId, process::Effects, sorted::SortedMap, time::Time};
 
 /// The longest timeout is the request timeout times two to this power: by default, 18 hours.
 const DOUBLINGS_MAX: u32 = 16;
@@ -20,9 +20,9 @@ const DOUBLINGS_MAX: u32 = 16;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Suspicion {
     /// The latest statement of each replica, and when it was last sent or received.
-    suspects: BTreeMap<NodeId, (Signed<Suspect>, Time)>,
+    suspects: SortedMap<NodeId, (Signed<Suspect>, Time)>,
     /// The peers that the host does not reach, and since when.
-    absent: BTreeMap<NodeId, Time>,
+    absent: SortedMap<NodeId, Time>,
     /// Grows with each view change, and shrinks with each quick decision.
     pub(super) failed_views: u32,
 }

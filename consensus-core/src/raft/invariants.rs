@@ -1,6 +1,6 @@
 //! Raft's safety properties (figure 3), checked after every step of every test.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::{
     Raft, Role,
@@ -13,6 +13,7 @@ use crate::{
     members::NodeId,
     membership::Membership,
     process::{Effect, Token},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -138,14 +139,14 @@ pub enum Violation {
 /// grow with the log.
 #[derive(Clone, Debug, Default)]
 pub struct Observer {
-    leaders: BTreeMap<Term, NodeId>,
-    votes: BTreeMap<(NodeId, Term), NodeId>,
+    leaders: SortedMap<Term, NodeId>,
+    votes: SortedMap<(NodeId, Term), NodeId>,
     committed: Committed,
     /// The configuration whose majority committed the last entry.
     deciding: Membership,
     /// The latest committed configuration, and its index.
     membership: (Index, Membership),
-    mirrors: BTreeMap<NodeId, Mirror>,
+    mirrors: SortedMap<NodeId, Mirror>,
     leases: Leases,
 }
 

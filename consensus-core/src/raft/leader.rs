@@ -1,7 +1,6 @@
 //! The Leader: takes commands, replicates its log, and decides what is committed (5.3, 5.4.2).
 
 use std::{
-    collections::BTreeMap,
     hash::{Hash, Hasher},
     time::Duration,
 };
@@ -30,13 +29,14 @@ use crate::{
     process::{Effect, Effects, Input, Submission},
     raft::{Control, log::TermAt},
     role::{Next, Step},
+    sorted::SortedMap,
     time::Time,
 };
 
 /// The role of the replica that was elected in its term.
 #[derive(Clone, Debug)]
 pub struct Leader {
-    pub(super) progress: BTreeMap<NodeId, Progress>,
+    pub(super) progress: SortedMap<NodeId, Progress>,
     /// The first entry of this leader's term. Once it is committed, the leader knows that
     /// everything before it is committed (8).
     pub(super) noop: Index,
@@ -100,7 +100,7 @@ impl Leader {
         check_quorum.fingerprint(name, out);
         quiescence.fingerprint(name, out);
         let progress = progress.iter().map(|(peer, progress)| (name(*peer), progress));
-        progress.collect::<BTreeMap<_, _>>().hash(out);
+        progress.collect::<SortedMap<_, _>>().hash(out);
         (noop, proposals).hash(out);
         reads.fingerprint(name, out);
     }

@@ -18,7 +18,7 @@
 //! each read, with a time that was read after the read arrived. An earlier or a periodic check
 //! could answer from a lease that has expired since (RAFT-P18).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::{config::Config, mutant::Mutant, state::State};
 use crate::{
@@ -26,6 +26,7 @@ use crate::{
     log::Index,
     members::NodeId,
     read::ReadLevel,
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -36,7 +37,7 @@ pub(super) struct Lease {
     noop: Index,
     pub(super) rounds: HeartbeatRounds,
     /// Until when each follower refuses its vote to others, by this replica's clock.
-    pub(super) promised: BTreeMap<NodeId, Time>,
+    pub(super) promised: SortedMap<NodeId, Time>,
 }
 
 impl Lease {

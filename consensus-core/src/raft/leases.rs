@@ -1,14 +1,12 @@
 //! The check that leases are disjoint: while one is valid, no replica leads a later term
 //! (dissertation 6.4.1).
 
-use std::collections::BTreeMap;
-
 use super::{invariants::Violation, message::Term};
-use crate::{members::NodeId, time::Time};
+use crate::{members::NodeId, sorted::SortedMap, time::Time};
 
 /// The leases that replicas hold, by one clock for all replicas.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Leases(BTreeMap<NodeId, (Term, Time)>);
+pub(super) struct Leases(SortedMap<NodeId, (Term, Time)>);
 
 impl Leases {
     /// Notes until when a replica in `term` answers reads from its lease, if it has one.

@@ -114,6 +114,11 @@ mod transfer;
 mod wire;
 mod witness_snapshot;
 
+use std::{
+    hash::{Hash, Hasher},
+    mem,
+};
+
 pub use candidate::Candidate;
 pub use config::{Builder, Config};
 pub use follower::Follower;
@@ -130,12 +135,6 @@ pub use snapshot_result::SnapshotResult;
 pub use state::State;
 
 pub use crate::leadership::{ConfigError, PRIORITY_DEFAULT, check_lease, check_timing};
-
-use std::{
-    hash::{Hash, Hasher},
-    mem,
-};
-
 use crate::{
     change::Change,
     client::Admin,

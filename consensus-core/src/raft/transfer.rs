@@ -10,10 +10,7 @@
 //! that is committed, a late order can no longer lead to a successful election. Until then, the
 //! leader must not rely on its voters' loyalty (RAFT-P19).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     Raft,
@@ -30,13 +27,14 @@ use crate::{
     members::NodeId,
     process::{Effect, Effects, Submission, Ticket},
     quorum::Quorum,
+    sorted::SortedMap,
     time::Time,
 };
 
 /// The leader's record of which followers could take over, apart from their logs.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TransferCandidates {
-    known: BTreeMap<NodeId, KnownFollower>,
+    known: SortedMap<NodeId, KnownFollower>,
     /// Until this time, the leader starts no transfer on its own.
     no_transfer_until: Time,
     /// The time since which this replica's disk has been full.

@@ -35,9 +35,8 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use bytes::Bytes;
-
 pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies};
+use bytes::Bytes;
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef};
 pub use group_command::GroupCommand;
@@ -64,6 +63,7 @@ use self::{
     sessions::{RequestCheck, Sessions},
 };
 use crate::{
+    encoding::read_value,
     log::{Decided, Index},
     mutation::Bugs,
     process::GroupId,
@@ -195,7 +195,7 @@ impl<S: StateMachine> Replica<S> {
     /// If the bytes are not a command of `S`.
     #[doc(hidden)]
     pub fn apply_outside_log(&mut self, command: &[u8]) {
-        let command = rmp_serde::from_slice(command).expect("the host has encoded the command");
+        let command = read_value(command).expect("the host has encoded the command");
         self.machine.apply(&mut Cx::new(self.group, self.applied, self.now), command);
     }
 

@@ -1,7 +1,9 @@
 //! The properties of a program that matter to its replicas, and how it reads commands from the log.
 
 use crate::{
-    encoding::{STATE_DEPTH_MAX, is_deeper, is_wholly_known, locate, read_flat},
+    encoding::{
+        Deserializer, STATE_DEPTH_MAX, is_deeper, is_wholly_known, locate, read_flat, read_value,
+    },
     keyed::without_key,
     state_machine::{StateMachine, operation_name},
 };
@@ -158,22 +160,22 @@ impl Program {
             return Err(format!("unknown variant `{name}`"));
         }
         if is_wholly_known(without_key(command), S::INTERFACE.commands) {
-            let read = rmp_serde::from_slice(command);
-            return read.map_err(|error| locate::<S::Command>(command, error).to_string());
+            let read = read_value(command);
+            return read.map_err(|error| locate::<S::Command>(&mut &*command, error).to_string());
         }
         // Earlier releases had no limit but the stack of the calling thread.
         if is_deeper(command, STATE_DEPTH_MAX) {
             return Err(format!("it is nested deeper than {STATE_DEPTH_MAX} levels"));
         }
         let mut ignored = None;
-        let mut deserializer = rmp_serde::Deserializer::from_read_ref(command);
+        let mut deserializer = Deserializer::of_slice(command);
         let read = serde_ignored::deserialize(&mut deserializer, |path| {
             ignored.get_or_insert_with(|| path.to_string());
         });
         match (read, ignored) {
             (Ok(command), None) => Ok(command),
             (Ok(_), Some(path)) => Err(format!("unknown field `{path}`")),
-            (Err(error), _) => Err(locate::<S::Command>(command, error).to_string()),
+            (Err(error), _) => Err(locate::<S::Command>(&mut &*command, error).to_string()),
         }
     }
 }
@@ -183,8 +185,10 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::interface::Operation;
-    use crate::{interface::Argument, interface::Interface, state_machine::Cx};
+    use crate::{
+        interface::{Argument, Interface, Operation},
+        state_machine::Cx,
+    };
 
     #[derive(Clone, Default, Serialize, Deserialize)]
     struct Jobs;

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     codec::{Decode, Encode},
-    encoding::{COMMAND_DEPTH_MAX, is_deeper},
+    encoding::{COMMAND_DEPTH_MAX, is_deeper, read_value},
     mutation::Bugs,
     state_machine::{StateMachine, operation_name},
     transaction::{
@@ -251,7 +251,7 @@ impl<S: StateMachine> Replica<S> {
             return Err(Rejection::Malformed);
         }
         let answer = catch_unwind(AssertUnwindSafe(|| {
-            let query = rmp_serde::from_slice(query).map_err(|_| Rejection::Malformed)?;
+            let query = read_value(query).map_err(|_| Rejection::Malformed)?;
             if self.is_query_locked(&query) {
                 return Err(Rejection::Locked);
             }

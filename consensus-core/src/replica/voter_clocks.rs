@@ -19,13 +19,14 @@
 //! * If the time in the log is already ahead of the clocks, it advances at half their speed until
 //!   they have caught up. So it never stops, and nothing expires early because of it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::mutant::Mutant;
 use crate::{
     members::NodeId,
     membership::Membership,
     mutation::Bugs,
+    sorted::SortedMap,
     time::{Time, WallTime},
 };
 
@@ -50,7 +51,7 @@ pub struct ClockReading {
 pub struct VoterClocks {
     node: NodeId,
     membership: Membership,
-    peers: BTreeMap<NodeId, Origins>,
+    peers: SortedMap<NodeId, Origins>,
     /// The time that the wall clocks of a majority have reached.
     walls: MajorityClock,
     /// The same without the changes of clocks that were set forward; `None` in groups of more than
@@ -110,7 +111,7 @@ impl VoterClocks {
         Self {
             node,
             membership: Membership::default(),
-            peers: BTreeMap::new(),
+            peers: SortedMap::new(),
             walls: MajorityClock::OWN,
             steady: None,
             ahead: None,

@@ -6,7 +6,7 @@
 
 mod replay;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use rand_chacha::{
@@ -23,7 +23,7 @@ use super::{
     record::{Entry, Epoch, Order, Reason, Record, Seq},
     state::{Contradiction, Direction, OrderError, Standing, State},
 };
-use crate::{mutation::Bugs, time::Time};
+use crate::{mutation::Bugs, sorted::SortedMap, time::Time};
 
 /// A saga that is run by an executor.
 #[derive(Clone, Debug)]
@@ -35,9 +35,9 @@ pub struct Saga {
     state: State,
     last: Seq,
     durable: Seq,
-    pending_requests: BTreeMap<StepId, PendingRequest>,
+    pending_requests: SortedMap<StepId, PendingRequest>,
     /// How often each effect was requested, as far as the log and this executor know.
-    requested: BTreeMap<(StepId, Op), u32>,
+    requested: SortedMap<(StepId, Op), u32>,
     /// The time when this executor started or resumed the saga. `spent_before` is the time that
     /// earlier executors spent on it.
     since: Time,
@@ -113,8 +113,8 @@ impl Saga {
             epoch,
             last: Seq::default(),
             durable: Seq::default(),
-            pending_requests: BTreeMap::new(),
-            requested: BTreeMap::new(),
+            pending_requests: SortedMap::new(),
+            requested: SortedMap::new(),
             since: now,
             spent_before: Duration::ZERO,
             rng,

@@ -2,8 +2,6 @@
 //! their clocks to each other. The leader stamps no command with a later time than the clocks of a
 //! majority of the voters show.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::{
@@ -24,6 +22,7 @@ use crate::{
     members::{Members, NodeId},
     membership::Membership,
     replica::{ClockReading, Envelope, VoterClocks},
+    sorted::SortedMap,
     state_machine::StateMachine,
     time::{Time, WallTime},
 };
@@ -32,7 +31,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct PeerClocks {
     clocks: VoterClocks,
-    readings: BTreeMap<NodeId, (ClockReading, Time)>,
+    readings: SortedMap<NodeId, (ClockReading, Time)>,
 }
 
 /// How far a correct clock may be off, in milliseconds. Some are off by minutes.
@@ -48,7 +47,7 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
             Some(Bug::Replica(mutant)) => clocks.with_mutant(mutant),
             Some(_) | None => clocks,
         };
-        self.peer_clocks = Some(Box::new(PeerClocks { clocks, readings: BTreeMap::new() }));
+        self.peer_clocks = Some(Box::new(PeerClocks { clocks, readings: SortedMap::new() }));
     }
 
     /// Records the clock reading of another node.

@@ -2,9 +2,11 @@
 //!
 //! The compiler reuses generic code that another crate has compiled for the same types. So the
 //! command line and the tests get the optimized code of this crate, and need not compile it again.
+//! The module exists only with the feature `mutants`, which tests have and applications do not.
 
 use super::{
-    Deciding, Plan, Report, Shrunk, Store, Workload, decide, run, shrink, shrink_decisions,
+    Deciding, Plan, Report, SagaTally, Shrunk, Store, Subject, TransactionTally, Workload, decide,
+    eventual, run, saga, shrink, shrink_decisions, transaction,
 };
 use crate::{
     fast_paxos, log_protocol::LogProtocol, multi_paxos::MultiPaxos, paxos, pbft::Pbft, raft::Raft,
@@ -31,3 +33,15 @@ pub static STORE_SIMULATIONS: [(Run, Shrink); 3] =
 /// The simulations of decisions, by protocol.
 pub static DECISION_SIMULATIONS: [(Decide, ShrinkDecisions); 2] =
     [of_decisions::<paxos::Role>(), of_decisions::<fast_paxos::Role>()];
+
+/// The simulation of sagas.
+pub static SAGA_SIMULATION: fn(&Plan, u64) -> (Report, SagaTally) = saga::run::<true>;
+
+/// The simulation of transactions.
+pub static TRANSACTION_SIMULATION: fn(&Plan, usize) -> (Report, TransactionTally) =
+    transaction::run::<true>;
+
+type RunEventual = fn(&Plan, Option<&dyn Subject>, usize) -> Report;
+
+/// The simulation of eventual groups.
+pub static EVENTUAL_SIMULATION: RunEventual = eventual::run::<true>;

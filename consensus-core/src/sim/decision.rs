@@ -1,6 +1,6 @@
 //! A simulated group that decides one value: its nodes, its callers, and what each event does.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -21,6 +21,7 @@ use crate::{
     codec::{Decode, Encode},
     members::{Members, NodeId},
     process::{Address, Effects, GroupId, Input, RoleId, Token},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -84,7 +85,7 @@ pub(super) struct Decision<'a, P: Deciding> {
     pub(super) plan: &'a Plan,
     pub(super) script: DecisionScript,
     pub(super) engine: &'a mut Engine<Event>,
-    pub(super) hosts: BTreeMap<NodeId, MultiRoleHost<P>>,
+    pub(super) hosts: SortedMap<NodeId, MultiRoleHost<P>>,
     pub(super) judge: P::Judge,
     pub(super) members: Members,
     /// How many operations the run had before this decision.

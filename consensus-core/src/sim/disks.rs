@@ -1,6 +1,6 @@
 //! Disks that are replaced by older copies. Peers that know of the newer disk refuse the node.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::{
     Failure, Flaw,
@@ -18,6 +18,7 @@ use crate::{
     log_protocol::LogProtocol,
     members::NodeId,
     process::Token,
+    sorted::SortedMap,
     state_machine::StateMachine,
 };
 
@@ -28,7 +29,7 @@ pub(super) type Contents = (FaultyDisk, FaultyDisk);
 /// copies.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PeerDisks {
-    records: BTreeMap<NodeId, Record>,
+    records: SortedMap<NodeId, Record>,
     /// An earlier copy of this node's disk.
     copy: Option<Contents>,
     /// The contents that an older copy has replaced. Kept until the node starts.

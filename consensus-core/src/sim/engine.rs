@@ -3,7 +3,7 @@
 
 use std::{
     cmp::Ordering,
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    collections::{BTreeSet, BinaryHeap},
     time::Duration,
 };
 
@@ -18,7 +18,7 @@ use super::{
     served::Reads,
     trace::{Trace, What},
 };
-use crate::{members::NodeId, time::Time};
+use crate::{members::NodeId, sorted::SortedMap, time::Time};
 
 /// The time, the events to come, the network, and the record of the run so far.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ pub(super) struct Engine<E> {
     pub(super) terms: BTreeSet<u64>,
     pub(super) checks_invariants: bool,
     /// The links that each fault has cut and that are not mended yet.
-    cuts: BTreeMap<usize, Vec<(NodeId, NodeId)>>,
+    cuts: SortedMap<usize, Vec<(NodeId, NodeId)>>,
     queue: BinaryHeap<Scheduled<E>>,
     scheduled: u64,
     messages: u64,
@@ -63,7 +63,7 @@ impl<E> Engine<E> {
             operations: Operations::default(),
             terms: BTreeSet::new(),
             checks_invariants: plan.checks_invariants(),
-            cuts: BTreeMap::new(),
+            cuts: SortedMap::new(),
             queue: BinaryHeap::new(),
             scheduled: 0,
             messages: 0,

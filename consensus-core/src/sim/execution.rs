@@ -3,6 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::{
+    encoding::read_value,
     replica::{Rejection, Reply, encode_reply},
     state_machine::{Cx, StateMachine},
 };
@@ -29,7 +30,7 @@ pub(super) fn execute<S: StateMachine>(
     command: &[u8],
 ) -> Reply {
     let reply = catch_unwind(AssertUnwindSafe(|| {
-        let command = rmp_serde::from_slice(command).map_err(|_| Rejection::Malformed)?;
+        let command = read_value(command).map_err(|_| Rejection::Malformed)?;
         encode_reply(&mut Vec::new(), &state.apply(&mut cx, command), framework >= 1)
     }));
     reply.unwrap_or(Err(Rejection::Panicked))
@@ -37,7 +38,7 @@ pub(super) fn execute<S: StateMachine>(
 
 pub(super) fn answer_of<S: StateMachine>(state: &S, query: &[u8]) -> Reply {
     let answer = catch_unwind(AssertUnwindSafe(|| {
-        let query = rmp_serde::from_slice(query).map_err(|_| Rejection::Malformed)?;
+        let query = read_value(query).map_err(|_| Rejection::Malformed)?;
         encode_reply(&mut Vec::new(), &state.answer(query), true)
     }));
     answer.unwrap_or(Err(Rejection::Panicked))

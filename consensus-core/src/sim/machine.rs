@@ -3,9 +3,10 @@
 
 mod clock;
 
+pub(super) use clock::{Clock, NOON};
+
 use super::{fault::Fault, random::Random, script::FaultEvent};
 use crate::time::Time;
-pub(super) use clock::{Clock, NOON};
 
 /// Where a process is made to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -173,6 +173,7 @@ pub mod partition;
 mod byzantine;
 mod callers;
 mod clocks;
+#[cfg(all(feature = "mutants", not(test)))]
 #[doc(hidden)]
 pub mod compiled;
 mod decide;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::linearizability::Model;
 use crate::{
+    encoding::read_value,
     log::Index,
     process::GroupId,
     state_machine::{Cx, StateMachine},
@@ -264,11 +265,11 @@ impl<S: StateMachine> Model for Machine<S> {
         let reply = match call {
             MachineCall::Command(command) => {
                 let mut cx = Cx::new(GroupId(0), Index::ZERO, WallTime::default());
-                let command = rmp_serde::from_slice(command).ok()?;
+                let command = read_value(command).ok()?;
                 rmp_serde::to_vec_named(&state.apply(&mut cx, command))
             }
             MachineCall::Query(query) => {
-                let query = rmp_serde::from_slice(query).ok()?;
+                let query = read_value(query).ok()?;
                 rmp_serde::to_vec_named(&state.answer(query))
             }
         };

@@ -12,12 +12,13 @@ use super::{
 use crate::{
     codec::{Decode, DecodeError, Encode},
     process::{Address, Process, RoleId, Ticket, Token},
+    sorted::SortedMap,
 };
 
 /// A node.
 #[derive(Debug)]
 pub(super) struct MultiRoleHost<P: Process> {
-    pub(super) roles: BTreeMap<RoleId, HostedRole<P>>,
+    pub(super) roles: SortedMap<RoleId, HostedRole<P>>,
     pub(super) machine: Machine<Event>,
     /// The decided value, if this run of the process knows it.
     pub(super) applied: Option<Bytes>,

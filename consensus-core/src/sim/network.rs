@@ -1,18 +1,16 @@
 //! The network between the nodes: when each message arrives, and whether it does.
 
-use std::collections::BTreeMap;
-
 use super::{
     fault::{Counts, Fault},
     random::Random,
     script::Environment,
 };
-use crate::{members::NodeId, time::Time};
+use crate::{members::NodeId, sorted::SortedMap, time::Time};
 
 /// Links between any two nodes, one for each direction.
 #[derive(Clone, Debug)]
 pub(super) struct Network {
-    links: BTreeMap<(NodeId, NodeId), Link>,
+    links: SortedMap<(NodeId, NodeId), Link>,
     seed: u64,
     calm: bool,
 }
@@ -33,7 +31,7 @@ const LINKS: u64 = 1 << 32;
 impl Network {
     /// Connects all `nodes` with each other.
     pub(super) fn new(seed: u64, nodes: &[NodeId]) -> Self {
-        let mut network = Self { links: BTreeMap::new(), seed, calm: false };
+        let mut network = Self { links: SortedMap::new(), seed, calm: false };
         for (place, node) in nodes.iter().enumerate() {
             network.connect(*node, nodes.iter().take(place).copied());
         }

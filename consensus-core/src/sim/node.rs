@@ -1,9 +1,6 @@
 //! How a host runs its process: it passes inputs to it, carries out its effects, and restarts it.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 
@@ -24,6 +21,7 @@ use crate::{
     log_protocol::{LogConfig, LogProtocol},
     members::NodeId,
     process::{Effect, Effects, Input},
+    sorted::SortedMap,
     state_machine::StateMachine,
 };
 
@@ -417,7 +415,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         }
         // The process reads its connections in any order, and the messages of each connection in
         // order.
-        let mut sources: BTreeMap<Option<NodeId>, VecDeque<Event>> = BTreeMap::new();
+        let mut sources: SortedMap<Option<NodeId>, VecDeque<Event>> = SortedMap::new();
         for event in host.machine.paused_events.take().into_iter().flatten() {
             sources.entry(event.source()).or_default().push_back(event);
         }

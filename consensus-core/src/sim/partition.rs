@@ -14,7 +14,10 @@ use super::{
     models::{Machine, MachineCall},
     search::Problem,
 };
-use crate::state_machine::{Key, StateMachine};
+use crate::{
+    encoding::read_value,
+    state_machine::{Key, StateMachine},
+};
 
 /// Groups the operations of a history by key, as places in the history. If an operation has no key,
 /// it depends on all keys, so all operations are in one group without a key.
@@ -71,7 +74,7 @@ pub fn check_machine<S: StateMachine>(
 /// Returns the key of a call, if the state machine names one.
 fn key<S: StateMachine>(call: &MachineCall) -> Option<Key> {
     match call {
-        MachineCall::Command(command) => S::command_key(&rmp_serde::from_slice(command).ok()?),
-        MachineCall::Query(query) => S::query_key(&rmp_serde::from_slice(query).ok()?),
+        MachineCall::Command(command) => S::command_key(&read_value(command).ok()?),
+        MachineCall::Query(query) => S::query_key(&read_value(query).ok()?),
     }
 }

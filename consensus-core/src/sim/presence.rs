@@ -1,17 +1,20 @@
 //! What a host reports to its process: which other nodes are present, which it knows from
 //! heartbeats between nodes, and whether its replica is behind.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use super::{Failure, event::Event, fault::Fault, world::World};
-use crate::{log_protocol::LogProtocol, members::NodeId, state_machine::StateMachine, time::Time};
+use crate::{
+    log_protocol::LogProtocol, members::NodeId, sorted::SortedMap, state_machine::StateMachine,
+    time::Time,
+};
 
 /// What a host knows of the presence of other nodes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Presence {
     /// When the next heartbeat is due.
     due: Time,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SortedMap<NodeId, Peer>,
 }
 
 /// What a host knows of another node.

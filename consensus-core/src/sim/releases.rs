@@ -2,7 +2,7 @@
 //! commands that a member does not know. As leaders, they raise the group's version. They keep the
 //! entries that a stopped replica cannot apply.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 
@@ -26,6 +26,7 @@ use crate::{
     members::NodeId,
     releases::{Duty, NotAdmitted, Release, Releases},
     replica::{GroupCommand, Program, Rejection, StopReason, Stopped, Versions},
+    sorted::SortedMap,
     state_machine::{StateMachine, operation_name},
     time::Time,
 };
@@ -37,7 +38,7 @@ pub(super) struct ReleaseState {
     pub(super) program: Program,
     releases: Releases,
     /// The last report of each other node: the run of its process, and the number of the report.
-    last_reports: BTreeMap<NodeId, (u64, u64)>,
+    last_reports: SortedMap<NodeId, (u64, u64)>,
     reports_sent: u64,
     /// The protocol's decisions since the replica stopped.
     held: VecDeque<ProtocolOutput>,
@@ -54,7 +55,7 @@ impl ReleaseState {
             edition,
             program,
             releases: Releases::new(Release::of::<S>(program), u32::MAX),
-            last_reports: BTreeMap::new(),
+            last_reports: SortedMap::new(),
             reports_sent: 0,
             held: VecDeque::new(),
             is_unreadable: false,

@@ -1,7 +1,6 @@
 //! One run of a plan, with its report.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     panic::{AssertUnwindSafe, catch_unwind},
 };
@@ -31,6 +30,7 @@ use crate::{
     log_protocol::LogProtocol,
     members::NodeId,
     replica::{Program, TRANSACTIONS_FROM, Versions},
+    sorted::SortedMap,
     state_machine::StateMachine,
 };
 
@@ -38,7 +38,7 @@ use crate::{
 pub struct Run<'a, P, S: StateMachine> {
     plan: &'a Plan,
     workload: &'a dyn Workload<S>,
-    adversaries: BTreeMap<NodeId, Box<dyn Adversary<P>>>,
+    adversaries: SortedMap<NodeId, Box<dyn Adversary<P>>>,
     script: Script,
 }
 
@@ -83,11 +83,11 @@ impl<'a, P: LogProtocol, S: StateMachine> Run<'a, P, S> {
             script.roll_out(&able, rollout);
         }
         script.add_incidents(&able);
-        Ok(Self { plan, workload, adversaries: BTreeMap::new(), script })
+        Ok(Self { plan, workload, adversaries: SortedMap::new(), script })
     }
 
     pub(super) fn scripted(plan: &'a Plan, workload: &'a dyn Workload<S>, script: Script) -> Self {
-        Self { plan, workload, adversaries: BTreeMap::new(), script }
+        Self { plan, workload, adversaries: SortedMap::new(), script }
     }
 
     pub(super) fn into_script(self) -> Script {

@@ -6,6 +6,7 @@ mod calls;
 use std::time::Duration;
 
 use bytes::Bytes;
+use calls::calls;
 
 use super::{
     byzantine::ByzantineScript,
@@ -24,7 +25,6 @@ use crate::{
     replica::{Program, Versions},
     time::Time,
 };
-use calls::calls;
 
 /// Everything that is fixed before a run begins.
 #[derive(Clone, Debug)]

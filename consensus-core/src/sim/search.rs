@@ -12,12 +12,13 @@ use std::{
     rc::Rc,
 };
 
+use seen::Seen;
+
 use super::{
     history::{Moment, Operation},
     levels::Level,
     linearizability::Model,
 };
-use seen::Seen;
 
 /// How many points a search remembers, of about forty bytes each. A full memory is cleared, which
 /// costs steps and changes no answer.

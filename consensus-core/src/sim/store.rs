@@ -10,6 +10,7 @@ use super::{
     workload::{Body, Operation, Workload},
 };
 use crate::{
+    encoding::read_value,
     interface::{self, Argument, Interface},
     replica::Program,
     state_machine::{Cx, StateMachine},
@@ -191,14 +192,14 @@ impl Workload<Store> for StoreWorkload {
 
     fn describe(&self, body: &Body) -> String {
         let described = match body {
-            Body::Command(bytes) => rmp_serde::from_slice::<Change>(bytes).map(|c| c.to_string()),
-            Body::Query(bytes) => rmp_serde::from_slice::<Look>(bytes).map(|q| q.to_string()),
+            Body::Command(bytes) => read_value::<Change>(bytes).map(|c| c.to_string()),
+            Body::Query(bytes) => read_value::<Look>(bytes).map(|q| q.to_string()),
         };
         described.unwrap_or_else(|_| "unreadable".to_owned())
     }
 
     fn describe_reply(&self, _: &Body, reply: &Bytes) -> String {
-        match rmp_serde::from_slice::<Option<String>>(reply) {
+        match read_value::<Option<String>>(reply) {
             Ok(Some(text)) => format!("{text:?}"),
             Ok(None) => "nothing".to_owned(),
             Err(_) => "unreadable".to_owned(),

@@ -1,6 +1,6 @@
 //! A simulated group that replicates a log: its nodes, its callers, and what each event does.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -28,6 +28,7 @@ use crate::{
     membership::Membership,
     process::GroupId,
     replica::{Reply, Versions},
+    sorted::SortedMap,
     state_machine::StateMachine,
     time::Time,
 };
@@ -48,7 +49,7 @@ pub(super) struct World<'a, P: LogProtocol, S: StateMachine> {
     pub(super) membership: Membership,
     /// The changes of membership that operators have requested and that have not ended.
     pub(super) requested_changes: Vec<RequestedChange>,
-    pub(super) hosts: BTreeMap<NodeId, Host<P, S>>,
+    pub(super) hosts: SortedMap<NodeId, Host<P, S>>,
     pub(super) engine: Engine<Event>,
     pub(super) judge: P::Judge,
     pub(super) decided: Vec<Entry>,
@@ -94,7 +95,7 @@ impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
         plan: &'a Plan,
         script: Script,
         workload: &'a dyn super::workload::Workload<S>,
-        mut adversaries: BTreeMap<NodeId, Box<dyn Adversary<P>>>,
+        mut adversaries: SortedMap<NodeId, Box<dyn Adversary<P>>>,
     ) -> Result<Self, Failure> {
         let nodes: Vec<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
         let members = Members::new(nodes.iter().copied()).expect("a plan has nodes");
@@ -107,7 +108,7 @@ impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
             group: GroupId::named("simulated"),
             membership,
             requested_changes: Vec::new(),
-            hosts: BTreeMap::new(),
+            hosts: SortedMap::new(),
             engine: Engine::new(plan),
             judge: P::Judge::default(),
             decided: Vec::new(),

@@ -16,7 +16,11 @@ mod sent;
 pub use ballot::{Ballot, Round};
 pub use control::Control;
 
-use crate::{error::RecoverError, log::Index, process::RoleId, process::Token};
+use crate::{
+    error::RecoverError,
+    log::Index,
+    process::{RoleId, Token},
+};
 
 /// The role id of a node's proposer.
 pub const PROPOSER: RoleId = RoleId(0);

@@ -69,7 +69,6 @@ mod store;
 use std::fmt;
 
 use bytes::Bytes;
-
 pub use draft::Draft;
 pub use manifest::{CHUNK_BYTES_MAX, Manifest};
 #[cfg(feature = "mutants")]

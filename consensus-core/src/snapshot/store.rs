@@ -1,8 +1,6 @@
 //! The snapshots of a group on a disk: the complete ones, and the one that is being received from a
 //! peer.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::{Cut, Manifest, Mutant, Reader, Saved, SnapshotError, SnapshotId, draft::publish};
@@ -12,6 +10,7 @@ use crate::{
     log::Index,
     mutation::Bugs,
     process::GroupId,
+    sorted::SortedMap,
 };
 
 const BODY: &str = ".snapshot";
@@ -59,7 +58,7 @@ fn named(file: &str) -> Option<SnapshotId> {
 pub struct Store<D> {
     disk: D,
     group: GroupId,
-    whole: BTreeMap<SnapshotId, Manifest>,
+    whole: SortedMap<SnapshotId, Manifest>,
     receiving: Option<Receiving>,
     bugs: Bugs<Mutant>,
 }
@@ -101,7 +100,7 @@ impl<D: Disk> Store<D> {
     /// [`DiskError`].
     pub fn open(disk: D, group: GroupId) -> Result<(Self, Opened), DiskError> {
         let bugs = Bugs::default();
-        let mut store = Self { disk, group, whole: BTreeMap::new(), receiving: None, bugs };
+        let mut store = Self { disk, group, whole: SortedMap::new(), receiving: None, bugs };
         let mut opened = Opened::default();
         let files = store.disk.list()?;
         for file in &files {

@@ -10,6 +10,7 @@ use super::{
     command::Call,
 };
 use crate::{
+    encoding::read_value,
     replica::{REPLY_BYTES_MAX, Rejection, encode_reply},
     state_machine::{Cx, StateMachine},
 };
@@ -54,7 +55,7 @@ pub(crate) fn carry_out<S: StateMachine>(
             }
         };
         let applied = catch_unwind(AssertUnwindSafe(|| {
-            let command = rmp_serde::from_slice(command).map_err(|_| Rejection::Malformed)?;
+            let command = read_value(command).map_err(|_| Rejection::Malformed)?;
             let reply = state.apply(&mut cx, command);
             if let Some(kept) = kept_fields {
                 state.withhold(kept);
@@ -74,7 +75,7 @@ pub(crate) fn carry_out<S: StateMachine>(
 
 pub(super) fn answer_query<S: StateMachine>(state: &S, query: &[u8]) -> Result<Bytes, Rejection> {
     let answer = catch_unwind(AssertUnwindSafe(|| {
-        let query = rmp_serde::from_slice(query).map_err(|_| Rejection::Malformed)?;
+        let query = read_value(query).map_err(|_| Rejection::Malformed)?;
         encode_reply(&mut Vec::new(), &state.answer(query), true)
     }));
     answer.unwrap_or(Err(Rejection::Panicked))

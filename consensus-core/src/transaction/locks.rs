@@ -7,6 +7,7 @@ use std::{
 
 use super::{command::Call, id::TransactionId};
 use crate::{
+    encoding::read_value,
     log::Index,
     state_machine::{Key, StateMachine},
 };
@@ -30,8 +31,8 @@ impl Parts {
     /// is read, uses the whole state.
     pub(crate) fn of_calls<S: StateMachine>(calls: &[Call]) -> Self {
         let key = |call: &Call| match call {
-            Call::Command(bytes) => S::command_key(&rmp_serde::from_slice(bytes).ok()?),
-            Call::Query(bytes) => S::query_key(&rmp_serde::from_slice(bytes).ok()?),
+            Call::Command(bytes) => S::command_key(&read_value(bytes).ok()?),
+            Call::Query(bytes) => S::query_key(&read_value(bytes).ok()?),
         };
         let keys = catch_unwind(|| calls.iter().map(key).collect::<Option<BTreeSet<Key>>>());
         keys.unwrap_or_default().map_or(Self::All, Self::Keys)

@@ -13,7 +13,10 @@ use super::{
     id::TransactionId,
     table::{Unfinished, WaitsFor},
 };
-use crate::{process::GroupId, time::Time, time::WallTime};
+use crate::{
+    process::GroupId,
+    time::{Time, WallTime},
+};
 
 /// How long a leader leaves a transaction to its coordinator, before it acts itself.
 pub const PATIENCE: Duration = Duration::from_secs(1);

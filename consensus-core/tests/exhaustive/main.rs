@@ -40,9 +40,8 @@ mod properties;
 mod symmetry;
 mod world;
 
-use stateright::{Checker, HasDiscoveries, Model};
-
 use model::Cluster;
+use stateright::{Checker, HasDiscoveries, Model};
 
 /// The number of nodes.
 const NODES: usize = 3;

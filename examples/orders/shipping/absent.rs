@@ -7,8 +7,10 @@ use consensus_actors::{
     saga::{Guarded, Request},
 };
 
-use super::Parcel;
-use crate::{book::Book, stock::Goods};
+use super::{
+    super::{book::Book, stock::Goods},
+    Parcel,
+};
 
 /// A database. This build cannot use one.
 #[derive(Clone, Debug)]

@@ -16,9 +16,8 @@ use consensus_actors::{
     saga::{FromSaga, Guarded, Request},
 };
 
-use crate::{book::Book, serve::Routes, stock::Goods};
-
 pub(crate) use self::postgres::Database;
+use super::{book::Book, serve::Routes, stock::Goods};
 
 /// The parcels sent for an order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Deterministic)]

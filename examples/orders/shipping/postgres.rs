@@ -20,9 +20,11 @@ use tokio::{
     time::timeout,
 };
 
-use super::Parcel;
 pub(crate) use super::database::Database;
-use crate::{book::Book, serve::Refusal, stock::Goods};
+use super::{
+    super::{book::Book, serve::Refusal, stock::Goods},
+    Parcel,
+};
 
 /// The maximum number of connections, and so of requests that use the database at the same time.
 /// Other requests wait.

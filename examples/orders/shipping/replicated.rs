@@ -8,10 +8,12 @@ use consensus_actors::{
     saga::{Guard, Guarded, Request},
 };
 
-use super::Parcel;
-use crate::{
-    book::{self, Book, ORDERS_MAX, PAGE},
-    stock::Goods,
+use super::{
+    super::{
+        book::{self, Book, ORDERS_MAX, PAGE},
+        stock::Goods,
+    },
+    Parcel,
 };
 
 /// The parcels that were sent.

@@ -1,12 +1,19 @@
 //! Tests of whole programs: real processes on loopback, called over HTTP and ended by signals.
 
 mod bank;
+// The modules named `*_example` run the tests inside the examples that also run as programs here.
+#[path = "../../bank.rs"]
+mod bank_example;
 mod cart;
+#[path = "../../cart.rs"]
+mod cart_example;
 mod cluster;
 mod command_line;
 mod configuration;
 mod connections;
 mod contract;
+#[path = "../../counter.rs"]
+mod counter_example;
 mod decisions;
 mod dev;
 mod ending;
@@ -20,6 +27,9 @@ mod members;
 mod membership;
 mod node;
 mod orders;
+#[expect(dead_code, reason = "`main` does not run here")]
+#[path = "../../orders/main.rs"]
+mod orders_example;
 mod panics;
 #[cfg(feature = "postgres")]
 mod parcels;

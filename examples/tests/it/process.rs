@@ -105,7 +105,7 @@ fn is_fresh(program: &Path) -> bool {
 fn build(profile: &Path, example: &str) {
     let target = profile.parent().expect("a profile lies in the target directory");
     let name = match profile.file_name().and_then(OsStr::to_str) {
-        Some("debug") => "dev",
+        Some("debug") => "test",
         Some(name) => name,
         None => panic!("{} names no profile", profile.display()),
     };
@@ -324,18 +324,32 @@ pub(crate) fn is_free(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_ok()
 }
 
-/// Copies a directory with its content.
+/// Copies a directory with its content. A running node renames and deletes files, and a copy that
+/// lacks one is damaged. So the copy is repeated until no file has vanished during it.
 pub(crate) fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("a directory can be made");
-    for entry in fs::read_dir(from).expect("a directory can be read") {
-        let path = entry.expect("an entry can be read").path();
-        let copied = to.join(path.file_name().expect("an entry has a name"));
+    assert!(from.is_dir(), "{} is no directory", from.display());
+    eventually("a directory is copied", Duration::from_secs(30), || match copy_once(from, to) {
+        Ok(()) => Some(()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            fs::remove_dir_all(to).expect("a partial copy can be removed");
+            None
+        }
+        Err(error) => panic!("{} cannot be copied: {error}", from.display()),
+    });
+}
+
+fn copy_once(from: &Path, to: &Path) -> std::io::Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (path, copied) = (entry.path(), to.join(entry.file_name()));
         if path.is_dir() {
-            copy(&path, &copied);
+            copy_once(&path, &copied)?;
         } else {
-            fs::copy(&path, &copied).expect("a file can be copied");
+            fs::copy(&path, &copied)?;
         }
     }
+    Ok(())
 }
 
 /// Returns the address of a loopback port.
@@ -347,6 +361,14 @@ pub(crate) fn loopback(port: u16) -> SocketAddr {
 /// connections. Otherwise such a connection could take the port of a node that is down. Test
 /// processes that run at the same time start at different ports.
 fn next_port(ports: Range<u32>, step: u32, next: &AtomicU32) -> u16 {
+    // nextest runs each test in a process of its own. Its slots get separate parts of the range.
+    const SLOTS: u32 = 8;
+    let slot = env::var("NEXTEST_TEST_GLOBAL_SLOT").ok().and_then(|slot| slot.parse::<u32>().ok());
+    let ports = slot.map_or(ports.clone(), |slot| {
+        let length = (ports.end - ports.start) / SLOTS;
+        let start = ports.start + slot % SLOTS * length;
+        start..start + length
+    });
     let steps = (ports.end - ports.start) / step;
     let first = std::process::id().wrapping_mul(7_919) % steps;
     let offset = (first + next.fetch_add(1, Ordering::Relaxed)) % steps;

@@ -1,10 +1,11 @@
 //! The settings of a remote client, and what its two kinds of task have in common.
 
-use std::{collections::BTreeMap, iter, sync::Arc, time::Duration};
+use std::{iter, sync::Arc, time::Duration};
 
 use consensus_core::{
     GroupId, Time, WallTime,
     client::{Ask, Client, Patience},
+    sorted::SortedMap,
 };
 use tokio::sync::oneshot;
 
@@ -85,7 +86,7 @@ impl ClientConfig {
     }
 
     /// Returns the error for a group that was not found, with the reason for each address.
-    pub(super) fn not_found(&self, failed: &BTreeMap<String, ConnectError>) -> Error {
+    pub(super) fn not_found(&self, failed: &SortedMap<String, ConnectError>) -> Error {
         let name = &self.name;
         let errors = || self.seeds.iter().filter_map(|seed| failed.get(seed));
         let worst = errors().max_by_key(|it| (it.is_permanent, it.code != Code::Unreachable));

@@ -1,12 +1,7 @@
 //! The task of a remote client. It accepts calls, sends requests to the leader and returns the
 //! answers. It finishes each call by its deadline, whatever happens to the nodes.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    io, mem,
-    pin::pin,
-    time::Duration,
-};
+use std::{collections::VecDeque, io, mem, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -16,6 +11,7 @@ use consensus_core::{
     },
     codec::{Decode, DecodeError, take_u32},
     replica::BATCHES_FROM,
+    sorted::SortedMap,
 };
 use tokio::{
     sync::oneshot,
@@ -65,7 +61,7 @@ pub(crate) struct ConnectionTask {
     /// The address of the last connection attempt.
     address: String,
     /// The result of the last failed attempt for each address.
-    errors: BTreeMap<String, ConnectError>,
+    errors: SortedMap<String, ConnectError>,
     /// Requests to the leader that did not fit into the last frame.
     waiting: VecDeque<Attempted>,
     /// Whether to send the node an empty frame as soon as possible. The node answers with its
@@ -91,7 +87,7 @@ impl ConnectionTask {
             connection: Connection::Down,
             query_target: None,
             address: String::new(),
-            errors: BTreeMap::new(),
+            errors: SortedMap::new(),
             waiting: VecDeque::new(),
             needs_cluster_info: false,
             probe_sent_at: None,

@@ -16,6 +16,7 @@ use consensus_core::{
     client::{self, Attempt, Attempted, ClusterInfo, Response},
     codec::{Decode, DecodeError, Encode},
     eventual::{Action, RemoteAnswer, Request},
+    sorted::SortedMap,
 };
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
@@ -72,7 +73,7 @@ pub(super) async fn find_node(
     config: &mut ClientConfig,
     deadline: Duration,
 ) -> Result<(FramedConnection, Host)> {
-    let mut errors = BTreeMap::<String, ConnectError>::new();
+    let mut errors = SortedMap::<String, ConnectError>::new();
     let search = async {
         loop {
             for (place, address) in config.seeds.iter().enumerate() {

@@ -1,13 +1,14 @@
 //! The task of a remote client under PBFT. It has a connection to every replica, since it needs
 //! replies from several. So it sends each request to all, and a silent primary cannot hide it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
     client::{Attempted, Client, ClientEffect, Response},
     codec::Encode,
     pbft::{RemoteClient, Reply, Signed},
+    sorted::SortedMap,
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -31,8 +32,8 @@ pub(super) struct SigningTask {
     config: Arc<ClientConfig>,
     keys: Keys,
     client: Client<Caller>,
-    hosts: BTreeMap<String, Host>,
-    errors: BTreeMap<String, ConnectError>,
+    hosts: SortedMap<String, Host>,
+    errors: SortedMap<String, ConnectError>,
     requests: watch::Sender<Bytes>,
     events: mpsc::Receiver<LinkEvent>,
     /// Dropping this ends the links.
@@ -60,8 +61,8 @@ impl SigningTask {
             config,
             keys,
             client: Client::new(PATIENCE),
-            hosts: BTreeMap::new(),
-            errors: BTreeMap::new(),
+            hosts: SortedMap::new(),
+            errors: SortedMap::new(),
             requests,
             events,
             responses: Vec::new(),

@@ -66,7 +66,7 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         let (replica, interval) = (ctx.address().downgrade(), self.context.digest_every);
-        actix_rt::spawn(async move {
+        crate::runtime::spawn(async move {
             loop {
                 tokio::time::sleep(interval).await;
                 let Some(replica) = replica.upgrade() else { return };

@@ -66,8 +66,10 @@ use bytes::Bytes;
 use consensus_core::saga::Mutant;
 use consensus_core::saga::{self as core, Admission, Answer, Op, Request};
 use serde::{Serialize, de::DeserializeOwned};
+pub use tokio_postgres;
 use tokio_postgres::{Client, IsolationLevel, Transaction};
 
+pub use self::error::{Abort, Error};
 use self::tables::{StatementError, Tables};
 use super::{
     guard::{Guarded, replayed},
@@ -77,10 +79,6 @@ use crate::{
     client::encoding::{decode, encode},
     postgres::Limits,
 };
-
-pub use tokio_postgres;
-
-pub use self::error::{Abort, Error};
 
 /// The number of ended sagas after which their rows are deleted, all at once.
 const FORGOTTEN_AT_ONCE: u64 = 1_000;

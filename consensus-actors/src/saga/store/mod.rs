@@ -22,11 +22,13 @@ use consensus_core::{
 };
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::commands::{
-    Answer, Begin, Claimed, Command, Ending, Fact, Need, News, Note, OperatorCommand, Query,
-    ReadPosition, Refusal, Reply, Row, Standing,
+pub(super) use self::{
+    commands::{
+        Answer, Begin, Claimed, Command, Ending, Fact, Need, News, Note, OperatorCommand, Query,
+        ReadPosition, Refusal, Reply, Row, Standing,
+    },
+    start_keys::{is_random, random_id},
 };
-pub(super) use self::start_keys::{is_random, random_id};
 use self::{ended_logs::EndedLogs, start_keys::StartKeys};
 use crate::{client::Client, replicated::Replicated};
 

@@ -17,12 +17,11 @@ mod test_run;
 use std::{collections::BTreeSet, fmt, future::IntoFuture, pin::Pin};
 
 use self::{case::Case, fixtures::Fixtures};
-use super::{definition::SagaDefinition, listed::Saga};
-
 pub use self::{
     report::{Broken, Report, Trial},
     runs::RUNS_MAX,
 };
+use super::{definition::SagaDefinition, listed::Saga};
 
 /// The test of a saga, about to be run: `.await` runs it.
 ///

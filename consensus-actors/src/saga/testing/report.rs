@@ -1,6 +1,8 @@
 //! The result of a test: the number of runs, or the run that found an error.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
+
+use consensus_core::sorted::SortedMap;
 
 /// The maximum number of lines of a run that are shown. Earlier lines are left out.
 const LINES_MAX: usize = 80;
@@ -41,12 +43,12 @@ impl fmt::Display for Trial {
 pub struct Report {
     saga: String,
     /// For each kind, how many runs were played, and how many were left out.
-    runs: BTreeMap<Trial, (usize, usize)>,
+    runs: SortedMap<Trial, (usize, usize)>,
 }
 
 impl Report {
     pub(super) fn new(saga: String) -> Self {
-        Self { saga, runs: BTreeMap::new() }
+        Self { saga, runs: SortedMap::new() }
     }
 
     pub(super) fn add(&mut self, trial: Trial, (played, left_out): (usize, usize)) {

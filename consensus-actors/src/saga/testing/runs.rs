@@ -1,8 +1,11 @@
 //! Selects the runs of a test, and plays them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use consensus_core::saga::{Class, Op, Seq};
+use consensus_core::{
+    saga::{Class, Op, Seq},
+    sorted::SortedMap,
+};
 
 use super::{
     case::Case,
@@ -25,7 +28,7 @@ pub const RUNS_MAX: usize = 1_024;
 pub(super) struct Runs<'a> {
     case: &'a Case,
     /// The profiles from which other runs are derived.
-    profiles: BTreeMap<Scenario, Profile>,
+    profiles: SortedMap<Scenario, Profile>,
     played: u64,
     report: Report,
 }
@@ -36,7 +39,7 @@ pub(super) struct Runs<'a> {
 /// [`Broken`] for the first run that fails.
 pub(super) async fn run_all(case: &Case, trials: &BTreeSet<Trial>) -> Result<Report, Broken> {
     let report = Report::new(case.graph.to_string());
-    let mut runs = Runs { case, profiles: BTreeMap::new(), played: 0, report };
+    let mut runs = Runs { case, profiles: SortedMap::new(), played: 0, report };
     runs.profile(Scenario::Plain).await?;
     runs.report.add(Trial::Plain, (1, 0));
     for trial in trials {

@@ -5,7 +5,7 @@
 //! There is no clock. The run waits only for the steps themselves.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     mem,
     sync::Arc,
 };
@@ -17,6 +17,7 @@ use consensus_core::{
         Age, CoordinatorId, Effect as PlannerEffect, EffectKey, Entry, Epoch, Event, Ledger, Op,
         Order, Outcome, Place, Saga as Planner, SagaId, StepId, Verdict,
     },
+    sorted::SortedMap,
 };
 use tokio::time::timeout;
 
@@ -66,7 +67,7 @@ pub(super) struct TestRun<'a> {
     sent: Vec<SentRequest>,
     verdict: Option<Verdict>,
     /// The first answer to each request.
-    answers: BTreeMap<EffectKey, Outcome>,
+    answers: SortedMap<EffectKey, Outcome>,
     /// The requests that the test refused itself, without a call to a participant.
     refused: BTreeSet<EffectKey>,
     /// The steps whose compensation was called.
@@ -116,7 +117,7 @@ impl<'a> TestRun<'a> {
             calls: VecDeque::new(),
             sent: Vec::new(),
             verdict: None,
-            answers: BTreeMap::new(),
+            answers: SortedMap::new(),
             refused: BTreeSet::new(),
             undone: BTreeSet::new(),
             has_crashed: false,

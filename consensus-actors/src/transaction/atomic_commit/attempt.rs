@@ -152,7 +152,7 @@ impl Attempt<'_> {
         let mut running = Vec::new();
         for at in order {
             let Some(branch) = branches.get(at) else { continue };
-            let task = actix_rt::spawn(self.prepare(branch.clone()));
+            let task = crate::runtime::spawn(self.prepare(branch.clone()));
             if is_ordered {
                 let result = task.await.unwrap_or(Err(NotPrepared::Conflict));
                 let has_failed = result.is_err();

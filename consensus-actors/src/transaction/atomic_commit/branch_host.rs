@@ -11,6 +11,7 @@ use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
 use consensus_core::{
     Ticket,
     atomic_commit::{HostControl, Report, Transaction, Vote},
+    encoding::read_value,
     transaction::{Decision, TransactionId},
 };
 use tokio::{sync::oneshot, time::sleep};
@@ -140,7 +141,7 @@ impl Handler<Reported> for BranchHost {
                 self.roles.request(HostControl::Vote { id, vote, note });
             }
             Report::Decided(id, decision, note) => {
-                let noted = rmp_serde::from_slice(&note).unwrap_or_default();
+                let noted = read_value(&note).unwrap_or_default();
                 let services = self.prepared.remove(&id).unwrap_or(noted);
                 let (roles, node) = (Arc::clone(&self.roles), self.services.clone());
                 let carry_out = async move {

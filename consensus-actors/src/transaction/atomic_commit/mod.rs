@@ -13,9 +13,8 @@ mod roles;
 pub(super) use attempt::commit;
 pub(crate) use branch_host::BranchHost;
 pub(super) use branch_host::{Forget, Prepared, Resolve};
-pub(crate) use roles::{CommitRoles, RoleEffectSink, RoleInput, RoleRequests};
-
 use consensus_core::GroupId;
+pub(crate) use roles::{CommitRoles, RoleEffectSink, RoleInput, RoleRequests};
 
 /// How a transaction decides whether it is committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

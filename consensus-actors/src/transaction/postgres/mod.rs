@@ -73,21 +73,19 @@ use std::{
 use bytes::Bytes;
 use consensus_core::transaction::{Decision, TransactionId};
 use tokio::time::timeout;
+pub use tokio_postgres;
 use tokio_postgres::{Client, IsolationLevel, error::SqlState, types::Type};
 
 use self::{branch::into_vote, names::Names, outcomes::Outcomes, pool::Pool};
+pub use self::{connecting::Connecting, error::Error};
 use super::participant::{self, BranchInfo, ParticipantFuture, Vote};
+pub use crate::saga::postgres::Abort;
 use crate::{
     client::encoding::decode,
     error::{Code, Error as NodeError, Result as NodeResult},
     postgres::Limits,
     sync::lock,
 };
-
-pub use tokio_postgres;
-
-pub use self::{connecting::Connecting, error::Error};
-pub use crate::saga::postgres::Abort;
 
 /// How long the server may take to commit a branch, to roll it back, or to list branches. Then the
 /// connection is closed, and the request is repeated later.

@@ -6,10 +6,10 @@ use super::*;
 
 /// The table that was stored last.
 #[derive(Clone, Default)]
-struct RecordingStore(Arc<Mutex<BTreeMap<NodeId, Peer>>>);
+struct RecordingStore(Arc<Mutex<SortedMap<NodeId, Peer>>>);
 
 impl Store for RecordingStore {
-    fn store(&mut self, peers: &BTreeMap<NodeId, Peer>) -> io::Result<()> {
+    fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()> {
         lock(&self.0).clone_from(peers);
         Ok(())
     }
@@ -37,7 +37,7 @@ fn claim(number: u64, incarnation: u128, address: &str) -> Claim {
 /// Returns the peer table of node 1, its store, and a membership of three nodes.
 fn three_nodes() -> (PeerTable, RecordingStore, Membership) {
     let store = RecordingStore::default();
-    let peer_table = PeerTable::new(node(1), true, BTreeMap::new(), Box::new(store.clone()));
+    let peer_table = PeerTable::new(node(1), true, SortedMap::new(), Box::new(store.clone()));
     let members = Members::new((1..=3).map(node)).expect("tests have members");
     let membership = Membership::from(members);
     let membership = membership.with_contact(node(2), "b:2").with_contact(node(3), "c:3");
@@ -134,7 +134,7 @@ fn unknown_nodes_wait_to_be_added() {
 #[test]
 fn standing_depends_on_groups_and_peers() {
     let store = Box::new(RecordingStore::default());
-    let joining = PeerTable::new(node(4), false, BTreeMap::new(), store);
+    let joining = PeerTable::new(node(4), false, SortedMap::new(), store);
     joining.update_membership(GroupId(1), &Membership::default());
     assert_eq!(joining.standing(), Standing::Waiting);
     let (_, _, membership) = three_nodes();

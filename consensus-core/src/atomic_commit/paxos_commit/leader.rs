@@ -2,7 +2,7 @@
 //! (the paper's transaction manager).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     hash::{Hash, Hasher},
 };
 
@@ -20,6 +20,7 @@ use crate::{
     members::NodeId,
     paxos::{Ballot, Round},
     process::{Address, Effect, Effects, Input, RoleId, Ticket, Token},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -49,9 +50,9 @@ enum Phase {
     /// It was not asked to do anything.
     Idle,
     /// Ballot 0: it collects the votes that acceptors have accepted.
-    Collecting { reports: BTreeMap<NodeId, Votes> },
+    Collecting { reports: SortedMap<NodeId, Votes> },
     /// Phase 1 of its own ballot.
-    Preparing { ballot: Ballot, promises: BTreeMap<NodeId, Option<Accepted>> },
+    Preparing { ballot: Ballot, promises: SortedMap<NodeId, Option<Accepted>> },
     /// Phase 2 of its own ballot.
     Proposing { ballot: Ballot, votes: Votes, accepted: BTreeSet<NodeId> },
     /// An acceptor refused its ballot. It pauses, so that the other leader can finish.
@@ -190,7 +191,7 @@ impl Leader {
         if matches!(self.phase, Phase::Idle) {
             self.transaction = Some(transaction);
             self.deadline = now + self.config.timeout();
-            self.enter(now, Phase::Collecting { reports: BTreeMap::new() }, out);
+            self.enter(now, Phase::Collecting { reports: SortedMap::new() }, out);
         }
     }
 
@@ -224,7 +225,7 @@ impl Leader {
         self.round = self.round.next();
         self.records.persist(Record::Round(self.round), out);
         let ballot = Ballot { round: self.round, node: self.config.id() };
-        self.enter(now, Phase::Preparing { ballot, promises: BTreeMap::new() }, out);
+        self.enter(now, Phase::Preparing { ballot, promises: SortedMap::new() }, out);
     }
 
     /// Phase 2a: proposes a vote for each participant, once a majority has promised.

@@ -40,6 +40,11 @@ mod record;
 mod votes;
 mod wire;
 
+use std::{
+    hash::{Hash, Hasher},
+    mem,
+};
+
 pub use acceptor::Acceptor;
 pub use config::{Builder, Config};
 pub use leader::Leader;
@@ -48,11 +53,6 @@ pub use message::{Accepted, Message, Votes};
 pub use mutant::Mutant;
 pub use participant::Participant;
 pub use record::Record;
-
-use std::{
-    hash::{Hash, Hasher},
-    mem,
-};
 
 use crate::{
     atomic_commit::{CommitRole, Control, Standing},

@@ -1,11 +1,10 @@
 //! The rules by which a leader counts and selects votes.
 
-use std::collections::BTreeMap;
-
 use super::{Accepted, Config, Votes, mutant::Mutant};
 use crate::{
     atomic_commit::{Decision, Transaction, Vote},
     members::NodeId,
+    sorted::SortedMap,
 };
 
 /// Returns the decision, if the votes that acceptors have accepted in ballot 0 determine it.
@@ -13,7 +12,7 @@ use crate::{
 pub(super) fn decision_of_ballot_0(
     config: &Config,
     transaction: &Transaction,
-    reports: &BTreeMap<NodeId, Votes>,
+    reports: &SortedMap<NodeId, Votes>,
 ) -> Option<Decision> {
     let is_chosen = |participant: NodeId, vote: Vote| {
         let accepted = reports.values().filter(|votes| votes.get(&participant) == Some(&vote));

@@ -1,7 +1,7 @@
 //! The Coordinator: leads the participants to a decision, as the first one or after an election.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     hash::{Hash, Hasher},
 };
 
@@ -17,6 +17,7 @@ use crate::{
     members::NodeId,
     paxos::{Ballot, Round},
     process::{Address, Effect, Effects, Input, Ticket, Token},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -44,7 +45,7 @@ enum Phase {
     /// The first coordinator collects the votes.
     Voting { prepared: BTreeSet<NodeId> },
     /// It asks the participants to elect it, and collects their states.
-    Electing { epoch: Ballot, states: BTreeMap<NodeId, State> },
+    Electing { epoch: Ballot, states: SortedMap<NodeId, State> },
     /// It tries a decision. The epoch is `None` for the first coordinator.
     Attempting { epoch: Option<Ballot>, decision: Decision, acknowledged: BTreeSet<NodeId> },
     /// A participant has elected a later coordinator. This one pauses, so that the other can
@@ -188,7 +189,7 @@ impl Coordinator {
         self.round = self.round.next();
         self.records.persist(Record::Round(self.round), out);
         let epoch = Ballot { round: self.round, node: self.config.id() };
-        self.enter(now, Phase::Electing { epoch, states: BTreeMap::new() }, out);
+        self.enter(now, Phase::Electing { epoch, states: SortedMap::new() }, out);
     }
 
     fn on_state_reply(

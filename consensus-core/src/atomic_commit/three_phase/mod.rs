@@ -47,6 +47,11 @@ mod record;
 mod state;
 mod wire;
 
+use std::{
+    hash::{Hash, Hasher},
+    mem,
+};
+
 pub use config::{Builder, Config, Termination};
 pub use coordinator::Coordinator;
 pub use message::Message;
@@ -55,11 +60,6 @@ pub use mutant::Mutant;
 pub use participant::Participant;
 pub use record::Record;
 pub use state::State;
-
-use std::{
-    hash::{Hash, Hasher},
-    mem,
-};
 
 use crate::{
     atomic_commit::{CommitRole, Control, Standing},

@@ -12,7 +12,7 @@ use serde::{
 
 use super::{
     super::error::{EncodeError, PathPart},
-    Entries, Fields, Items, Key, Variant, Written,
+    Entries, Fields, Items, Key, Variant, Written, within_item, within_name,
 };
 
 impl<W: Write> SerializeSeq for Items<'_, W> {
@@ -67,7 +67,7 @@ impl<W: Write> SerializeTupleVariant for Variant<Items<'_, W>> {
     #[inline]
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         let variant = self.variant;
-        self.data.item(value).map_err(|error| error.within(PathPart::Name(variant)))
+        within_name(self.data.item(value), variant)
     }
 
     #[inline]
@@ -88,7 +88,7 @@ impl<W: Write> SerializeMap for Entries<'_, W> {
     #[inline]
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
         let place = self.0.count.saturating_sub(1);
-        self.0.write(value).map_err(|error| error.within(PathPart::Item(place)))
+        within_item(self.0.write(value), place)
     }
 
     #[inline]
@@ -133,7 +133,7 @@ impl<W: Write> SerializeStructVariant for Variant<Fields<'_, W>> {
     #[inline]
     fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Written {
         let variant = self.variant;
-        self.data.field(name, value).map_err(|error| error.within(PathPart::Name(variant)))
+        within_name(self.data.field(name, value), variant)
     }
 
     #[inline]

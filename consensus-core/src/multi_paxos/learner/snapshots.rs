@@ -5,8 +5,6 @@
 //! node's acceptor discards the slots before. After a crash between two of these steps the host
 //! reports the snapshot again, and the remaining steps follow.
 
-use std::collections::BTreeMap;
-
 use super::Learner;
 use crate::{
     log::Index,
@@ -15,6 +13,7 @@ use crate::{
     multi_paxos::{Message, Role, mutant::Mutant, record::Record},
     process::{Effect, Effects, Token},
     snapshot::{Cut, Order, Saved, SnapshotId, SnapshotSchedule},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -48,7 +47,7 @@ pub(super) struct Snapshots {
     pending_record: Option<(Token, Cut, SnapshotId)>,
     schedule: SnapshotSchedule,
     /// The snapshots that other learners fetch.
-    serving: BTreeMap<NodeId, Serving>,
+    serving: SortedMap<NodeId, Serving>,
     /// Whether the snapshot at the start of the log is damaged. Then the replica has no state.
     lost: bool,
 }

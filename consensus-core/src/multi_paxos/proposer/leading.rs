@@ -1,7 +1,7 @@
 //! The leader, phase 2: takes commands, assigns a slot to each, and decides which slots are chosen
 //! (3).
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use super::{
     Next,
@@ -19,6 +19,7 @@ use crate::{
     membership::Membership,
     multi_paxos::{Ballot, Message, Role, Value, mutant::Mutant},
     process::{Effect, Effects, Submission, Ticket},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -27,7 +28,7 @@ use crate::{
 pub(super) struct Leading {
     ballot: Ballot,
     pub(super) batches: Batches,
-    pub(super) progress: BTreeMap<NodeId, Progress>,
+    pub(super) progress: SortedMap<NodeId, Progress>,
     /// The first slot with a value of this leader's own. Once all slots up to here are chosen, so
     /// is every value that earlier leaders may have chosen.
     pub(super) first_own_slot: Index,
@@ -40,13 +41,13 @@ pub(super) struct Leading {
     /// Commands that wait for the next ballot, under that configuration.
     pub(super) queue: Queue,
     pub(super) changes: Changes,
-    pub(super) followers: BTreeMap<NodeId, Follower>,
+    pub(super) followers: SortedMap<NodeId, Follower>,
 
     pub(super) reads: ReadRounds,
     /// The times at which rounds of heartbeats began, and until when acceptors refuse other
     /// ballots.
     pub(super) rounds: HeartbeatRounds,
-    pub(super) promised: BTreeMap<NodeId, Time>,
+    pub(super) promised: SortedMap<NodeId, Time>,
     /// Whether this leader has told another node to campaign. Acceptors do not refuse that
     /// campaign, so there is no lease.
     pub(super) is_lease_void: bool,
@@ -96,10 +97,10 @@ impl Leading {
             configuration_slot: first_own_slot,
             queue,
             changes,
-            followers: BTreeMap::new(),
+            followers: SortedMap::new(),
             reads: ReadRounds::default(),
             rounds: HeartbeatRounds::default(),
-            promised: BTreeMap::new(),
+            promised: SortedMap::new(),
             is_lease_void: false,
             no_transfer_until: now,
             full_since: None,

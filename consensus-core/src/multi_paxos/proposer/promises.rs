@@ -7,6 +7,7 @@ use crate::{
     members::NodeId,
     multi_paxos::{Ballot, Config, Value, Vote, mutant::Mutant},
     mutation::Bugs,
+    sorted::SortedMap,
 };
 
 /// A Promise without its ballot.
@@ -22,7 +23,7 @@ pub(super) struct PromisePage {
 /// The promises of one ballot.
 #[derive(Clone, Debug)]
 pub(super) struct Promises {
-    promises: BTreeMap<NodeId, AcceptorReport>,
+    promises: SortedMap<NodeId, AcceptorReport>,
     /// For each slot, the value of the latest ballot.
     votes: BTreeMap<Index, (Ballot, Value)>,
     /// Some acceptor has discarded slots up to here, so they are chosen.

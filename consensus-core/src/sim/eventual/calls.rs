@@ -9,6 +9,7 @@ use super::{
     world::{Checked, Event, OPERATIONS, World},
 };
 use crate::{
+    encoding::read_value,
     error::Outcome,
     eventual::{Action, Answered, Context, Failure, Input, Level, Request},
     members::NodeId,
@@ -43,7 +44,7 @@ pub(super) struct Call {
     pub(super) is_over: bool,
 }
 
-impl World<'_> {
+impl<const LAZY: bool> World<'_, LAZY> {
     pub(super) fn plan_calls(&mut self, plan: &Plan, count: usize) {
         let (mut operations, mut random) =
             (Random::new(plan.seed(), OPERATIONS), Random::new(plan.seed(), 2));
@@ -177,6 +178,6 @@ impl World<'_> {
 impl Call {
     /// Returns the command, if it is one of the built-in struct.
     pub(super) fn command(&self) -> Option<Command> {
-        rmp_serde::from_slice(self.body.as_ref()?.bytes()).ok()
+        read_value(self.body.as_ref()?.bytes()).ok()
     }
 }

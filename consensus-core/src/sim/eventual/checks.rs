@@ -24,7 +24,7 @@ fn seen_by(replica: &Replica, name: &str, history: &KeyHistory) -> Changes {
         .collect()
 }
 
-impl World<'_> {
+impl<const LAZY: bool> World<'_, LAZY> {
     /// Returns the changes that a node would have after a restart.
     pub(super) fn on_disk(&self, id: NodeId) -> PerKey {
         let replica = self.recover(id, Writer(0), &mut Vec::new());

@@ -23,7 +23,7 @@ use crate::{
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-impl World<'_> {
+impl<const LAZY: bool> World<'_, LAZY> {
     pub(super) fn plan_faults(&mut self, plan: &Plan) {
         if self.faults == Faults::NONE {
             return;

@@ -23,6 +23,7 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
+use world::World;
 
 use super::{
     failure::Failure,
@@ -35,7 +36,6 @@ use super::{
     workload::Body,
 };
 use crate::eventual::Machine;
-use world::World;
 
 /// A user's struct in a simulated eventual group.
 pub trait Subject {
@@ -81,22 +81,28 @@ pub fn eventual_faults() -> Faults {
 ///
 /// # Errors
 /// A text for people, if the subject cannot make an operation.
+#[inline]
 pub fn eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Result<Report, String> {
     if let Some(subject) = subject {
         let mut random = Random::new(plan.seed(), world::OPERATIONS);
         (0..plan.operations()).try_for_each(|_| subject.draw(&mut random).map(drop))?;
     }
-    Ok(run(plan, subject, plan.operations()))
+    Ok(run::<true>(plan, subject, plan.operations()))
 }
 
 /// Shrinks a run that fails, by leaving out its last operations. Returns `None` if the run does not
 /// fail.
+#[inline]
 pub fn shrink_eventual(plan: &Plan, subject: Option<&dyn Subject>) -> Option<Shrunk> {
-    shrink_operations(plan, |plan, count| run(plan, subject, count))
+    shrink_operations(plan, |plan, count| run::<true>(plan, subject, count))
 }
 
-fn run(plan: &Plan, subject: Option<&dyn Subject>, operations: usize) -> Report {
-    let mut world = World::new(plan, subject, operations);
+pub(super) fn run<const LAZY: bool>(
+    plan: &Plan,
+    subject: Option<&dyn Subject>,
+    operations: usize,
+) -> Report {
+    let mut world = World::<LAZY>::new(plan, subject, operations);
     let failure = match catch_unwind(AssertUnwindSafe(|| world.run())) {
         Ok(ended) => ended.err(),
         Err(panic) => Some(Failure::of_panic(panic.as_ref(), world.engine.now)),

@@ -13,6 +13,7 @@ use super::{
     history::{Change, Changes},
 };
 use crate::{
+    encoding::read_value,
     eventual::{
         AddWinsMap, AddWinsSet, Counter, FieldError, FieldReader, FieldWriter, LastWrite, Merge,
         Mergeable, Versions,
@@ -178,7 +179,7 @@ impl Seen<'_> {
 /// Checks that an encoded state is what these changes must give.
 pub(super) fn check(state: &Bytes, changes: &[Change], seen: &Changes) -> Result<(), String> {
     use Command::{Draft, Insert, Note, Remove, RemoveStock, ResetVisits, Stock, Tag, Visit};
-    let state: Basket = rmp_serde::from_slice(state).map_err(|error| error.to_string())?;
+    let state: Basket = read_value(state).map_err(|error| error.to_string())?;
     let seen = Seen(changes.iter().enumerate().filter(|(number, _)| seen.has(*number)).collect());
     let visit = |it| if let Visit(by) = it { Some(by) } else { None };
     seen.check_count(state.visits.value(), visit, |it| it == ResetVisits)?;

@@ -1,7 +1,7 @@
 //! One simulated run: the nodes, their disks, the group's log, and the loop over events.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     time::Duration,
 };
 
@@ -27,6 +27,7 @@ use crate::{
     members::NodeId,
     mutation::Bugs,
     process::{GroupId, Token},
+    sorted::SortedMap,
     time::{Time, WallTime},
 };
 
@@ -87,17 +88,19 @@ pub(super) struct Node {
     pub(super) is_complete: bool,
 }
 
-pub(super) struct World<'a> {
+///
+/// `LAZY` only makes the code generic, so that programs without a simulation do not compile it.
+pub(super) struct World<'a, const LAZY: bool> {
     pub(super) engine: Engine<Event>,
     pub(super) subject: Option<&'a dyn Subject>,
     pub(super) machine: Machine,
     pub(super) random: Random,
     pub(super) faults: Faults,
     pub(super) faults_end: Time,
-    pub(super) nodes: BTreeMap<NodeId, Node>,
+    pub(super) nodes: SortedMap<NodeId, Node>,
     /// The states of the group's log, each with its members.
     pub(super) log: Vec<(Metadata, Members)>,
-    pub(super) cut: BTreeMap<(NodeId, NodeId), usize>,
+    pub(super) cut: SortedMap<(NodeId, NodeId), usize>,
     pub(super) history: [KeyHistory; KEYS.len()],
     pub(super) calls: Vec<Call>,
     pub(super) answered: usize,
@@ -112,12 +115,12 @@ pub(super) struct World<'a> {
     /// The odds in a million that a message is lost, and the longest sync.
     loss: u64,
     sync_max: Duration,
-    last_arrival: BTreeMap<(NodeId, NodeId), Time>,
+    last_arrival: SortedMap<(NodeId, NodeId), Time>,
     messages: u64,
     bugs: Bugs<Mutant>,
 }
 
-impl<'a> World<'a> {
+impl<'a, const LAZY: bool> World<'a, LAZY> {
     pub(super) fn new(plan: &Plan, subject: Option<&'a dyn Subject>, operations: usize) -> Self {
         #[cfg(feature = "mutants")]
         let bugs = match plan.bug() {
@@ -137,7 +140,7 @@ impl<'a> World<'a> {
             faults_end: Time::ZERO + plan.duration(),
             nodes: voters.iter().map(|id| (*id, founder())).collect(),
             log: vec![(Metadata::default(), Members { voters, learners: BTreeSet::new() })],
-            cut: BTreeMap::new(),
+            cut: SortedMap::new(),
             history: Default::default(),
             calls: Vec::new(),
             answered: 0,
@@ -147,7 +150,7 @@ impl<'a> World<'a> {
             lost_once: (faults.has(Fault::Loss) && random.below(4) == 0).then(BTreeSet::new),
             loss: random.pick(&[0, 5_000, 30_000, 150_000]).copied().unwrap_or_default(),
             sync_max: Duration::from_millis(1 << random.below(6)),
-            last_arrival: BTreeMap::new(),
+            last_arrival: SortedMap::new(),
             messages: 0,
             bugs,
             random,

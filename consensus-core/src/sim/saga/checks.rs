@@ -10,7 +10,7 @@ use super::{
 };
 use crate::saga::{Class, Direction, EffectKey, Entry, Op, Order, Record, SagaId, StepId, Verdict};
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     pub(super) fn on_ended(&mut self, saga: SagaId, verdict: Verdict) -> Result<(), Failure> {
         let text = format!("{verdict:?}");
         self.note([3, saga.0 as u64, text.len() as u64], || What::Apply {

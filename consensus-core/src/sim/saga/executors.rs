@@ -20,7 +20,7 @@ use crate::saga::{
     SagaId, Seq, StepId,
 };
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     pub(super) fn start_executor(&mut self) {
         self.executors.push(Executor::default());
         let executor = self.executors.len() - 1;

@@ -1,10 +1,13 @@
 //! Random sagas.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use rand_chacha::{ChaCha8Rng, rand_core::Rng};
 
-use crate::saga::{Class, Graph, Retry, Step, StepId};
+use crate::{
+    saga::{Class, Graph, Retry, Step, StepId},
+    sorted::SortedMap,
+};
 
 /// Draws a number below `limit`.
 pub(super) fn below(random: &mut ChaCha8Rng, limit: u64) -> u64 {
@@ -30,7 +33,7 @@ pub(super) struct Definition {
     pub(super) keys: Vec<String>,
     pub(super) refuses: bool,
     /// The steps that are nested sagas.
-    pub(super) nested: BTreeMap<StepId, Arc<Self>>,
+    pub(super) nested: SortedMap<StepId, Arc<Self>>,
 }
 
 /// Draws a saga without keys and nested sagas: up to five steps that can be undone, perhaps a
@@ -77,7 +80,7 @@ fn draw_saga_with_nested(random: &mut ChaCha8Rng, scope: Scope) -> Definition {
     let free = 1 + below(random, 3) as u16;
     let has_pivot = scope.may_have_pivot && happens(random, 500);
     let mut steps = draw_steps(random, free, has_pivot);
-    let mut nested = BTreeMap::new();
+    let mut nested = SortedMap::new();
     for (at, step) in steps.iter_mut().enumerate() {
         if scope.depth == 0 || step.class == Class::NoEffect || !happens(random, 200) {
             continue;

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::saga::{Effect, Entry, Record, Saga, SagaId, Standing, StepId, Verdict};
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     /// Checks a saga that begins. It must begin once, and no other saga that uses one of its keys
     /// may be running, or have been accepted before it.
     pub(super) fn check_begun(&mut self, saga: SagaId) -> Result<(), Failure> {

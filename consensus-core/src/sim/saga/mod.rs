@@ -15,6 +15,7 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use world::Tally;
+use world::World;
 
 use super::{
     failure::Failure,
@@ -25,7 +26,6 @@ use super::{
     shrinking::{Shrunk, shrink_operations},
     trace::What,
 };
-use world::World;
 
 /// The faults that runs of sagas can have: faults of the network, executors that are killed
 /// (`CrashBetween`) or continue after they were replaced (`Pause`), and participants that restart
@@ -41,23 +41,26 @@ pub const SAGA_FAULTS: [Fault; 6] = [
 
 /// Runs as many sagas as `plan` has operations. They begin at random times. Without faults, no step
 /// is refused and no saga is cancelled.
+#[inline]
 pub fn sagas(plan: &Plan) -> Report {
     sagas_with_tally(plan).0
 }
 
 /// Runs sagas as [`sagas`] does, and also returns how they ended.
+#[inline]
 pub fn sagas_with_tally(plan: &Plan) -> (Report, Tally) {
-    run(plan, plan.operations() as u64)
+    run::<true>(plan, plan.operations() as u64)
 }
 
 /// Shrinks a run that fails, by leaving out the sagas with the highest numbers. Returns `None` if
 /// the run does not fail.
+#[inline]
 pub fn shrink_sagas(plan: &Plan) -> Option<Shrunk> {
-    shrink_operations(plan, |plan, count| run(plan, count as u64).0)
+    shrink_operations(plan, |plan, count| run::<true>(plan, count as u64).0)
 }
 
-fn run(plan: &Plan, sagas: u64) -> (Report, Tally) {
-    let mut world = World::new(plan, sagas);
+pub(super) fn run<const LAZY: bool>(plan: &Plan, sagas: u64) -> (Report, Tally) {
+    let mut world = World::<LAZY>::new(plan, sagas);
     // A failed assertion in the code under test is reported as a failure of the run.
     let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
     let failure = match ended {

@@ -55,7 +55,7 @@ impl SagaStates {
     }
 }
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     pub(super) fn on_begin(&mut self, number: u64) -> Result<(), Failure> {
         let id = SagaId(number.into());
         if self.start(id, None).is_err() {

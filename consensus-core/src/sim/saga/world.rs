@@ -98,7 +98,9 @@ pub(super) struct Executor {
 
 /// A run.
 #[derive(Debug)]
-pub(super) struct World {
+///
+/// `LAZY` only makes the code generic, so that programs without a simulation do not compile it.
+pub(super) struct World<const LAZY: bool> {
     pub(super) now: Time,
     pub(super) random: ChaCha8Rng,
     pub(super) script: BTreeMap<(Time, u64), SimEvent>,
@@ -124,7 +126,7 @@ pub(super) struct World {
     pub(super) checks_invariants: bool,
 }
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     pub(super) fn new(plan: &Plan, count: u64) -> Self {
         #[cfg(feature = "mutants")]
         let bugs = match plan.bug() {

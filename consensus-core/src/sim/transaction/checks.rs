@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     codec::{Decode, put_u64},
+    encoding::read_value,
     keyed::ForKey,
     replica::{Body, Envelope, GroupCommand, Rejection, Reply},
     transaction::{Answer, TransactionCommand, TransactionQuery},
@@ -27,7 +28,7 @@ fn account_of(name: &str) -> usize {
     name.trim_start_matches('a').parse().unwrap_or(ACCOUNTS)
 }
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     /// Checks an entry that a group has applied.
     pub(super) fn check_entry(
         &mut self,
@@ -91,7 +92,7 @@ impl World {
                 }
             };
         }
-        let Ok(ForKey(name, command)) = rmp_serde::from_slice::<ForKey<Command>>(&command) else {
+        let Ok(ForKey(name, command)) = read_value::<ForKey<Command>>(&command) else {
             return Err((Flaw::Invariant, "a command cannot be read".to_owned()));
         };
         let step = Step { account: account_of(&name), act: Act::Change(command) };
@@ -185,7 +186,7 @@ impl World {
             (Some(_), Ok(reply)) => (vec![query.clone()], vec![reply.clone()]),
         };
         for (query, reply) in queries.iter().zip(replies) {
-            let query = rmp_serde::from_slice::<ForKey<super::accounts::Query>>(query);
+            let query = read_value::<ForKey<super::accounts::Query>>(query);
             let account = query.map_or(ACCOUNTS, |ForKey(name, _)| account_of(&name));
             let step = Step { account, act: Act::Read };
             if self.model.carry_out_alone(site, step, self.now) != reply {
@@ -227,6 +228,6 @@ fn text(command: &Bytes, reply: &Reply) -> String {
     let answer = reply.as_ref().map(|reply| Answer::decode_all(reply.clone()));
     match GroupCommand::decode_all(command.clone()) {
         Ok(command) => format!("{command:?}: {answer:?}"),
-        Err(_) => format!("{:?}", rmp_serde::from_slice::<ForKey<Command>>(command)),
+        Err(_) => format!("{:?}", read_value::<ForKey<Command>>(command)),
     }
 }

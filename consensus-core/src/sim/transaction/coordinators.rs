@@ -75,7 +75,7 @@ pub(super) struct Attempt {
     paused_until: Time,
 }
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     pub(super) fn on_call(&mut self, number: usize) -> Result<(), Failure> {
         let now = self.now;
         let Some(call) = self.calls.get_mut(number) else { return Ok(()) };

@@ -3,7 +3,7 @@
 //! A log is a queue here: how groups agree on it is simulated elsewhere.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
@@ -25,6 +25,7 @@ use crate::{
     mutation::Bugs,
     process::{GroupId, Submission, Ticket},
     replica::{Envelope, GroupCommand, Rejection, Replica, Reply, Versions},
+    sorted::{SortedMap, SortedSet},
     state_machine::{Key, StateMachine},
     time::Time,
     transaction::{
@@ -43,12 +44,12 @@ pub(super) struct Group {
     /// The entries that are not committed, and when they will be.
     log: VecDeque<(Time, Submission)>,
     /// The requests to the present leader.
-    requests: BTreeMap<Ticket, u64>,
+    requests: SortedMap<Ticket, u64>,
     last_ticket: u64,
     queue: LockQueue,
     recovery: Recovery,
     /// The transactions that the leader finishes, and the participants that have not answered.
-    finishing: BTreeMap<TransactionId, BTreeSet<usize>>,
+    finishing: BTreeMap<TransactionId, SortedSet<usize>>,
     /// How often the leader has changed.
     pub(super) term: u64,
     /// Whether the leader fails as soon as it has put an entry into the log.
@@ -96,7 +97,7 @@ impl Group {
         Self {
             replica: replica.with_transaction_bugs(bugs),
             log: VecDeque::new(),
-            requests: BTreeMap::new(),
+            requests: SortedMap::new(),
             last_ticket: 0,
             queue: LockQueue::default(),
             recovery: Recovery::default(),
@@ -124,7 +125,7 @@ impl Group {
     }
 }
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     /// Opens the clients' sessions, and pays an amount into each account.
     pub(super) fn fund(&mut self, amount: u64) {
         for group in 0..=GROUPS {
@@ -308,7 +309,7 @@ impl World {
                 (id, vec![(None, at, TransactionCommand::Override { id, decision })])
             }
             Action::Finish { id, participants } => {
-                let places: BTreeSet<usize> = participants.iter().map(place_of).collect();
+                let places: SortedSet<usize> = participants.iter().map(place_of).collect();
                 let command = TransactionCommand::Finish { id, decision: Decision::Commit };
                 group.finishing.insert(id, places.clone());
                 (id, places.into_iter().map(|it| (Some(it), it, command.clone())).collect())

@@ -19,6 +19,7 @@ mod world;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use world::Tally;
+use world::World;
 
 use super::{
     failure::Failure,
@@ -28,7 +29,6 @@ use super::{
     shrinking::{Shrunk, shrink_operations},
     trace::What,
 };
-use world::World;
 
 /// The faults that runs of transactions can have: faults of the network, leaders that change and
 /// lose entries (`CrashBefore`), coordinators that fail (`CrashBetween`) or pause, wall clocks that
@@ -46,23 +46,26 @@ pub const TRANSACTION_FAULTS: [Fault; 8] = [
 
 /// Runs as many transactions and single operations as `plan` has operations. Many begin at about
 /// the same time. Without faults, they follow one another and nothing is refused.
+#[inline]
 pub fn transactions(plan: &Plan) -> Report {
     transactions_with_tally(plan).0
 }
 
 /// Runs transactions as [`transactions`] does, and also returns what happened.
+#[inline]
 pub fn transactions_with_tally(plan: &Plan) -> (Report, Tally) {
-    run(plan, plan.operations())
+    run::<true>(plan, plan.operations())
 }
 
 /// Shrinks a run that fails, by leaving out the operations with the highest numbers. Returns `None`
 /// if the run does not fail.
+#[inline]
 pub fn shrink_transactions(plan: &Plan) -> Option<Shrunk> {
-    shrink_operations(plan, |plan, count| run(plan, count).0)
+    shrink_operations(plan, |plan, count| run::<true>(plan, count).0)
 }
 
-fn run(plan: &Plan, count: usize) -> (Report, Tally) {
-    let mut world = World::new(plan, count);
+pub(super) fn run<const LAZY: bool>(plan: &Plan, count: usize) -> (Report, Tally) {
+    let mut world = World::<LAZY>::new(plan, count);
     // A failed assertion in the code under test is reported as a failure of the run.
     let ended = catch_unwind(AssertUnwindSafe(|| world.run()));
     let failure = match ended {

@@ -19,8 +19,10 @@ use super::{
     history::{History, Operation},
 };
 use crate::{
+    encoding::read_value,
     log::Index,
     replica::{Reply, encode_reply},
+    sorted::{SortedMap, SortedSet},
     state_machine::{Cx, StateMachine},
     time::{Time, WallTime},
     transaction::{Role, TransactionId},
@@ -42,10 +44,10 @@ pub(super) type Contradiction = (Flaw, String);
 struct Record {
     transaction: Arc<Transaction>,
     /// Where each group has prepared its part, and its replies.
-    prepared: BTreeMap<usize, (Site, Vec<Bytes>)>,
+    prepared: SortedMap<usize, (Site, Vec<Bytes>)>,
     /// The groups that have voted, and those at which the transaction waits for locks.
-    voted: BTreeSet<usize>,
-    waits_at: BTreeSet<usize>,
+    voted: SortedSet<usize>,
+    waits_at: SortedSet<usize>,
     /// What the transaction has read, if it was valid when everything else was locked.
     reads: Result<Vec<(usize, Account)>, String>,
     is_committed: bool,
@@ -64,7 +66,7 @@ struct KeyRecord {
 /// The model of all groups.
 #[derive(Debug, Default)]
 pub(super) struct Model {
-    accounts: BTreeMap<usize, Account>,
+    accounts: SortedMap<usize, Account>,
     transactions: BTreeMap<TransactionId, Record>,
     keys: BTreeMap<u64, KeyRecord>,
     /// The reply to each request that was applied, by group, session and number.
@@ -103,9 +105,9 @@ impl Model {
         };
         let record = Record {
             transaction,
-            prepared: BTreeMap::new(),
-            voted: BTreeSet::new(),
-            waits_at: BTreeSet::new(),
+            prepared: SortedMap::new(),
+            voted: SortedSet::new(),
+            waits_at: SortedSet::new(),
             reads,
             is_committed: false,
             told: None,
@@ -154,7 +156,7 @@ impl Model {
             steps.iter().zip(replies).map(|(step, reply)| (*group, step.account, reply))
         });
         let reads = reads.map(|(group, account, reply)| {
-            let state = rmp_serde::from_slice::<Account>(reply).unwrap_or_default();
+            let state = read_value::<Account>(reply).unwrap_or_default();
             if is_compared || state == self.account(group, account) {
                 return Ok((place(group, account), state));
             }

@@ -86,7 +86,7 @@ pub(super) struct Request {
     sent: u32,
 }
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     /// Sends a request of a client to a group, again and again until there is an answer.
     pub(super) fn request(
         &mut self,

@@ -84,7 +84,9 @@ pub(super) enum SimEvent {
 
 /// A run.
 #[derive(Debug)]
-pub(super) struct World {
+///
+/// `LAZY` only makes the code generic, so that programs without a simulation do not compile it.
+pub(super) struct World<const LAZY: bool> {
     pub(super) now: Time,
     pub(super) random: Random,
     script: BTreeMap<(Time, u64), SimEvent>,
@@ -109,7 +111,7 @@ pub(super) struct World {
     pub(super) checks_invariants: bool,
 }
 
-impl World {
+impl<const LAZY: bool> World<LAZY> {
     pub(super) fn new(plan: &Plan, count: usize) -> Self {
         #[cfg(feature = "mutants")]
         let bugs = match plan.bug() {

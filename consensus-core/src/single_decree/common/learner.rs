@@ -2,7 +2,7 @@
 //! Simple, 2.3; Fast Paxos, 3.1).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     hash::{Hash, Hasher},
 };
 
@@ -13,6 +13,7 @@ use crate::{
     members::NodeId,
     process::{Address, Effect, Effects, Input, Process, Token},
     single_decree::{contradiction, pause::Pause},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -21,7 +22,7 @@ use crate::{
 pub struct Learner {
     config: Config,
     /// For each acceptor, the accepted proposal with the highest number that is known.
-    accepted: BTreeMap<NodeId, Proposal>,
+    accepted: SortedMap<NodeId, Proposal>,
     chosen: Option<Proposal>,
     /// Whether the host has received the chosen value since the process started.
     is_applied: bool,
@@ -172,7 +173,7 @@ impl Process for Learner {
         let pause = config.pause(LEARNER);
         let mut learner = Self {
             config,
-            accepted: BTreeMap::new(),
+            accepted: SortedMap::new(),
             chosen: None,
             is_applied: false,
             pause,

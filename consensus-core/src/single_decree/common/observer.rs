@@ -1,6 +1,6 @@
 //! The observer of a group, which checks the invariants.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -15,6 +15,7 @@ use crate::{
     members::{Members, NodeId},
     process::{Effect, Input, RoleId, Ticket, Token},
     single_decree::{Round, sent::Sent},
+    sorted::SortedMap,
 };
 
 /// Everything observed of a group so far. Each new observation is checked against it.
@@ -25,21 +26,21 @@ use crate::{
 pub struct Observer {
     acceptors: Members,
     quorums: Option<Quorums>,
-    mirrors: BTreeMap<(NodeId, RoleId), DiskMirror>,
+    mirrors: SortedMap<(NodeId, RoleId), DiskMirror>,
     /// The values that callers have submitted.
     submitted: BTreeSet<Bytes>,
     /// The highest round that each proposer has used in a message.
-    highest_round_sent: BTreeMap<NodeId, Round>,
+    highest_round_sent: SortedMap<NodeId, Round>,
     /// The value that was proposed under each number; `None` for fast rounds, in which acceptors
     /// choose the value.
-    proposed: BTreeMap<Number, Option<Bytes>>,
+    proposed: SortedMap<Number, Option<Bytes>>,
     /// The values that acceptors have durably accepted.
-    votes: BTreeMap<Number, BTreeMap<NodeId, Bytes>>,
+    votes: SortedMap<Number, SortedMap<NodeId, Bytes>>,
     chosen: Option<Proposal>,
     /// The waiting reads, and whether a value was chosen when they arrived.
-    reads: BTreeMap<(NodeId, Ticket), bool>,
+    reads: SortedMap<(NodeId, Ticket), bool>,
     /// The last promise and the last accepted number of each running acceptor.
-    seen: BTreeMap<NodeId, (Option<Ballot>, Option<Number>)>,
+    seen: SortedMap<NodeId, (Option<Ballot>, Option<Number>)>,
 }
 
 impl Observer {
@@ -305,7 +306,7 @@ impl Observer {
                 continue;
             }
             let votes = self.votes.get(earlier);
-            let mut counts: BTreeMap<&Bytes, usize> = BTreeMap::new();
+            let mut counts: SortedMap<&Bytes, usize> = SortedMap::new();
             for (_, other) in votes.into_iter().flatten().filter(|(_, it)| Some(*it) != value) {
                 *counts.entry(other).or_default() += 1;
             }

@@ -1,8 +1,6 @@
 //! The rule by which a coordinator picks a value: it finds out from promises or votes which value
 //! may be chosen already (2.2.2, 3.1).
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::{
@@ -10,7 +8,7 @@ use super::{
     mutant::Mutant,
     round::{Kind, Proposal},
 };
-use crate::members::NodeId;
+use crate::{members::NodeId, sorted::SortedMap};
 
 /// What a coordinator may propose.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,14 +28,14 @@ impl Config {
     /// A value of a fast round may be chosen if the acceptors that voted for it, together with all
     /// that have not answered, form a fast quorum. The sizes of the quorums ensure that this holds
     /// for at most one value.
-    pub(super) fn choice(&self, answers: &BTreeMap<NodeId, Option<Proposal>>) -> Choice {
+    pub(super) fn choice(&self, answers: &SortedMap<NodeId, Option<Proposal>>) -> Choice {
         let votes = || answers.values().flatten();
         let rounds = votes().map(|vote| vote.round);
         let lowest = self.has_bug(Mutant::LowestRoundPicked);
         let Some(last) = (if lowest { rounds.min() } else { rounds.max() }) else {
             return Choice::Anything;
         };
-        let mut counts: BTreeMap<&Bytes, usize> = BTreeMap::new();
+        let mut counts: SortedMap<&Bytes, usize> = SortedMap::new();
         for vote in votes().filter(|vote| vote.round == last) {
             *counts.entry(&vote.value).or_default() += 1;
         }
@@ -67,10 +65,10 @@ impl Config {
 
     /// Tells whether these votes show that no value of the fast round can be chosen any more: a
     /// collision (3.2).
-    pub(super) fn is_collision(&self, votes: &BTreeMap<NodeId, Bytes>) -> bool {
+    pub(super) fn is_collision(&self, votes: &SortedMap<NodeId, Bytes>) -> bool {
         let left = self.acceptors().voters().len().saturating_sub(votes.len());
         let needed = self.quorums().accept(Kind::Fast);
-        let mut counts: BTreeMap<&Bytes, usize> = BTreeMap::new();
+        let mut counts: SortedMap<&Bytes, usize> = SortedMap::new();
         votes.values().for_each(|value| *counts.entry(value).or_default() += 1);
         counts.values().all(|count| count + left < needed)
     }
@@ -105,7 +103,7 @@ mod tests {
     }
 
     /// Returns all ways in which `count` acceptors vote for one of two values, or have not voted.
-    fn splits(count: u64) -> impl Iterator<Item = BTreeMap<NodeId, Option<Proposal>>> {
+    fn splits(count: u64) -> impl Iterator<Item = SortedMap<NodeId, Option<Proposal>>> {
         let ballot = Ballot { round: paxos::Round(1), node: node(1) };
         let vote = move |digit: usize| {
             let value = *[None, Some(&b"v"[..]), Some(b"w")].get(digit)?;
@@ -136,7 +134,7 @@ mod tests {
         }
     }
 
-    fn check_choice(config: &Config, missing: u64, votes: &BTreeMap<NodeId, Option<Proposal>>) {
+    fn check_choice(config: &Config, missing: u64, votes: &SortedMap<NodeId, Option<Proposal>>) {
         let count = |value: &[u8]| {
             votes.values().flatten().filter(|vote| vote.value == value).count() + missing as usize
         };
@@ -158,7 +156,7 @@ mod tests {
             let acceptors = Members::new((1..=count).map(node)).expect("tests have members");
             Config::builder(node(1), GroupId(1), acceptors).build().expect("valid")
         };
-        let votes = |values: &'static [&'static [u8]]| -> BTreeMap<NodeId, Bytes> {
+        let votes = |values: &'static [&'static [u8]]| -> SortedMap<NodeId, Bytes> {
             (1..).map(node).zip(values.iter().map(|value| Bytes::from_static(value))).collect()
         };
         assert!(config(3).is_collision(&votes(&[b"v", b"w"])));

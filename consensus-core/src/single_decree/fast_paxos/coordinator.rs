@@ -2,7 +2,7 @@
 //! value that may be chosen already, or any value if there is none (2.2, 3.1, 3.2).
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     hash::{Hash, Hasher},
     mem,
 };
@@ -22,6 +22,7 @@ use crate::{
     members::NodeId,
     paxos::Ballot,
     process::{Address, Effect, Effects, Ticket, Token},
+    sorted::SortedMap,
     time::Time,
 };
 
@@ -47,7 +48,7 @@ pub(super) enum Phase {
 pub(super) struct Preparing {
     ballot: Ballot,
     /// The acceptors that promised, each with its last vote.
-    promised: BTreeMap<NodeId, Option<Proposal>>,
+    promised: SortedMap<NodeId, Option<Proposal>>,
     /// Reads that arrived before the first promise was requested.
     pub(super) reads: Vec<Ticket>,
     resend_at: Time,
@@ -56,7 +57,7 @@ pub(super) struct Preparing {
 #[derive(Clone, Debug)]
 pub(super) struct Open {
     ballot: Ballot,
-    votes: BTreeMap<NodeId, Bytes>,
+    votes: SortedMap<NodeId, Bytes>,
     /// When it stops waiting for more votes; `None` until the first vote.
     until: Option<Time>,
 }
@@ -66,7 +67,7 @@ impl Phase {
     /// acceptor can have voted before (3.1).
     pub(super) fn first(config: &Config) -> Option<Self> {
         let ballot = config.first();
-        let open = Open { ballot, votes: BTreeMap::new(), until: None };
+        let open = Open { ballot, votes: SortedMap::new(), until: None };
         (ballot.node == config.id()).then_some(Self::Open(open))
     }
 
@@ -101,7 +102,7 @@ impl Proposer {
         self.persist_round(self.round, out);
         let preparing = Preparing {
             ballot: Ballot { round: self.round, node: self.config.id() },
-            promised: BTreeMap::new(),
+            promised: SortedMap::new(),
             reads: mem::take(&mut self.reads),
             resend_at: now + self.config.retry(),
         };
@@ -195,7 +196,7 @@ impl Proposer {
         self.answer(reads, Index::ZERO, out);
         self.has_learner_asked = false;
         if self.reads.is_empty() {
-            self.phase = Phase::Open(Open { ballot, votes: BTreeMap::new(), until: None });
+            self.phase = Phase::Open(Open { ballot, votes: SortedMap::new(), until: None });
             self.send(out);
         }
         // Other reads may have arrived during phase 1.

@@ -1,9 +1,8 @@
 //! The invariants of a group, checked after every step of every test.
 
+pub use super::observer::Observer;
 use super::{Acceptor, Ballot, Number, Proposal, Role, Round, disk_mirror::DiskMirror};
 use crate::{members::NodeId, paxos};
-
-pub use super::observer::Observer;
 
 /// A property that does not hold.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -116,6 +116,7 @@ mod simulated;
 
 pub use acceptor::Acceptor;
 pub use config::{Builder, Config};
+use coordinator::Phase;
 pub use learner::Learner;
 pub use message::Message;
 #[cfg(feature = "mutants")]
@@ -124,10 +125,8 @@ pub use proposer::Proposer;
 pub use quorum::Quorums;
 pub use record::Record;
 pub use role::Role;
+use round::Number;
 pub use round::{Kind, Proposal, Round};
 pub use rules::ConfigError;
 
 pub use super::{ACCEPTOR, Ballot, CHOSEN, Control, LEARNER, PROPOSER};
-
-use coordinator::Phase;
-use round::Number;

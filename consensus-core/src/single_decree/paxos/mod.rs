@@ -88,7 +88,9 @@ pub use learner::Learner;
 pub use message::Message;
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
+use proposal::Number;
 pub use proposal::Proposal;
+use proposer::Phase;
 pub use proposer::Proposer;
 pub use quorum::Quorums;
 pub use record::Record;
@@ -96,6 +98,3 @@ pub use role::Role;
 pub use rules::ConfigError;
 
 pub use super::{ACCEPTOR, Ballot, CHOSEN, Control, LEARNER, PROPOSER, Round};
-
-use proposal::Number;
-use proposer::Phase;

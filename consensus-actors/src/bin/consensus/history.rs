@@ -7,6 +7,7 @@ use std::{
     path::Path,
 };
 
+use consensus_actors::{__private::tools::usage_error, Result};
 use consensus_core::sim::{
     history::{Event, Moment, Operation, Recorder},
     levels::Level,
@@ -16,7 +17,6 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::options::Model;
-use crate::error::{Code, Error, Result};
 
 /// A line of a history.
 #[derive(Debug, Deserialize)]
@@ -83,11 +83,10 @@ struct RecordedCall {
 pub(super) fn read(model: Model, file: &Path) -> Result<History> {
     let line_error = |line: usize, reason: String| {
         let message = format!("{}, line {line}: {reason}", file.display());
-        Error::new(Code::Config, message)
+        usage_error(message)
     };
-    let opened = File::open(file).map_err(|error| {
-        Error::new(Code::Config, format!("cannot read {}: {error}", file.display()))
-    })?;
+    let opened = File::open(file)
+        .map_err(|error| usage_error(format!("cannot read {}: {error}", file.display())))?;
     let mut events = Vec::new();
     for (number, text) in (1..).zip(BufReader::new(opened).lines()) {
         let text = text.map_err(|error| line_error(number, error.to_string()))?;

@@ -10,6 +10,10 @@ use std::{
 };
 
 use comfy_table::{CellAlignment, Table, presets};
+use consensus_actors::{
+    __private::tools::{self, usage_error},
+    Result,
+};
 use consensus_core::{
     mutants::Bug,
     sim::{Builder, Failure, Plan, Profile},
@@ -17,10 +21,6 @@ use consensus_core::{
 use serde_json::{Value as Json, json};
 
 use super::{options::Sim, progress::Progress, protocol::Simulated, say, sim};
-use crate::{
-    error::{Code, Error, Result},
-    simulation, suggest,
-};
 
 /// The default for the maximum number of seeds until a bug is caught.
 const SEEDS_MAX: u64 = 5_000;
@@ -36,8 +36,8 @@ pub(super) fn add_bug(builder: Builder, name: &str, protocol: Simulated) -> Resu
 
 fn find_bug(name: &str, protocol: Simulated) -> Result<Bug> {
     let bug = name.parse::<Bug>().map_err(|error| {
-        let hint = suggest::did_you_mean(name, Bug::all().map(Bug::name));
-        Error::new(Code::Config, format!("{error}{hint}"))
+        let hint = tools::did_you_mean(name, Bug::all().map(Bug::name));
+        usage_error(format!("{error}{hint}"))
     })?;
     if !protocol.bugs().contains(&bug) {
         let advice = match Simulated::showing(bug) {
@@ -45,7 +45,7 @@ fn find_bug(name: &str, protocol: Simulated) -> Result<Bug> {
             None => format!("no simulation shows it, but the test {:?} does", bug.pinned_by()),
         };
         let message = format!("{bug} is not a bug of {}; {advice}", protocol.name());
-        return Err(Error::new(Code::Config, message));
+        return Err(usage_error(message));
     }
     Ok(bug)
 }
@@ -54,7 +54,7 @@ fn find_bug(name: &str, protocol: Simulated) -> Result<Bug> {
 pub(super) fn run_mutants(options: &Sim) -> Result<ExitCode> {
     if options.history.is_some() || options.trace.is_some() || options.html.is_some() {
         let message = "--history, --trace and --html need the seed of a mutant's run; add --seed N";
-        return Err(Error::new(Code::Config, message));
+        return Err(usage_error(message));
     }
     let bugs = match &options.mutant {
         Some(name) => vec![find_bug(name, options.protocol)?],
@@ -147,7 +147,7 @@ impl MutantRun<'_> {
             let report = sim::run(protocol, &sim::plan_of_seed(self.options, plan, seed)?);
             report.map(|report| report.failure)
         };
-        simulation::in_order(self.threads, seeds, run, |seed, done| match done {
+        tools::in_order(self.threads, seeds, run, |seed, done| match done {
             Ok(failure) => take(seed, failure),
             Err(error) => {
                 ended = Err(error);

@@ -6,6 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use consensus_actors::{__private::tools::usage_error, Result};
 use consensus_core::sim::{
     history::Moment,
     levels::{self, LevelError},
@@ -19,7 +20,6 @@ use super::{
     options::{Check, Model, Output},
     say,
 };
-use crate::error::{Code, Error, Result};
 
 /// Checks each file. Returns exit code 0 only if all are linearizable.
 pub(super) fn check(options: &Check) -> Result<ExitCode> {
@@ -27,7 +27,7 @@ pub(super) fn check(options: &Check) -> Result<ExitCode> {
     for file in &options.files {
         let history = history::read(options.model, file)?;
         let report = check_history(options, &history)
-            .map_err(|error| Error::new(Code::Config, format!("{}: {error}", file.display())))?;
+            .map_err(|error| usage_error(format!("{}: {error}", file.display())))?;
         all &= report.verdict == "linearizable";
         match options.output {
             Output::Json => say(report.json(file)),

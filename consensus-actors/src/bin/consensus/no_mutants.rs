@@ -2,10 +2,10 @@
 
 use std::process::ExitCode;
 
+use consensus_actors::{__private::tools::usage_error, Error, Result};
 use consensus_core::sim::Builder;
 
 use super::{options::Sim, protocol::Simulated};
-use crate::error::{Code, Error, Result};
 
 /// Returns an error that says how to build with known bugs.
 pub(super) fn run_mutants(_: &Sim) -> Result<ExitCode> {
@@ -20,7 +20,7 @@ pub(super) fn add_bug(_: Builder, _: &str, _: Simulated) -> Result<Builder> {
 fn no_mutants() -> Error {
     let message = "this build does not contain known bugs; use another one: cargo run --release -p \
                    consensus-actors --features mutants --bin consensus -- sim --mutants raft";
-    Error::new(Code::Config, message)
+    usage_error(message)
 }
 
 #[cfg(test)]
@@ -32,7 +32,7 @@ mod tests {
     fn mutants_need_their_feature() {
         let plan = consensus_core::sim::Plan::builder();
         let error = add_bug(plan, "votes-twice", Simulated::Saga).unwrap_err();
-        assert_eq!(error.code(), Code::Config);
+        assert_eq!(error.code(), consensus_actors::Code::Config);
         assert!(error.message().contains("--features mutants --bin consensus"), "{error}");
     }
 }

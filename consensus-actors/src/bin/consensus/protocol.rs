@@ -4,17 +4,13 @@
 use std::sync::LazyLock;
 
 use clap::{ValueEnum, builder::PossibleValue};
+use consensus_actors::{__private::tools, Protocol, Result};
 use consensus_core::{
     fast_paxos, paxos,
     sim::{
         DECISION_FAULTS, Faults, Plan, Report, SAGA_FAULTS, Shrunk, Store, StoreWorkload,
         TRANSACTION_FAULTS,
     },
-};
-
-use crate::{
-    group::protocols::{Protocol, with_protocol},
-    simulation,
 };
 
 /// A protocol that can be simulated.
@@ -53,8 +49,8 @@ impl ValueEnum for Simulated {
 
     fn to_possible_value(&self) -> Option<PossibleValue> {
         let what = match self {
-            Self::Log(protocol) => protocol.description().trim_end_matches('.'),
-            Self::Eventual => Protocol::Eventual.description().trim_end_matches('.'),
+            Self::Log(protocol) => tools::description_of(*protocol).trim_end_matches('.'),
+            Self::Eventual => tools::description_of(Protocol::Eventual).trim_end_matches('.'),
             Self::Paxos => "Basic Paxos: decisions of one value each, one after the other",
             Self::FastPaxos => {
                 "Fast Paxos: decisions of one value each, sent directly to the acceptors"
@@ -96,10 +92,10 @@ impl Simulated {
 
     /// Returns the faults of a profile that can occur with this protocol.
     pub(super) fn faults(self, profile: &str) -> Faults {
-        let all = simulation::faults::profile(profile).expect("the command line has checked it");
+        let all = tools::profile(profile).expect("the command line has checked it");
         match self {
-            Self::Log(protocol) => all.within(protocol.faults()),
-            Self::Eventual => all.within(Protocol::Eventual.faults()),
+            Self::Log(protocol) => all.within(tools::faults_of(protocol)),
+            Self::Eventual => all.within(tools::faults_of(Protocol::Eventual)),
             Self::Paxos | Self::FastPaxos => all.within(DECISION_FAULTS.into_iter().collect()),
             Self::Saga => all.within(SAGA_FAULTS.into_iter().collect()),
             Self::Transaction => all.within(TRANSACTION_FAULTS.into_iter().collect()),
@@ -112,14 +108,12 @@ impl Simulated {
     /// A message for the user if no operation can be generated.
     pub(super) fn run(self, plan: &Plan) -> Result<Report, String> {
         match self {
-            Self::Log(protocol) => {
-                with_protocol!(protocol, P => simulation::run::<P, Store>(plan, &StoreWorkload))
-            }
-            Self::Paxos => Ok(simulation::decide::<paxos::Role>(plan)),
-            Self::FastPaxos => Ok(simulation::decide::<fast_paxos::Role>(plan)),
-            Self::Eventual => simulation::run_eventual(plan, None),
-            Self::Saga => Ok(simulation::sagas(plan)),
-            Self::Transaction => Ok(simulation::transactions(plan)),
+            Self::Log(protocol) => tools::run::<Store>(protocol, plan, &StoreWorkload),
+            Self::Paxos => Ok(tools::decide::<paxos::Role>(plan)),
+            Self::FastPaxos => Ok(tools::decide::<fast_paxos::Role>(plan)),
+            Self::Eventual => tools::run_eventual(plan, None),
+            Self::Saga => Ok(tools::run_quietly(|| consensus_core::sim::sagas(plan))),
+            Self::Transaction => Ok(tools::run_quietly(|| consensus_core::sim::transactions(plan))),
         }
     }
 
@@ -129,24 +123,24 @@ impl Simulated {
     /// As [`run`](Self::run).
     pub(super) fn shrink(self, plan: &Plan) -> Result<Option<Shrunk>, String> {
         match self {
-            Self::Log(protocol) => {
-                with_protocol!(protocol, P => simulation::shrink::<P, Store>(plan, &StoreWorkload))
+            Self::Log(protocol) => tools::shrink::<Store>(protocol, plan, &StoreWorkload),
+            Self::Paxos => Ok(tools::shrink_decisions::<paxos::Role>(plan)),
+            Self::FastPaxos => Ok(tools::shrink_decisions::<fast_paxos::Role>(plan)),
+            Self::Eventual => Ok(tools::shrink_eventual(plan, None)),
+            Self::Saga => Ok(tools::shrink_quietly(|| consensus_core::sim::shrink_sagas(plan))),
+            Self::Transaction => {
+                Ok(tools::shrink_quietly(|| consensus_core::sim::shrink_transactions(plan)))
             }
-            Self::Paxos => Ok(simulation::shrink_decisions::<paxos::Role>(plan)),
-            Self::FastPaxos => Ok(simulation::shrink_decisions::<fast_paxos::Role>(plan)),
-            Self::Eventual => Ok(simulation::shrink_eventual(plan, None)),
-            Self::Saga => Ok(simulation::shrink_sagas(plan)),
-            Self::Transaction => Ok(simulation::shrink_transactions(plan)),
         }
     }
 
     /// Returns the known bugs that runs of this protocol can show.
     #[cfg(feature = "mutants")]
     pub(super) fn bugs(self) -> Vec<consensus_core::mutants::Bug> {
-        use consensus_core::{LogProtocol, mutants::Bug};
+        use consensus_core::mutants::Bug;
 
         match self {
-            Self::Log(protocol) => with_protocol!(protocol, P => P::bugs()),
+            Self::Log(protocol) => tools::bugs_of(protocol),
             Self::Paxos => Bug::of_paxos().collect(),
             Self::FastPaxos => Bug::of_fast_paxos().collect(),
             Self::Eventual => Bug::of_eventual().collect(),

@@ -2,9 +2,6 @@
 //! with their errors and limits.
 
 mod batches;
-#[path = "../common/leadership.rs"]
-mod leadership;
-
 use std::{
     future::IntoFuture,
     io::Write,
@@ -18,6 +15,8 @@ use std::{
 
 use consensus_actors::{NodeBuilder, prelude::*};
 use tempfile::TempDir;
+
+use crate::leadership;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Counter {

@@ -6,8 +6,7 @@ mod flawed;
 mod handover;
 mod harness;
 mod holding;
-#[path = "../common/leadership.rs"]
-mod leadership;
+use crate::leadership;
 mod macros;
 mod nested;
 mod operators;

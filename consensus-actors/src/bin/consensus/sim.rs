@@ -14,6 +14,10 @@ use std::{
     time::Duration,
 };
 
+use consensus_actors::{
+    __private::tools::{self, About, BYZANTINE, NODES_MIN, usage_error},
+    Error, Result,
+};
 use consensus_core::{
     Time,
     sim::{Builder, Failure, Fault, Faults, Incident, Plan, PlanError, Report, Served, Shrunk},
@@ -27,11 +31,6 @@ use super::{
     say,
     tally::{Outcome, Pace, Tally},
     warn,
-};
-use crate::{
-    error::{Code, Error, Result},
-    keys::NODES_MIN,
-    simulation::{self, About, faults::BYZANTINE},
 };
 
 /// The default number of seeds.
@@ -49,10 +48,10 @@ pub(super) fn sim(options: &Sim) -> Result<ExitCode> {
     {
         let name = protocol(options).name();
         let message = format!("{name} does not tolerate replicas that lie; add --protocol pbft");
-        return Err(Error::new(Code::Config, message));
+        return Err(usage_error(message));
     }
     if options.faulty >= Some(nodes(options, 0)) {
-        return Err(Error::new(Code::Config, "--faulty must be less than --nodes"));
+        return Err(usage_error("--faulty must be less than --nodes"));
     }
     if options.mutants.is_some() || (options.mutant.is_some() && options.seed.is_none()) {
         return mutants::run_mutants(options);
@@ -67,7 +66,7 @@ pub(super) fn sim(options: &Sim) -> Result<ExitCode> {
     if options.history.is_some() && !options.protocol.has_history() {
         let message = "--history is for `check`, which cannot check this protocol; leave it out, \
                        because each run checks its own results";
-        return Err(Error::new(Code::Config, message));
+        return Err(usage_error(message));
     }
     if let Some(directory) = &options.history {
         fs::create_dir_all(directory).map_err(|error| cannot_write(directory, &error))?;
@@ -114,7 +113,7 @@ pub(super) fn plan_of_seed(options: &Sim, plan: &Plan, seed: u64) -> Result<Plan
 }
 
 fn invalid_plan(error: PlanError) -> Error {
-    Error::new(Code::Config, error.to_string())
+    usage_error(error.to_string())
 }
 
 /// Returns the number of nodes for a seed. Some bugs show sooner with few nodes, others with more.
@@ -134,7 +133,7 @@ pub(super) fn seeds(options: &Sim, count: u64) -> Result<Range<u64>> {
     let (first, count) = (options.seed.unwrap_or(0), options.seeds.unwrap_or(count));
     let end = first.checked_add(count).ok_or_else(|| {
         let message = format!("{count} seeds from {first} exceed the largest seed; choose others");
-        Error::new(Code::Config, message)
+        usage_error(message)
     })?;
     Ok(first..end)
 }
@@ -168,7 +167,7 @@ fn shrink(protocol: Simulated, plan: &Plan) -> Result<Option<Shrunk>> {
 }
 
 fn cannot_write(path: &Path, error: &std::io::Error) -> Error {
-    Error::new(Code::Config, format!("cannot write {}: {error}", path.display()))
+    usage_error(format!("cannot write {}: {error}", path.display()))
 }
 
 /// The seeds to run, and how to run them.
@@ -228,7 +227,7 @@ impl Campaign<'_> {
         let mut only = None;
         let mut ended = Ok(());
         let run = |seed| self.run_one(seed);
-        simulation::in_order(self.threads, self.seeds.clone(), run, |seed, done| {
+        tools::in_order(self.threads, self.seeds.clone(), run, |seed, done| {
             let (outcome, report) = match done {
                 Ok(done) => done,
                 Err(error) => {
@@ -262,7 +261,7 @@ impl Campaign<'_> {
         let report = run(self.options.protocol, &plan)?;
         if let Some(directory) = &self.options.history {
             let path = directory.join(format!("seed-{seed}.jsonl"));
-            simulation::write_history(&path, &report.history)
+            tools::write_history(&path, &report.history)
                 .map_err(|error| cannot_write(&path, &error))?;
         }
         Ok((Outcome::of(&report), is_only.then_some(report)))
@@ -281,7 +280,7 @@ impl Campaign<'_> {
         };
         let mut first = None;
         let mut ended = Ok(());
-        simulation::in_order(self.threads, 0..count, shrink, |place, done| {
+        tools::in_order(self.threads, 0..count, shrink, |place, done| {
             let seed = failed(place);
             match done {
                 Err(error) => ended = Err(error),
@@ -315,8 +314,7 @@ impl Campaign<'_> {
             return Ok(());
         };
         if let Some(path) = trace {
-            simulation::write_trace(path, &report.trace)
-                .map_err(|error| cannot_write(path, &error))?;
+            tools::write_trace(path, &report.trace).map_err(|error| cannot_write(path, &error))?;
         }
         if let Some(path) = html {
             let seed = report.seed;
@@ -327,7 +325,7 @@ impl Campaign<'_> {
                 command: command(self.options, seed),
                 nodes: nodes(self.options, seed),
             };
-            let page = simulation::page(&about, report);
+            let page = tools::page(&about, report);
             fs::write(path, page).map_err(|error| cannot_write(path, &error))?;
         }
         Ok(())

@@ -1,0 +1,21 @@
+//! The tests of the public interface. They are one program, because each program links the whole
+//! framework.
+
+mod check;
+mod client;
+mod decisions;
+mod eventual;
+mod leadership;
+mod macros;
+mod memory;
+mod once;
+#[cfg(feature = "postgres")]
+mod postgres;
+mod releases;
+mod remote;
+mod sagas;
+mod sim;
+mod simulate;
+mod transactions;
+mod ui;
+mod unstorable_values;
