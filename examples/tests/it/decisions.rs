@@ -1,10 +1,10 @@
 //! Decisions over HTTP and the command line, while nodes are killed.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread,
@@ -45,11 +45,11 @@ fn path(name: u64) -> String {
 }
 
 /// Proposes values under one name after another, on one node after another, until it is stopped.
-/// Returns the answers.
+/// Returns the answers, and adds their names to `answered`.
 fn propose(
     nodes: &[SocketAddr],
     client: u64,
-    name: &AtomicU64,
+    (name, answered): (&AtomicU64, &Mutex<BTreeSet<u64>>),
     stop: &AtomicBool,
 ) -> Vec<(u64, Value)> {
     let (http, mut answers) = (Http::new(), Vec::new());
@@ -64,6 +64,7 @@ fn propose(
         match http.send("PUT", node, &path(name), &headers, &value) {
             Ok(answer) if answer.status == 200 => {
                 answers.push((name, answer.json()["value"].clone()));
+                answered.lock().expect("no client panics").insert(name);
             }
             // The node is down, or has no majority.
             Ok(_) | Err(_) => thread::sleep(Duration::from_millis(20)),
@@ -75,17 +76,21 @@ fn propose(
 // Goal: each name has a single value in all answers, although nodes are killed all the time. After
 // all nodes were killed at once, all return the same values.
 // Method: three clients propose on all nodes, with a new name ten times a second. Meanwhile the
-// nodes are killed and restarted one after another, ten times.
+// nodes are killed and restarted one after another: ten times, and more often on a machine that is
+// too slow to decide twenty names in that time.
 fn decisions_survive_kills(protocol: &'static str) {
     let mut cluster = Cluster::start_deciding_by(3, protocol);
     let (name, stop) = (Arc::new(AtomicU64::new(1)), Arc::new(AtomicBool::new(false)));
+    let answered = Arc::new(Mutex::new(BTreeSet::new()));
     let clients: Vec<_> = (0..3)
         .map(|client| {
             let (nodes, name, stop) = (cluster.addresses(), Arc::clone(&name), Arc::clone(&stop));
-            thread::spawn(move || propose(&nodes, client, &name, &stop))
+            let answered = Arc::clone(&answered);
+            thread::spawn(move || propose(&nodes, client, (&name, &answered), &stop))
         })
         .collect();
-    for round in 0..10 {
+    let too_few = || answered.lock().expect("no client panics").len() < 20;
+    for round in (0..50).take_while(|round| *round < 10 || too_few()) {
         let victim = round % 3 + 1;
         for _ in 0..4 {
             thread::sleep(Duration::from_millis(100));
