@@ -1,7 +1,8 @@
 //! Reads a command whose arguments are single values, such as numbers and texts, in one pass.
 //!
-//! Names are compared with those of the interface, so they need no check for UTF-8. The general
-//! reader reads the values. Any other command is left to it, and it also reports errors.
+//! Names are compared with those of the interface, so they need no check for UTF-8. `rmp_serde`
+//! reads the values, because it inlines for each type and so needs fewer instructions than our
+//! deserializer. Any other command is left to the general reader, which also reports errors.
 
 use rmp_serde::decode::Error;
 use serde::{
@@ -130,7 +131,7 @@ impl<'de> MapAccess<'de> for Reader<'de> {
 
     #[inline]
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        seed.deserialize(&mut super::Deserializer::of_slice(self.value))
+        seed.deserialize(&mut rmp_serde::Deserializer::from_read_ref(self.value))
     }
 }
 
