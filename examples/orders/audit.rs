@@ -242,7 +242,7 @@ mod tests {
         assert_eq!(audit(&results, &books, SHELF), Vec::<String>::new());
         for forget in [
             |books: &mut Books| drop(books.orders.lines.remove("undone")),
-            |books: &mut Books| drop(books.payment.lines.remove("undone")),
+            |books: &mut Books| _ = books.payment.lines.remove("undone"),
             |books: &mut Books| drop(books.stock.takings.lines.remove("undone")),
         ] {
             let mut books = books.clone();
@@ -261,7 +261,7 @@ mod tests {
     fn every_mismatch_is_found() {
         let changes: [Change; 21] = [
             ("kept", |books| drop(books.orders.lines.remove("kept"))),
-            ("kept", |books| drop(books.payment.lines.remove("kept"))),
+            ("kept", |books| _ = books.payment.lines.remove("kept")),
             ("kept", |books| drop(books.shipping.lines.remove("kept"))),
             ("kept", |books| {
                 books.orders.lines.get_mut("kept").unwrap().standing = OrderState::Placed

@@ -364,13 +364,10 @@ fn next_port(ports: Range<u32>, step: u32, next: &AtomicU32) -> u16 {
     // nextest runs each test in a process of its own. Its slots get separate parts of the range.
     const SLOTS: u32 = 8;
     let slot = env::var("NEXTEST_TEST_GLOBAL_SLOT").ok().and_then(|slot| slot.parse::<u32>().ok());
-    let ports = slot.map_or(ports.clone(), |slot| {
-        let length = (ports.end - ports.start) / SLOTS;
-        let start = ports.start + slot % SLOTS * length;
-        start..start + length
-    });
-    let steps = (ports.end - ports.start) / step;
+    let length = (ports.end - ports.start) / if slot.is_some() { SLOTS } else { 1 };
+    let start = ports.start + slot.unwrap_or(0) % SLOTS * length;
+    let steps = length / step;
     let first = std::process::id().wrapping_mul(7_919) % steps;
     let offset = (first + next.fetch_add(1, Ordering::Relaxed)) % steps;
-    u16::try_from(ports.start + offset * step).expect("these are ports")
+    u16::try_from(start + offset * step).expect("these are ports")
 }
