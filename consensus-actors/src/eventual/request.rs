@@ -7,8 +7,8 @@ use consensus_core::{
     CommitToken, GroupId, ReadLevel,
     client::Ask,
     eventual::{Action, Answered, Failure, Level, Request, SessionToken},
+    read_state,
 };
-use serde::Deserialize;
 
 use crate::{
     client::{
@@ -122,7 +122,7 @@ impl Addressee {
             return Ok((String::new(), operation.clone()));
         }
         let mut rest = operation.strip_prefix(&[0x92]).unwrap_or_default();
-        let key = String::deserialize(&mut rmp_serde::Deserializer::new(&mut rest));
+        let key = read_state::<String>(&mut rest);
         let key = key.map_err(|_| Error::new(Code::InvalidArgument, "the call has no key"))?;
         Ok((key, operation.slice(operation.len() - rest.len()..)))
     }
