@@ -204,6 +204,9 @@ fn print(results: &[MutantResult], seeds: &Range<u64>) {
             say(format_args!("{bug} fails even without faults: seed {seed}, {failure}"));
         }
     }
+    if sorted(results).is_empty() {
+        return;
+    }
     let shown =
         |seeds: Option<u64>| seeds.map_or_else(|| "not caught".to_owned(), |n| n.to_string());
     let (median, worst) = (shown(median(results)), shown(worst(results)));
