@@ -47,16 +47,16 @@ test-docs:
 test-ops: build-tests
 	ops/tests/run
 
-# The long searches: of the simulator, and of whole nodes under a paused clock.
-# `make soak SHARE=2/6` runs the second sixth.
+# The long searches: of the simulator, of whole nodes under a paused clock, and for known bugs.
+# `make soak SHARE=2/12` runs the second of twelve parts.
 SHARE := 1/1
 soak: build-tests
 	nice .ci/soak $(TARGET)/debug/consensus $(SHARE)
 	nice cargo nextest run $(EVERYTHING) --profile soak --partition count:$(SHARE) --no-tests pass
 
-# One sixth of `soak`. The hash of the commit chooses which.
+# One twelfth of `soak`. The hash of the commit chooses which.
 soak-share:
-	$(MAKE) soak SHARE=$$((0x$$(git rev-parse --short=7 HEAD || echo 0) % 6 + 1))/6
+	$(MAKE) soak SHARE=$$((0x$$(git rev-parse --short=7 HEAD || echo 0) % 12 + 1))/12
 
 format:
 	cargo fmt --all --check

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Kill any node with `kill -9`: the other nodes continue to serve the counter.
-//! `cargo test -p examples --example counter` crashes nodes hundreds of times, in simulated time.
+//! `cargo nextest run --workspace counter_example` simulates hundreds of crashes.
 
 use consensus_actors::prelude::*;
 
