@@ -1,33 +1,30 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
-.PHONY: check verify fix build-tests test test-docs test-ops soak soak-share format lint doc deny packages \
-	verify-foreground verify-last verify-background bench bench-peers
+.PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
+	verify-ops verify-simulations verify-lints lint doc packages bench bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 # All crates, and the examples that need PostgreSQL.
 EVERYTHING := --workspace --features examples/postgres
 
-# Lints have a target directory of their own, because cargo runs only one build in each.
-LINT_CARGO := CARGO_TARGET_DIR=$(TARGET)/lints nice -n 19 cargo
-
 # The quick tests for use during a change: the core's unit tests and golden scripts.
 check:
 	cargo nextest run -p consensus-core --lib --test it -E 'kind(lib) | test(scripts::)'
 
-# What CI runs. The tests leave the cores idle at times. The lints use that time, at a low priority.
+# What CI runs. The tests in `ops` mostly wait, so the work that only computes runs beside them.
 verify:
-	$(MAKE) --jobs=2 verify-foreground verify-background
+	$(MAKE) format deny build-tests test test-docs sample-tests
+	$(MAKE) --jobs=3 verify-ops verify-simulations verify-lints
 
-verify-foreground: build-tests
-	$(MAKE) --jobs=1 test
-	$(MAKE) --jobs=2 test-ops verify-last
+verify-ops:
+	ops/tests/run
 
-verify-last:
-	$(MAKE) --jobs=1 test-docs soak-share
+verify-simulations:
+	nice .ci/soak $(TARGET)/debug/consensus $(SAMPLE)
 
-verify-background:
-	$(MAKE) --jobs=1 format deny lint doc packages
+verify-lints:
+	nice $(MAKE) --jobs=1 lint doc packages
 
 fix:
 	cargo clippy $(EVERYTHING) --all-targets --fix --allow-dirty --allow-staged
@@ -43,20 +40,22 @@ test:
 test-docs:
 	cargo test $(EVERYTHING) --doc
 
-# TLS, backups, alerts and runbooks.
+# TLS, backups, alerts, runbooks, and operator actions in random order.
 test-ops: build-tests
 	ops/tests/run
 
-# The long searches: of the simulator, of whole nodes under a paused clock, and for known bugs.
-# `make soak SHARE=2/12` runs the second of twelve parts.
-SHARE := 1/1
+# The long searches: of the simulator, of whole nodes, and for known bugs.
 soak: build-tests
-	nice .ci/soak $(TARGET)/debug/consensus $(SHARE)
-	nice cargo nextest run $(EVERYTHING) --profile soak --partition count:$(SHARE) --no-tests pass
+	.ci/soak $(TARGET)/debug/consensus
+	cargo nextest run $(EVERYTHING) --profile soak
+	SEEDS=0..200 ops/tests/run test_operators
 
-# One twelfth of `soak`. The hash of the commit chooses which.
-soak-share:
-	$(MAKE) soak SHARE=$$((0x$$(git rev-parse --short=7 HEAD || echo 0) % 12 + 1))/12
+# CI runs a sample of `soak`. The hash of the commit chooses which.
+SAMPLE = $$((0x$$(git rev-parse --short=7 HEAD || echo 0)))
+
+sample-tests:
+	PAUSED_SEED=$$(($(SAMPLE) % 2)) cargo nextest run $(EVERYTHING) --profile soak --no-tests pass \
+		--partition hash:$$(($(SAMPLE) / 2 % 10 + 1))/10
 
 format:
 	cargo fmt --all --check
@@ -64,15 +63,15 @@ format:
 # First with the features that users get, then with all features and the tests.
 lint:
 	.ci/lint-scripts
-	$(LINT_CARGO) clippy --workspace -- -D warnings
-	$(LINT_CARGO) clippy $(EVERYTHING) --all-targets -- -D warnings
+	cargo clippy --workspace -- -D warnings
+	cargo clippy $(EVERYTHING) --all-targets -- -D warnings
 
 doc:
-	RUSTDOCFLAGS="-D warnings" $(LINT_CARGO) doc --workspace --no-deps --features consensus-actors/postgres
+	RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --features consensus-actors/postgres
 
 # Compiles the counter against the packaged crates, as a user's project would.
 packages:
-	CARGO_TARGET_DIR=$(TARGET)/lints nice -n 19 ops/tests/packages
+	ops/tests/packages
 
 # Advisories need a database from the internet, so a failure of that check is only reported.
 deny:
