@@ -12,6 +12,9 @@ use crate::{
     transaction::Parts,
 };
 
+/// The maximum length of the key of a new state. With each byte escaped, it still fits into a URL.
+pub const STATE_KEY_BYTES_MAX: usize = 16 << 10;
+
 /// The states of a group, by their keys. A key without a state has the default state.
 ///
 /// Each command and query uses the state of one key, so a transaction locks only the keys that it
@@ -69,6 +72,11 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     const VERSION: u32 = S::VERSION;
     const FORM: u32 = S::FORM;
     const FIELDS: &'static [&'static str] = S::FIELDS;
+    const IS_FAMILY: bool = true;
+
+    fn has_state(&self, key: &str) -> bool {
+        self.states.contains_key(key)
+    }
 
     fn apply(&mut self, cx: &mut Cx, ForKey(key, command): Self::Command) -> S::Reply {
         self.last = Some(key.clone());
@@ -167,25 +175,27 @@ fn read_map_length(input: &mut impl Read) -> Result<u32, StateError> {
 
 /// Returns an operation without the key that [`ForKey`] adds. Other bytes are returned unchanged.
 pub(crate) fn without_key(encoded: &[u8]) -> &[u8] {
-    let operation = || {
-        let text = encoded.strip_prefix(&[0x92])?;
-        let (marker, rest) = text.split_first()?;
-        let (length, rest) = match marker {
-            0xa0..=0xbf => (usize::from(marker & 0x1f), rest),
-            0xd9 => rest.split_first().map(|(length, rest)| (usize::from(*length), rest))?,
-            0xda => {
-                let (length, rest) = rest.split_first_chunk()?;
-                (usize::from(u16::from_be_bytes(*length)), rest)
-            }
-            0xdb => {
-                let (length, rest) = rest.split_first_chunk()?;
-                (u32::from_be_bytes(*length) as usize, rest)
-            }
-            _ => return None,
-        };
-        rest.get(length..)
+    split_key(encoded).map_or(encoded, |(_, operation)| operation)
+}
+
+/// Returns the key and the operation of an encoded [`ForKey`].
+#[inline]
+pub(crate) fn split_key(encoded: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (marker, rest) = encoded.strip_prefix(&[0x92])?.split_first()?;
+    let (length, rest) = match marker {
+        0xa0..=0xbf => (usize::from(marker & 0x1f), rest),
+        0xd9 => rest.split_first().map(|(length, rest)| (usize::from(*length), rest))?,
+        0xda => {
+            let (length, rest) = rest.split_first_chunk()?;
+            (usize::from(u16::from_be_bytes(*length)), rest)
+        }
+        0xdb => {
+            let (length, rest) = rest.split_first_chunk()?;
+            (u32::from_be_bytes(*length) as usize, rest)
+        }
+        _ => return None,
     };
-    operation().unwrap_or(encoded)
+    rest.split_at_checked(length)
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ pub use colocated_roles as ensemble;
 pub use encoded::{encoded_fields, is_default};
 pub use error::{Outcome, RecoverError, SubmitError, TransferError};
 pub use interface::{Argument, Form, Interface, Operation};
-pub use keyed::{ForKey, Keyed};
+pub use keyed::{ForKey, Keyed, STATE_KEY_BYTES_MAX};
 pub use log::{Decided, Index};
 pub use log_protocol::{LogConfig, LogProtocol, StoredLog};
 pub use members::{InvalidNodeId, Members, NodeId};

@@ -207,6 +207,17 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         false
     }
 
+    /// Whether this is a [`Keyed`](crate::Keyed): each operation begins with the key of a state.
+    #[doc(hidden)]
+    const IS_FAMILY: bool = false;
+
+    /// Returns whether a family has stored a state under this key.
+    #[doc(hidden)]
+    fn has_state(&self, key: &str) -> bool {
+        let _ = key;
+        false
+    }
+
     /// Returns a copy of the state that has at least these parts.
     fn copy_parts(&self, parts: &Parts) -> Self {
         let _ = parts;
@@ -278,6 +289,8 @@ pub struct Cx {
     /// The last dot that names a change of this command.
     last_dot: Dot,
     is_eventual: bool,
+    /// Whether the command has asked a mergeable field to remove what it has.
+    has_removed: bool,
 }
 
 impl Cx {
@@ -285,7 +298,16 @@ impl Cx {
     #[inline]
     pub fn new(group: GroupId, index: Index, now: WallTime) -> Self {
         let last_dot = Dot { writer: Writer(index.0), number: 0 };
-        Self { group, index, now, version: 1, rng: None, last_dot, is_eventual: false }
+        Self {
+            group,
+            index,
+            now,
+            version: 1,
+            rng: None,
+            last_dot,
+            is_eventual: false,
+            has_removed: false,
+        }
     }
 
     /// Returns the context for a command of an eventual group, whose writer has used `last_dot`.
@@ -296,6 +318,16 @@ impl Cx {
     /// Returns whether mergeable fields must note their changes.
     pub(crate) fn is_eventual(&self) -> bool {
         self.is_eventual
+    }
+
+    /// Notes a removal from a mergeable field. Returns [`Self::is_eventual`].
+    pub(crate) fn note_removal(&mut self) -> bool {
+        self.has_removed = true;
+        self.is_eventual
+    }
+
+    pub(crate) fn has_removed(&self) -> bool {
+        self.has_removed
     }
 
     pub(crate) fn next_dot(&mut self) -> Dot {

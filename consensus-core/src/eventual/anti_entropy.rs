@@ -26,6 +26,7 @@ const BRANCHES_MAX: usize = 64;
 pub(super) struct Pull {
     /// When the next pull begins, or the request is sent again.
     due: Time,
+    began: Time,
     request: Option<RequestId>,
     /// What the peer's first answer said about it.
     source: Option<Pulled>,
@@ -49,7 +50,7 @@ impl Replica {
             let id = match pull.request {
                 Some(id) => id,
                 None => {
-                    pull.branches = vec![Branch::default()];
+                    (pull.began, pull.branches) = (self.now, vec![Branch::default()]);
                     self.next_id()
                 }
             };
@@ -100,7 +101,7 @@ impl Replica {
         let Some(pull) = self.pulls.get_mut(&from).filter(|it| it.request == Some(id)) else {
             return;
         };
-        pull.source.get_or_insert(Pulled { view, round, is_counted });
+        pull.source.get_or_insert(Pulled { began: pull.began, view, round, is_counted });
         pull.branches.truncate(pull.branches.len().saturating_sub(BRANCHES_MAX));
         for (branch, subtree) in differing {
             match subtree {

@@ -43,7 +43,7 @@ impl Counter {
 
     /// Removes the additions that this replica has. Concurrent ones still count.
     pub fn reset(&mut self, cx: &mut Cx) {
-        let _ = cx;
+        cx.note_removal();
         (self.value, self.changes.added, self.changes.is_reset) = (0, 0, true);
     }
 }

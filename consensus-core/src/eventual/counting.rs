@@ -5,8 +5,12 @@
 //! rest counts. An addition under an idempotency key is an item of its own, so that a repeat at
 //! another replica counts once. One replica folds stable items into a sum. A reset that is
 //! concurrent with the fold has seen all these items, so it removes the sum, too. Totals wrap.
+//!
+//! Nothing becomes stable while a replica is down. So a record has a limited number of such items,
+//! and further additions under keys go into runs. If one of these has run twice, a [`Repeat`]
+//! cancels it (`repeats.rs`).
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +34,63 @@ pub(super) enum CountItem {
     Sum { parts: VersionVector, total: i64 },
     #[serde(rename = "x")]
     Reset(Reset),
+    #[serde(rename = "d")]
+    Repeat(Repeat),
+}
+
+/// Additions in a run that do not count, because other additions have their idempotency keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Repeat {
+    writer: Writer,
+    /// The start of the run.
+    start: u64,
+    /// It stands for all such additions from the dot with the first number to that with the last.
+    first: u64,
+    last: u64,
+    amount: i64,
+}
+
+impl Repeat {
+    fn includes(&self, other: &Self) -> bool {
+        self.writer == other.writer && self.first <= other.first && other.last <= self.last
+    }
+
+    /// Returns whether one of these items is the run, and no reset has removed the additions.
+    fn is_needed(&self, items: &[(Dot, &CountItem)], resets: &Reset) -> bool {
+        let is_run = |(dot, item): &(Dot, &CountItem)| {
+            matches!(item, CountItem::Run { start, .. }
+                if (dot.writer, *start) == (self.writer, self.start))
+        };
+        let is_reset = resets.runs.get(&self.writer).is_some_and(|it| it.number >= self.last);
+        !is_reset && items.iter().any(is_run)
+    }
+}
+
+/// Returns the repeats among a counter's items that count. None of them includes another.
+fn repeats(items: &[(Dot, &CountItem)], resets: &Reset) -> Vec<(Dot, Repeat)> {
+    let (mut all, mut runs) = (Vec::new(), Vec::new());
+    for (dot, item) in items {
+        match item {
+            CountItem::Repeat(repeat) => all.push((*dot, *repeat)),
+            CountItem::Run { .. } => runs.push((*dot, *item)),
+            CountItem::Keyed { .. } | CountItem::Sum { .. } | CountItem::Reset(_) => {}
+        }
+    }
+    all.retain(|(_, repeat)| repeat.is_needed(&runs, resets));
+    all.sort_unstable_by_key(|(dot, it)| (it.writer, it.first, Reverse(it.last), *dot));
+    all.dedup_by(|(_, later), (_, earlier)| earlier.includes(later));
+    all
+}
+
+/// Cancels additions that this record has seen, unless that is done or a reset has removed them.
+pub(super) fn cancel(record: &mut Record, path: &Path, mut new: Vec<Repeat>, last: &mut Dot) {
+    let (all, resets) = (Vec::from_iter(items(record, path)), resets(record, path));
+    let known = repeats(&all, &resets);
+    new.retain(|it| !known.iter().any(|(_, known)| known.includes(it)));
+    new.retain(|it| it.is_needed(&all, &resets));
+    for repeat in new {
+        record.insert(path.clone(), last.advance(), Item::Count(CountItem::Repeat(repeat)));
+    }
 }
 
 /// The mark of a reset.
@@ -79,9 +140,9 @@ fn resets(record: &Record, path: &[u8]) -> Reset {
     all
 }
 
-fn total<'a>(items: impl Iterator<Item = (Dot, &'a CountItem)>, resets: &Reset) -> i64 {
+fn total(items: &[(Dot, &CountItem)], resets: &Reset) -> i64 {
     let mut keyed = BTreeMap::new();
-    let amounts = items.map(|(dot, item)| match item {
+    let amounts = items.iter().map(|(dot, item)| match item {
         CountItem::Run { start, total } => {
             total.wrapping_sub(resets.part_of(dot.writer, *start).unwrap_or_default())
         }
@@ -90,24 +151,28 @@ fn total<'a>(items: impl Iterator<Item = (Dot, &'a CountItem)>, resets: &Reset) 
             Some(()) => 0,
         },
         CountItem::Sum { total, .. } => *total,
-        CountItem::Reset(_) => 0,
+        CountItem::Reset(_) | CountItem::Repeat(_) => 0,
     });
-    amounts.fold(0, i64::wrapping_add)
+    let cancelled = repeats(items, resets).into_iter().map(|(_, it)| it.amount.wrapping_neg());
+    amounts.chain(cancelled).fold(0, i64::wrapping_add)
 }
 
 pub(super) fn value(record: &Record, path: &[u8]) -> i64 {
-    total(items(record, path), &resets(record, path))
+    total(&Vec::from_iter(items(record, path)), &resets(record, path))
 }
 
-/// Adds to a counter. `last` is the writer's last dot.
-pub(super) fn add(record: &mut Record, path: Path, (by, tag): (i64, Option<u128>), last: &mut Dot) {
-    if let Some(tag) = tag {
-        let is_same = |item: &_| matches!(item, CountItem::Keyed { tag: it, .. } if *it == tag);
-        if !items(record, &path).any(|(_, item)| is_same(item)) {
-            record.insert(path, last.advance(), Item::Count(CountItem::Keyed { tag, amount: by }));
-        }
-        return;
-    }
+/// Returns whether a counter has an item for the idempotency key with this hash.
+pub(super) fn has_keyed(record: &Record, path: &[u8], tag: u128) -> bool {
+    items(record, path).any(|(_, it)| matches!(it, CountItem::Keyed { tag: it, .. } if *it == tag))
+}
+
+/// Adds to a counter by an item of its own. `last` is the writer's last dot.
+pub(super) fn add_keyed(record: &mut Record, path: Path, (by, tag): (i64, u128), last: &mut Dot) {
+    record.insert(path, last.advance(), Item::Count(CountItem::Keyed { tag, amount: by }));
+}
+
+/// Adds to the writer's run. Returns what would cancel this addition.
+pub(super) fn add(record: &mut Record, path: Path, by: i64, last: &mut Dot) -> Repeat {
     let dot = last.advance();
     let own = items(record, &path).find_map(|(found, item)| match item {
         CountItem::Run { start, total } if found.writer == dot.writer => {
@@ -116,11 +181,13 @@ pub(super) fn add(record: &mut Record, path: Path, (by, tag): (i64, Option<u128>
         CountItem::Run { .. }
         | CountItem::Keyed { .. }
         | CountItem::Sum { .. }
-        | CountItem::Reset(_) => None,
+        | CountItem::Reset(_)
+        | CountItem::Repeat(_) => None,
     });
     let (previous, start, total) = own.unwrap_or((dot, dot.number, 0));
     record.items.remove(&(path.clone(), previous));
     record.insert(path, dot, Item::Count(CountItem::Run { start, total: total.wrapping_add(by) }));
+    Repeat { writer: dot.writer, start, first: dot.number, last: dot.number, amount: by }
 }
 
 /// Removes the additions that this record has seen.
@@ -170,11 +237,16 @@ impl Stability<'_> {
 /// rounds can make the counter smaller.
 pub(super) fn tidy(record: &mut Record, path: &Path, stability: Stability<'_>) -> bool {
     let (all, bugs) = (resets(record, path), stability.bugs);
-    let (mut dropped, mut is_pending) = (Vec::new(), false);
+    let needed = repeats(&Vec::from_iter(items(record, path)), &all);
+    let mut is_pending =
+        needed.windows(2).any(|it| matches!(it, [(_, a), (_, b)] if a.writer == b.writer));
+    let (mut dropped, mut needed) = (Vec::new(), Vec::from_iter(needed.iter().map(|it| it.0)));
+    needed.sort_unstable();
     for (dot, item) in items(record, path) {
         match item {
             CountItem::Run { .. } => is_pending |= stability.is_closed(dot.writer),
             CountItem::Keyed { .. } => is_pending = true,
+            CountItem::Repeat(_) => dropped.extend(needed.binary_search(&dot).err().map(|_| dot)),
             CountItem::Sum { parts, .. } => {
                 if all.removed.includes(parts) && !bugs.has(Mutant::SumSurvivesReset) {
                     dropped.push(dot);
@@ -201,6 +273,7 @@ pub(super) fn tidy(record: &mut Record, path: &Path, stability: Stability<'_>) -
 ///
 /// Only one replica of a group may do this, or a part would be in two sums.
 pub(super) fn fold(record: &mut Record, path: &Path, stability: Stability<'_>, last: &mut Dot) {
+    join_repeats(record, path, stability, last);
     let mut is_tag_stable = BTreeMap::new();
     for (dot, item) in items(record, path) {
         if let CountItem::Keyed { tag, .. } = item {
@@ -212,7 +285,7 @@ pub(super) fn fold(record: &mut Record, path: &Path, stability: Stability<'_>, l
         CountItem::Run { .. } => stability.is_closed(dot.writer),
         CountItem::Keyed { tag, .. } => is_tag_stable.get(tag) == Some(&true),
         CountItem::Sum { .. } => stability.has(*dot),
-        CountItem::Reset(_) => false,
+        CountItem::Reset(_) | CountItem::Repeat(_) => false,
     };
     let is_sum = |(_, item): &(Dot, &CountItem)| matches!(item, CountItem::Sum { .. });
     let parts: Vec<_> = items(record, path).filter(is_final).collect();
@@ -220,10 +293,27 @@ pub(super) fn fold(record: &mut Record, path: &Path, stability: Stability<'_>, l
     if parts.iter().all(is_sum) || items(record, path).any(|it| is_sum(&it) && !is_final(&it)) {
         return;
     }
-    let total = total(parts.iter().copied(), &resets(record, path));
+    // The repeats of the folded runs count in the sum. Then `tidy` drops them.
+    let repeats = items(record, path).filter(|(_, item)| matches!(item, CountItem::Repeat(_)));
+    let total = total(&Vec::from_iter(parts.iter().copied().chain(repeats)), &resets(record, path));
     let dots: Vec<Dot> = parts.into_iter().map(|(dot, _)| dot).collect();
     let mut parts = VersionVector::default();
     dots.iter().for_each(|dot| parts.raise(dot.writer, dot.number));
     remove(record, path, dots);
     record.insert(path.clone(), last.advance(), Item::Count(CountItem::Sum { parts, total }));
+}
+
+/// Replaces the repeats of a run by one, once all are stable. Every later reset has then seen all
+/// their additions, and no other repeat can appear between them.
+fn join_repeats(record: &mut Record, path: &Path, stability: Stability<'_>, last: &mut Dot) {
+    let all = repeats(&Vec::from_iter(items(record, path)), &resets(record, path));
+    for run in all.chunk_by(|(_, a), (_, b)| (a.writer, a.start) == (b.writer, b.start)) {
+        let [(_, first), .., (_, end)] = run else { continue };
+        if run.iter().all(|(dot, _)| stability.has(*dot)) {
+            let amount = run.iter().map(|(_, it)| it.amount).fold(0, i64::wrapping_add);
+            let joined = CountItem::Repeat(Repeat { last: end.last, amount, ..*first });
+            remove(record, path, run.iter().map(|(dot, _)| *dot).collect());
+            record.insert(path.clone(), last.advance(), Item::Count(joined));
+        }
+    }
 }

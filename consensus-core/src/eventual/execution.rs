@@ -1,25 +1,26 @@
 //! Admits calls, and runs them on this replica's records.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 use twox_hash::{XxHash3_64, XxHash3_128};
 
 use super::{
     call::{Action, Answered, Failure, KEY_BYTES_MAX, Level, RECORD_BYTES_MAX, Request},
-    dot::Dot,
+    counting::Repeat,
+    dot::{Dot, Writer},
     field::Edit,
     host::Effect,
     mutant::Mutant,
     record::{Item, Record},
+    repeats::{Attempt, attempts},
     replica::Replica,
     store::{ATTEMPT, STATE, key_of},
 };
 use crate::{
     clocks::HybridTime,
-    codec::{from_compact, to_compact},
+    codec::to_compact,
     log::Index,
     process::Ticket,
-    replica::unquoted,
+    replica::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
     state_machine::Cx,
     time::Time,
 };
@@ -29,6 +30,9 @@ const CALLS_MAX: usize = 16_384;
 
 /// A longer reply is not kept for a repeat of its command.
 const KEPT_REPLY_BYTES_MAX: usize = 16 << 10;
+
+/// The maximum number of additions under idempotency keys that a record keeps as items of their own.
+const KEYED_ADDITIONS_MAX: usize = 32;
 
 /// The reply to a delete: `()` in MessagePack.
 const NIL: Bytes = Bytes::from_static(&[0xc0]);
@@ -43,16 +47,16 @@ pub(super) struct Call {
     pub(super) deadline: Time,
     /// When the peers are asked next for the changes of its session token.
     ask_at: Time,
+    /// Whether it has merged as many replicas as its level says.
+    pub(super) has_read: bool,
 }
 
-/// The record of a command that ran under an idempotency key.
-#[derive(Debug, Serialize, Deserialize)]
-struct Attempt {
-    /// A hash of the idempotency key, the key and the command.
-    tag: u128,
-    /// The last dot of the command's change.
+/// A command that has run.
+struct Ran {
+    answered: Answered,
+    /// The last dot of its change.
     dot: Option<Dot>,
-    reply: Option<Bytes>,
+    in_runs: Vec<(Bytes, Repeat)>,
 }
 
 impl Replica {
@@ -61,7 +65,8 @@ impl Replica {
             self.calls += 1;
             let (key, deadline) =
                 (key_of(STATE, request.key.as_bytes()), self.now + request.timeout);
-            let call = Call { ticket, request, key, deadline, ask_at: self.now };
+            let has_read = request.level == Level::One;
+            let call = Call { ticket, request, key, deadline, ask_at: self.now, has_read };
             match self.admit(&call.request) {
                 Err(failure) => self.answer(ticket, Err(failure), out),
                 Ok(()) if self.is_behind(&call) => self.wait_for_token(call, out),
@@ -78,13 +83,17 @@ impl Replica {
                 "a key has {longest} bytes, but the limit is {KEY_BYTES_MAX}; use a shorter one"
             )));
         }
-        // A running writer is closed only if its node was out of the view. Its dots count as seen.
-        let is_closed = self.progress.rounds.closed.contains_key(&self.last.writer)
-            && !self.config.bugs.has(Mutant::ClosedWriterWrites);
-        if is_closed || !self.progress.view.has(self.config.node) {
+        if !self.may_write() {
             return Err(Failure::NoReplica);
         }
         if self.calls > CALLS_MAX { Err(Failure::Busy(CALLS_MAX)) } else { Ok(()) }
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        // A running writer is closed only if its node was out of the view. Its dots count as seen.
+        let is_closed = self.progress.rounds.closed.contains_key(&self.last.writer)
+            && !self.config.bugs.has(Mutant::ClosedWriterWrites);
+        !is_closed && self.progress.view.has(self.config.node)
     }
 
     fn is_behind(&self, call: &Call) -> bool {
@@ -119,23 +128,23 @@ impl Replica {
         }
     }
 
-    fn start(&mut self, call: Call, out: &mut Vec<Effect>) {
+    /// Runs a call, unless it must merge other replicas first.
+    pub(super) fn start(&mut self, call: Call, out: &mut Vec<Effect>) {
         let result = match &call.request.action {
-            Action::Query(_) if call.request.level == Level::One => {
-                return self.run_query(call, out);
-            }
-            Action::Query(_) => return self.add_read(call, out),
+            Action::Query(_) if call.has_read => return self.run_query(call, out),
+            Action::Query(_) => Ok(None),
             Action::Command(command) => self.run_once(&call, Some(command), out),
             Action::Delete => self.run_once(&call, None, out),
         };
         match result {
-            Ok(answered) => self.add_write(call, answered, out),
+            Ok(Some(answered)) => self.add_write(call, answered, out),
+            Ok(None) => self.add_read(call, out),
             Err(failure) => self.answer(call.ticket, Err(failure), out),
         }
     }
 
     /// Answers a query from this replica's record.
-    pub(super) fn run_query(&mut self, call: Call, out: &mut Vec<Effect>) {
+    fn run_query(&mut self, call: Call, out: &mut Vec<Effect>) {
         let Action::Query(query) = &call.request.action else { return };
         let record = self.store.record(&call.key);
         out.push(Effect::Ran(call.ticket, None));
@@ -146,46 +155,58 @@ impl Replica {
     }
 
     /// Runs a command, or a delete, unless this replica has the change of an earlier attempt.
+    /// Returns `None` if the call must merge other replicas first.
     fn run_once(
         &mut self,
         call: &Call,
         command: Option<&Bytes>,
         out: &mut Vec<Effect>,
-    ) -> Result<Answered, Failure> {
+    ) -> Result<Option<Answered>, Failure> {
         let Some(name) = call.request.idempotency_key.as_deref().map(unquoted) else {
-            return self.run(call, command, None, out).map(|(answered, _)| answered);
+            return Ok(self.run(call, command, None, out)?.map(|ran| ran.answered));
         };
-        let key = key_of(ATTEMPT, &name);
-        let tag = XxHash3_128::oneshot(&to_compact(&(&key, &call.key, command)));
+        let tag = XxHash3_128::oneshot(&to_compact(&(key_of(ATTEMPT, &name), &call.key, command)));
+        let key = self.attempt_key(&call.request.key, &name);
         let mut attempts = self.store.record(&key);
         if let Some(repeated) = self.find_attempt(call, &attempts, tag)? {
             self.share(&key);
-            return Ok(repeated);
+            return Ok(Some(repeated));
         }
         if attempts.items.is_empty() && self.store.attempts >= self.config.keys_max {
             return Err(Failure::TooManyKeys(self.config.keys_max));
         }
-        let (answered, dot) = self.run(call, command, Some(tag), out)?;
+        let Some(Ran { answered, dot, in_runs }) = self.run(call, command, Some(tag), out)? else {
+            return Ok(None);
+        };
         let reply = Some(answered.reply.clone()).filter(|it| it.len() <= KEPT_REPLY_BYTES_MAX);
+        let in_runs = (!in_runs.is_empty()).then(|| (call.key.clone(), in_runs));
         // A clock that is behind must not make the key expire early.
         let wall = self.agreed_time().map_or(self.wall, |agreed| agreed.max(self.wall));
-        let attempt = to_compact(&Attempt { tag, dot, reply });
+        let attempt = to_compact(&Attempt { tag, dot, reply, in_runs });
         let item = Item::Timed(HybridTime { wall, counter: 0 }, attempt);
         attempts.insert(Bytes::new(), self.last.advance(), item);
         self.write_own(&key, attempts, out);
-        Ok(answered)
+        Ok(Some(answered))
+    }
+
+    /// Returns the key in the store for an idempotency key of a call to `state`.
+    fn attempt_key(&self, state: &str, name: &[u8]) -> Bytes {
+        let whole = key_of(ATTEMPT, name);
+        let scoped = key_of(ATTEMPT, &scoped_to_state(state.as_bytes(), name));
+        let has = |key| !self.store.record(key).items.is_empty();
+        // A key that an earlier version has stored counts for the whole group until it expires.
+        let is_raised = self.progress.framework >= SCOPED_KEYS_FROM;
+        if has(&scoped) || is_raised && !has(&whole) { scoped } else { whole }
     }
 
     /// Returns the answer to an earlier attempt of a call, if its change has arrived, too.
     fn find_attempt(
         &self,
         call: &Call,
-        attempts: &Record,
+        record: &Record,
         tag: u128,
     ) -> Result<Option<Answered>, Failure> {
-        let stored = attempts.items.values().filter_map(Item::timed);
-        let all = stored.filter_map(|(_, bytes)| from_compact::<Attempt>(bytes, "attempt").ok());
-        let (same, others): (Vec<_>, Vec<_>) = all.partition(|attempt| attempt.tag == tag);
+        let (same, others): (Vec<_>, Vec<_>) = attempts(record).partition(|it| it.tag == tag);
         if same.is_empty() {
             return if others.is_empty() { Ok(None) } else { Err(Failure::KeyReused) };
         }
@@ -195,41 +216,57 @@ impl Replica {
         Ok(Some(self.answered(call, attempt.reply.ok_or(Failure::ReplyDropped)?, record)))
     }
 
-    /// Runs a command, or a delete. Also returns the last dot of its change.
+    /// Runs a command, or a delete. Returns `None`, and changes nothing, if the call must merge
+    /// other replicas first.
     fn run(
         &mut self,
         call: &Call,
         command: Option<&Bytes>,
         tag: Option<u128>,
         out: &mut Vec<Effect>,
-    ) -> Result<(Answered, Option<Dot>), Failure> {
+    ) -> Result<Option<Ran>, Failure> {
         if !self.journal.has_room() {
             let is_full = self.journal.is_full;
             return Err(if is_full { Failure::StorageFull } else { Failure::Busy(self.calls) });
         }
+        if !self.may_write() {
+            return Err(Failure::NoReplica);
+        }
         let before = self.store.record(&call.key);
+        let is_crowded = tag.is_some()
+            && self.progress.framework >= SCOPED_KEYS_FROM
+            && before.keyed_additions() >= KEYED_ADDITIONS_MAX;
         let (time, last) = (self.clock.tick(self.wall), self.last.advance());
-        let mut edit = Edit { record: before.clone(), last, time, tag };
+        let in_runs = is_crowded.then(Vec::new);
+        let (mut edit, mut cx) =
+            (Edit { record: before.clone(), last, time, tag, in_runs }, self.cx());
         let reply = match command {
-            Some(command) => self.config.machine.apply(&mut edit, &mut self.cx(), command)?,
+            Some(command) => self.config.machine.apply(&mut edit, &mut cx, command)?,
             None => {
+                cx.note_removal();
                 edit.record.remove_under(&[], &mut edit.last);
                 NIL
             }
         };
-        let Edit { mut record, last, .. } = edit;
+        let Edit { mut record, last, in_runs, .. } = edit;
         self.last = last;
         let dot = (record.items != before.items).then_some(last);
+        // A command that changes nothing may have looked for something to remove.
+        let may_remove = cx.has_removed() || dot.is_none();
+        if may_remove && !call.has_read && !self.has_bug_in_outage(Mutant::RemovalWithoutRead) {
+            return Ok(None);
+        }
         if dot.is_some() {
             record.context.add(last);
-            check_size(&before, &record)?;
+            check_size(&before, &record, last.writer)?;
             if command.is_none() && self.has_bug_in_outage(Mutant::DeleteLeavesNoMark) {
                 record = Record::default();
             }
             self.write_own(&call.key, record.clone(), out);
         }
         out.push(Effect::Ran(call.ticket, dot));
-        Ok((self.answered(call, reply, record), dot))
+        let answered = self.answered(call, reply, record);
+        Ok(Some(Ran { answered, dot, in_runs: in_runs.unwrap_or_default() }))
     }
 
     /// Returns the answer to a call, with all changes that it is based on.
@@ -262,10 +299,11 @@ impl Replica {
 }
 
 /// Refuses a change that makes a record too large. A record that merges have made too large can
-/// still be made smaller.
-fn check_size(before: &Record, after: &Record) -> Result<(), Failure> {
-    let (old, new) = (|| before.live_bytes(), after.live_bytes());
-    if new <= RECORD_BYTES_MAX || new <= old() {
+/// still be made smaller, but no writer's part of it may grow beyond the limit.
+fn check_size(before: &Record, after: &Record, writer: Writer) -> Result<(), Failure> {
+    let fits = |of| after.live_bytes(of) <= RECORD_BYTES_MAX.max(before.live_bytes(of));
+    let new = after.live_bytes(None);
+    if new <= RECORD_BYTES_MAX || fits(None) && fits(Some(writer)) {
         return Ok(());
     }
     Err(Failure::TooLarge(format!(

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    counting,
+    counting::{self, Repeat},
     dot::Dot,
     record::{Item, Record},
 };
@@ -172,6 +172,8 @@ pub(super) struct Edit {
     pub(super) time: HybridTime,
     /// A hash of the command's idempotency key, if it has one.
     pub(super) tag: Option<u128>,
+    /// The command's additions, if it has an idempotency key and adds to runs nevertheless.
+    pub(super) in_runs: Option<Vec<(Bytes, Repeat)>>,
 }
 
 /// Changes the part of a record under one path.
@@ -236,8 +238,14 @@ impl FieldWriter<'_> {
     }
 
     pub(super) fn add(&mut self, by: i64) {
-        let Edit { record, last, tag, .. } = &mut *self.edit;
-        counting::add(record, self.path.clone().into(), (by, *tag), last);
+        let (path, Edit { record, last, tag, in_runs, .. }) =
+            (Bytes::from(self.path.clone()), &mut *self.edit);
+        match (*tag, in_runs) {
+            (Some(tag), _) if counting::has_keyed(record, &path, tag) => {}
+            (Some(tag), None) => counting::add_keyed(record, path, (by, tag), last),
+            (Some(_), Some(all)) => all.push((path.clone(), counting::add(record, path, by, last))),
+            (None, _) => _ = counting::add(record, path, by, last),
+        }
     }
 }
 

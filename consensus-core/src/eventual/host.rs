@@ -20,6 +20,7 @@ use crate::{
     mutation::Bugs,
     process::{GroupId, Ticket, Token},
     replica::KEYS_MAX,
+    time::Time,
 };
 
 /// The configuration of a replica.
@@ -132,6 +133,11 @@ pub struct Status {
     pub is_replica: bool,
     /// Whether it counts for quorums.
     pub is_counted: bool,
+    /// Whether it still pulls what it has missed before its start, from peers that it can reach.
+    pub is_catching_up: bool,
+    /// It has all writes that were acknowledged at a quorum before this time.
+    #[serde(skip)]
+    pub complete_until: Option<Time>,
     /// The replicas that are voters.
     pub voters: Vec<NodeId>,
     /// The version of the program that commands see.

@@ -36,6 +36,13 @@ pub(super) struct Progress {
     pub(super) stable: Context,
     /// The last view in which this replica copied the data from the others.
     pub(super) copied_in: u64,
+    /// The version of the framework that the group uses, if it has rules for the data.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) framework: u32,
+}
+
+fn is_zero(number: &u32) -> bool {
+    *number == 0
 }
 
 impl JournalRecord {

@@ -61,13 +61,13 @@ impl<K: Ord, V> AddWinsMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.changes.has_removed = cx.is_eventual();
+        self.changes.has_removed = cx.note_removal();
         self.entries.remove(key).is_some()
     }
 
     /// Removes all keys that this replica has.
     pub fn clear(&mut self, cx: &mut Cx) {
-        self.changes.has_removed = cx.is_eventual();
+        self.changes.has_removed = cx.note_removal();
         self.entries.clear();
     }
 

@@ -46,6 +46,7 @@ mod metadata;
 mod mutant;
 mod reading;
 mod record;
+mod repeats;
 mod replica;
 mod rounds;
 mod set;

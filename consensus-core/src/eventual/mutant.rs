@@ -2,7 +2,8 @@
 
 crate::mutation::mutants! {
     pinned by test, "the test",
-        seldom LateMessageTaken | EarlierPullCounts | ClosedWriterWrites | TokenWithoutRound;
+        seldom LateMessageTaken | EarlierPullCounts | ClosedWriterWrites | TokenWithoutRound
+            | RepeatInRunCounts;
     /// ABD-P04.
     StoreAnsweredBeforeDurable = "eventual-store-answered-before-durable", "bugs_are_caught",
         "a replica confirms a write only when it is durable";
@@ -57,6 +58,9 @@ crate::mutation::mutants! {
     /// A repeat at a node that was cut off would count again.
     RepeatFoldedEarly = "eventual-repeat-folded-early", "bugs_are_caught",
         "an addition keeps its idempotency key until all replicas have it";
+    /// A node that was away would acknowledge a delete that removes nothing.
+    RemovalWithoutRead = "eventual-removal-without-read", "bugs_are_caught",
+        "a removal merges as many replicas as its level says before it runs";
     /// Callers would not read their own writes.
     TokenIgnored = "eventual-token-ignored", "bugs_are_caught",
         "a call waits for the changes that its session token names";
@@ -82,4 +86,7 @@ crate::mutation::mutants! {
     #[doc(hidden)]
     TokenWithoutRound = "eventual-token-without-round", "token_outlives_the_mark",
         "a session token has the round, which stands for the marks that are gone";
+    /// After many additions under keys, a repeat at a node that was cut off would count again.
+    RepeatInRunCounts = "eventual-repeat-in-run-counts", "repeats_count_once_after_a_long_cut",
+        "an addition that has run twice under one idempotency key is cancelled once";
 }

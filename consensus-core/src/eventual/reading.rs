@@ -1,6 +1,6 @@
 //! Reads that merge other replicas first, and read repair.
 //!
-//! A read sends the digests of its records, so a peer that agrees sends no data. A peer that turns
+//! Commands that remove something do the same before they run. A read sends the digests of its records, so a peer that agrees sends no data. A peer that turns
 //! out to lack something is sent the merged record, with its original dots (ABD-P05).
 
 use std::collections::BTreeMap;
@@ -97,14 +97,15 @@ impl Replica {
     /// Answers the calls of a read that are done, and asks the peers when that is due.
     fn review_read(&mut self, id: RequestId, mut read: Read, out: &mut Vec<Effect>) {
         let spare = usize::from(self.config.bugs.has(Mutant::ReadQuorumTooSmall));
-        for call in std::mem::take(&mut read.calls) {
+        for mut call in std::mem::take(&mut read.calls) {
             let complete = read.progress.iter().filter(|(_, (upto, _))| *upto >= read.keys.len());
             let peers = complete.map(|(peer, (_, is_counted))| (*peer, *is_counted));
             let own = (self.config.node, self.is_counted());
             let answered = self.count(call.request.level, peers.chain([own]));
             let needed = self.progress.view.needed(call.request.level);
             if answered + spare >= needed {
-                self.run_query(call, out);
+                call.has_read = true;
+                self.start(call, out);
             } else if self.now >= call.deadline {
                 self.answer(call.ticket, Err(Failure::TooFewAnswered { answered, needed }), out);
             } else {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     counting::{self, CountItem},
-    dot::{ClosedWriters, Context, Dot},
+    dot::{ClosedWriters, Context, Dot, Writer},
 };
 use crate::{
     clocks::HybridTime,
@@ -113,15 +113,21 @@ impl Record {
         paths
     }
 
-    /// Returns about how many bytes the data takes in the encoding, without marks.
-    pub(super) fn live_bytes(&self) -> usize {
+    /// Returns the number of additions that are items of their own.
+    pub(super) fn keyed_additions(&self) -> usize {
+        self.items.values().filter(|it| matches!(it, Item::Count(CountItem::Keyed { .. }))).count()
+    }
+
+    /// Returns about how many bytes the data of one writer, or of all, takes without marks.
+    pub(super) fn live_bytes(&self, of: Option<Writer>) -> usize {
         let size = |((path, _), item): (&(Path, Dot), &Item)| match item {
             Item::Present => path.len() + 24,
             Item::Value(value) => path.len() + value.len() + 32,
             Item::Timed(_, value) => path.len() + value.len() + 48,
             Item::Count(_) => path.len() + 56,
         };
-        self.items.iter().filter(|(_, item)| item.is_live()).map(size).sum()
+        let live = self.items.iter().filter(|(_, item)| item.is_live());
+        live.filter(|((_, dot), _)| of.is_none_or(|of| of == dot.writer)).map(size).sum()
     }
 
     /// Returns the times of all values that have one.
@@ -137,7 +143,7 @@ impl Item {
 
     /// Returns whether the item is data, and not the mark of a removal.
     pub(super) fn is_live(&self) -> bool {
-        !matches!(self, Self::Count(CountItem::Reset(_)))
+        !matches!(self, Self::Count(CountItem::Reset(_) | CountItem::Repeat(_)))
     }
 
     pub(super) fn value(&self) -> Option<&Bytes> {

@@ -18,7 +18,7 @@ use super::{
     reading::Reads,
     record::Record,
     rounds::{Peer, Round},
-    store::{STATE, Store, key_of},
+    store::{ATTEMPT, STATE, Store, key_of},
     sweep::Sweep,
     view::View,
     writing::Writes,
@@ -27,6 +27,7 @@ use crate::{
     clocks::HybridClock,
     members::NodeId,
     process::{Ticket, Token},
+    replica::SCOPED_KEYS_FROM,
     sorted::SortedMap,
     time::{Time, WallTime},
 };
@@ -64,6 +65,10 @@ pub struct Replica {
     pub(super) round: Round,
     pub(super) sweep: Sweep,
     pub(super) checkpoint: Checkpoint,
+    /// The records of idempotency keys with several attempts that were not looked at.
+    pub(super) repeated: BTreeSet<Bytes>,
+    /// When this process started; `None` once it has what its peers had then.
+    pub(super) catching_up_since: Option<Time>,
     pub(super) suspected: BTreeSet<NodeId>,
     /// Messages that wait until a journal record is durable.
     deferred: VecDeque<(Token, NodeId, Message)>,
@@ -104,6 +109,8 @@ impl Replica {
             round: Round::default(),
             sweep: Sweep::default(),
             checkpoint: Checkpoint::default(),
+            repeated: BTreeSet::new(),
+            catching_up_since: Some(now),
             suspected: BTreeSet::new(),
             deferred: VecDeque::new(),
             requests: 0,
@@ -161,13 +168,23 @@ impl Replica {
         self.journal.flush(out);
     }
 
+    /// Lets the replica use the version of the framework to which the group's log was raised.
+    pub fn raise(&mut self, framework: u32, out: &mut Vec<Effect>) {
+        if framework >= SCOPED_KEYS_FROM && framework > self.progress.framework {
+            self.progress.framework = framework;
+            self.persist_progress(out);
+        }
+    }
+
     fn on_tick(&mut self, out: &mut Vec<Effect>) {
         self.tick_behind(out);
         self.tick_reads(out);
         self.tick_writes(out);
         self.deliver_hints(out);
         self.tick_pulls(out);
+        self.review_catching_up();
         self.tick_rounds(out);
+        self.cancel_repeats(out);
         self.tick_sweep(out);
         self.tick_checkpoint(out);
     }
@@ -344,6 +361,9 @@ impl Replica {
         stored: (Bytes, Token),
         is_pending: bool,
     ) {
+        if key.first() == Some(&ATTEMPT) && record.items.len() > 1 {
+            self.repeated.insert(Bytes::copy_from_slice(key));
+        }
         let stored = Some(stored).filter(|_| !self.is_obsolete(record));
         self.store.set(key, stored, is_pending);
     }
@@ -374,6 +394,8 @@ impl Replica {
         Status {
             is_replica: view.has(self.config.node),
             is_counted: self.is_counted(),
+            is_catching_up: self.catching_up_since.is_some(),
+            complete_until: self.complete_until(),
             voters: view.voters.keys().copied().collect(),
             version: view.version,
             round: rounds.number,

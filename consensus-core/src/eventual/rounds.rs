@@ -1,9 +1,10 @@
 //! Follows the views and rounds of the group's log, reports this replica's progress in them, and
 //! proposes the next ones.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
+    call::Level,
     dot::{Context, VersionVector, Writer},
     host::Effect,
     journal::Progress,
@@ -18,6 +19,9 @@ use crate::{
     time::{Time, WallTime},
 };
 
+/// Peers that are up have connected to a node this long after its start.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
+
 /// What this replica knows of a peer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
@@ -30,6 +34,7 @@ pub(super) struct Peer {
 /// A peer's state at the beginning of a pull.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Pulled {
+    pub(super) began: Time,
     pub(super) view: u64,
     pub(super) round: u64,
     pub(super) is_counted: bool,
@@ -95,6 +100,32 @@ impl Replica {
         let voters = self.progress.view.voters.keys().filter(|node| **node != self.config.node);
         let pulled: Vec<Pulled> = voters.clone().filter_map(|it| self.pulled_from(*it)).collect();
         (voters.count(), pulled.len(), pulled.iter().filter(|it| it.is_counted).count())
+    }
+
+    /// Returns a time since which this replica has pulled from enough peers to make a quorum.
+    pub(super) fn complete_until(&self) -> Option<Time> {
+        let began = |node: &NodeId| match *node == self.config.node {
+            true => self.is_counted().then_some(self.now),
+            false => self.pulled_from(*node).filter(|it| it.is_counted).map(|it| it.began),
+        };
+        let mut times: Vec<Time> = self.progress.view.voters.keys().filter_map(began).collect();
+        times.sort_unstable();
+        times.into_iter().nth_back(self.progress.view.needed(Level::Quorum) - 1)
+    }
+
+    /// Ends the catching up after a start. It does not wait for peers that cannot be reached, but
+    /// leaves them time to connect.
+    pub(super) fn review_catching_up(&mut self) {
+        let Some(since) = self.catching_up_since else { return };
+        let is_done = |peer: &NodeId| {
+            let is_down = self.suspected.contains(peer) && self.now >= since + RECONNECT_TIME;
+            is_down || self.pulled_from(*peer).is_some()
+        };
+        let view = &self.progress.view;
+        let mut peers = view.voters.keys().filter(|node| **node != self.config.node);
+        if view.has(self.config.node) && (self.complete_until().is_some() || peers.all(is_done)) {
+            self.catching_up_since = None;
+        }
     }
 
     pub(super) fn on_pulled(&mut self, peer: NodeId, source: Pulled, out: &mut Vec<Effect>) {

@@ -50,13 +50,13 @@ impl<T: Ord> AddWinsSet<T> {
     where
         T: Borrow<Q>,
     {
-        self.changes.has_removed = cx.is_eventual();
+        self.changes.has_removed = cx.note_removal();
         self.elements.remove(element)
     }
 
     /// Removes all elements that this replica has.
     pub fn clear(&mut self, cx: &mut Cx) {
-        self.changes.has_removed = cx.is_eventual();
+        self.changes.has_removed = cx.note_removal();
         self.elements.clear();
     }
 

@@ -49,7 +49,8 @@ impl Replica {
             self.sweep.expire_at = self.now + pause;
             self.sweep.all.get_or_insert(None);
         }
-        if !self.journal.has_room() {
+        // A run must not be folded before its repeats are cancelled.
+        if !self.journal.has_room() || !self.repeated.is_empty() {
             return;
         }
         let mut keys: Vec<Position> = Vec::new();

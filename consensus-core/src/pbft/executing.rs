@@ -133,11 +133,14 @@ impl State {
             }
             BodyRef::Keyed { .. } if self.config.has_bug(Mutant::KeyDigestTrusted) => {}
             // With the digest of another command, that command's caller would get this one's reply.
-            BodyRef::Keyed { digest, command, .. } => {
-                let half = Digest::of("command", &[command]).as_bytes().first_chunk().copied();
-                *digest = u128::from_le_bytes(half.expect("a digest has 32 bytes"));
-            }
+            BodyRef::Keyed { digest, command, .. } => *digest = keyed_digest(command),
         }
         Some(envelope.encoded().into())
     }
+}
+
+/// Returns the digest of a command with an idempotency key. No client can make two equal ones.
+pub(crate) fn keyed_digest(command: &[u8]) -> u128 {
+    let half = Digest::of("command", &[command]).as_bytes().first_chunk().copied();
+    u128::from_le_bytes(half.expect("a digest has 32 bytes"))
 }

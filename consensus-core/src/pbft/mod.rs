@@ -68,6 +68,7 @@ pub use byzantine_config::ByzantineConfig;
 pub use client_table::{ClientTable, INSTANCES_MAX, REQUEST_LIFETIME};
 pub use config::{Config, ConfigError};
 pub use evidence::Evidence;
+pub(crate) use executing::keyed_digest;
 pub use invariants::Observer;
 pub use keyring::{CLIENTS_MAX, Keyring, KeyringError, REPLICAS_MAX};
 pub use keys::{Digest, KeyId, PublicKey, SecretKey, Signature};

@@ -4,6 +4,9 @@
 //! reply. If a client repeats the request later than that, it may be applied again; this is what
 //! HTTP's Idempotency-Key promises. The total length of long replies is limited: beyond the limit
 //! the oldest long replies are dropped, but their keys are kept.
+//!
+//! A caller's key is UTF-8. Keys with a narrower scope begin with a byte that UTF-8 does not use:
+//! 0xfd for the framework's own notes, 0xfe for one state of a family, and 0xff for transactions.
 
 use std::{
     borrow::Cow,
@@ -23,6 +26,10 @@ use crate::{
     mutation::Bugs,
     time::WallTime,
 };
+
+/// The framework version from which on a key counts for one state of a family, and the key of a
+/// transaction chooses its home.
+pub const SCOPED_KEYS_FROM: u32 = 4;
 
 /// How long a key is kept, by the time in the log.
 pub const KEY_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
@@ -80,6 +87,11 @@ impl Keys {
     /// Returns the number of keys.
     pub(super) fn len(&self) -> usize {
         self.by_age.len()
+    }
+
+    /// Returns the digest and the reply of a known key.
+    pub(super) fn get(&self, key: &[u8]) -> Option<&(u128, Reply)> {
+        self.table.get(key)
     }
 
     /// Returns the reply for a known key and a command with this digest; `None` for a new key.
@@ -193,6 +205,11 @@ impl Keys {
 fn long_bytes(reply: &Reply) -> usize {
     let bytes = reply.as_ref().map_or(0, Bytes::len);
     if bytes > SHORT_REPLY_BYTES { bytes } else { 0 }
+}
+
+/// Returns the name under which an idempotency key is stored for one state of a family.
+pub(crate) fn scoped_to_state(state: &[u8], key: &[u8]) -> Vec<u8> {
+    [&[0xfe], &twox_hash::XxHash3_64::oneshot(state).to_le_bytes()[..], key].concat()
 }
 
 /// Returns the content of a key that is written as a quoted string of an HTTP header (RFC 9651,

@@ -18,6 +18,7 @@
 mod batch;
 mod envelope;
 mod group_command;
+mod keyed_commands;
 mod keys;
 mod mutant;
 mod program;
@@ -30,7 +31,6 @@ mod transactions;
 mod voter_clocks;
 
 use std::{
-    borrow::Cow,
     collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
 };
@@ -40,8 +40,11 @@ use bytes::Bytes;
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef};
 pub use group_command::GroupCommand;
-pub(crate) use keys::unquoted;
-pub use keys::{KEY_BYTES_MAX, KEY_LIFETIME, KEYS_MAX, LONG_REPLIES_BYTES_MAX, SHORT_REPLY_BYTES};
+pub use keys::{
+    KEY_BYTES_MAX, KEY_LIFETIME, KEYS_MAX, LONG_REPLIES_BYTES_MAX, SCOPED_KEYS_FROM,
+    SHORT_REPLY_BYTES,
+};
+pub(crate) use keys::{scoped_to_state, unquoted};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
@@ -306,7 +309,9 @@ impl<S: StateMachine> Replica<S> {
             BodyRef::InSession { session, request, low, command } => {
                 self.apply_in_session((session, request, low), command, read)
             }
-            BodyRef::Keyed { key, digest, .. } => self.apply_keyed(key, digest, read),
+            BodyRef::Keyed { key, digest, command } => {
+                self.apply_keyed((key, digest), command, read)
+            }
         })
     }
 
@@ -355,29 +360,6 @@ impl<S: StateMachine> Replica<S> {
             }
             RequestCheck::Repeated(reply) => reply,
             RequestCheck::Refused(rejection) => Err(rejection),
-        }
-    }
-
-    fn apply_keyed(&mut self, key: &[u8], digest: u128, read: Read<S::Command>) -> Reply {
-        self.keys.expire(self.now);
-        let is_first_release = self.versions.framework < KEYS_STAY_FROM;
-        let key = if is_first_release { Cow::Borrowed(key) } else { unquoted(key) };
-        match self.keys.find_reply(&key, digest) {
-            Some(reply) if !self.bugs.has(Mutant::KeyExecutedAgain) => reply,
-            Some(_) | None => {
-                let reply = self.execute(read);
-                if reply == Err(Rejection::Locked) {
-                    return reply;
-                }
-                match is_first_release {
-                    true => {
-                        let (reply, now) = (reply.clone(), self.now);
-                        self.keys.remember_in_first_release(&key, digest, reply, now);
-                    }
-                    false => self.keys.remember(&key, digest, reply.clone(), self.now),
-                }
-                reply
-            }
         }
     }
 
@@ -447,6 +429,7 @@ impl<S: StateMachine> Replica<S> {
                 if self.versions.framework < KEYS_STAY_FROM && to.framework >= KEYS_STAY_FROM {
                     self.keys.unquote();
                 }
+                self.note_former_homes(to.framework);
                 if to.program > self.versions.program || self.fields.is_empty() {
                     self.fields = fields;
                 }

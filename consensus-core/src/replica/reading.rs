@@ -8,7 +8,7 @@ use super::{
     KEYS_STAY_FROM, Read, Replica,
     batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
-    group_command::GroupCommand,
+    group_command::{GroupCommand, MARK},
     keys::unquoted,
     mutant::Mutant,
     program::Versions,
@@ -17,8 +17,9 @@ use super::{
 use crate::{
     codec::{Decode, DecodeError},
     encoding::{COMMAND_DEPTH_MAX, is_deeper},
+    keyed::{STATE_KEY_BYTES_MAX, split_key},
     state_machine::{StateMachine, operation_name},
-    transaction::TransactionCommand,
+    transaction::{Call, TransactionCommand, TransactionQuery},
 };
 
 /// The user's commands in an entry, as the leader has decoded them for its checks.
@@ -91,6 +92,7 @@ impl<S: StateMachine> Replica<S> {
             return self.check_transaction(&transaction).map(|()| None);
         }
         self.check_version(command)?;
+        self.check_state_keys(command)?;
         if is_deeper(command, COMMAND_DEPTH_MAX) {
             return Err(format!("the command is nested deeper than {COMMAND_DEPTH_MAX} levels"));
         }
@@ -101,6 +103,47 @@ impl<S: StateMachine> Replica<S> {
             // into the log.
             Ok(Read::Panics) => Ok(None),
             Ok(Read::Session | Read::Group(_) | Read::Batch(_) | Read::Checked(_)) => Ok(None),
+        }
+    }
+
+    /// Checks the lengths of the keys in a command, a query or a transaction for a family. A state
+    /// that is stored under a longer key stays reachable.
+    ///
+    /// # Errors
+    /// The reason, as text.
+    #[inline]
+    pub fn check_state_keys(&self, request: &[u8]) -> Result<(), String> {
+        match S::IS_FAMILY && request.len() > STATE_KEY_BYTES_MAX {
+            true => self.check_long_request(request),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn check_long_request(&self, request: &[u8]) -> Result<(), String> {
+        let check = |operation: &[u8]| match split_key(operation) {
+            Some((key, _))
+                if key.len() > STATE_KEY_BYTES_MAX
+                    && !str::from_utf8(key).is_ok_and(|key| self.machine.has_state(key)) =>
+            {
+                Err(format!(
+                    "the key of a state has {} bytes, but the limit is {STATE_KEY_BYTES_MAX}; use \
+                     a shorter one",
+                    key.len()
+                ))
+            }
+            Some(_) | None => Ok(()),
+        };
+        if let Some(Ok(GroupCommand::Transaction(command))) = group_command(request) {
+            return command
+                .calls()
+                .iter()
+                .try_for_each(|(Call::Command(it) | Call::Query(it))| check(it));
+        }
+        let query = request.strip_prefix(&[MARK]).map(Bytes::copy_from_slice);
+        match query.and_then(|query| TransactionQuery::decode_all(query).ok()) {
+            Some(query) => query.queries().iter().try_for_each(|it| check(it)),
+            None => check(request),
         }
     }
 
@@ -220,7 +263,7 @@ impl<S: StateMachine> Replica<S> {
         }
         if let BodyRef::Keyed { key, .. } = &body
             && are_keys_many
-            && self.keys.is_full_for(&unquoted(key), limit, now)
+            && self.keys.is_full_for(&self.stored_key(key, command), limit, now)
         {
             return true;
         }

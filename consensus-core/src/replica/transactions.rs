@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{
     Read, Rejection, Replica, Reply,
     group_command::{GroupCommand, MARK},
-    keys::unquoted,
+    keys::{SCOPED_KEYS_FROM, unquoted},
     reply::encode_reply,
 };
 use crate::{
@@ -16,13 +16,16 @@ use crate::{
     mutation::Bugs,
     state_machine::{StateMachine, operation_name},
     transaction::{
-        Answer, Blocked, Call, KeyState, Mutant, Parts, Position, Site, TransactionCommand,
-        TransactionId, TransactionKey, TransactionQuery, Unfinished,
+        Answer, Blocked, Call, KeyHome, KeyState, Mutant, Parts, Position, Site,
+        TransactionCommand, TransactionId, TransactionKey, TransactionQuery, Unfinished,
     },
 };
 
 /// The first version of the framework in which groups take part in transactions.
 pub const TRANSACTIONS_FROM: u32 = 2;
+
+/// This note is in the table of keys as long as former homes may have keys of an earlier release.
+const FORMER_HOMES: &[u8] = b"\xfdformer homes";
 
 impl<S: StateMachine> Replica<S> {
     /// Enables known bugs of transactions, for tests that must detect them.
@@ -102,20 +105,53 @@ impl<S: StateMachine> Replica<S> {
         Ok(answer.encoded().into())
     }
 
+    /// Notes, before the group is raised to `framework`, that it has had transactions whose calls
+    /// chose their homes.
+    pub(super) fn note_former_homes(&mut self, framework: u32) {
+        if (TRANSACTIONS_FROM..SCOPED_KEYS_FROM).contains(&self.versions.framework)
+            && framework >= SCOPED_KEYS_FROM
+            && !self.transactions.bugs().has(Mutant::FormerHomeUnchecked)
+        {
+            self.keys.remember(FORMER_HOMES, 0, Ok(Bytes::new()), self.now);
+        }
+    }
+
     /// Notes the latest attempt with an idempotency key. Earlier ones can no longer commit.
     fn begin_transaction(&mut self, id: TransactionId, key: &TransactionKey) -> Reply {
         self.keys.expire(self.now);
+        let is_scoped = self.versions.framework >= SCOPED_KEYS_FROM;
+        if is_scoped && self.is_undecided_here(key) {
+            self.keys.forget(&unquoted(&key.key));
+        }
         let answer = match self.key_state(key)? {
             Some(Ok(KeyState::Committed { replies, others })) => {
                 Answer::Repeated { replies, others }
             }
             Some(Err(answer)) => answer,
-            Some(Ok(KeyState::Begun(_))) | None => {
+            None if is_scoped && key.claimed().is_some() => {
+                self.set_key_state(key, &KeyState::Claimed(id));
+                let has_former = self.keys.get(FORMER_HOMES).is_some();
+                if has_former { KeyHome::OwnAfterFormer } else { KeyHome::Own }.answer()
+            }
+            Some(Ok(KeyState::Begun(_) | KeyState::Claimed(_))) | None => {
                 self.set_key_state(key, &KeyState::Begun(id));
-                Answer::Done
+                KeyHome::Former.answer()
             }
         };
         Ok(answer.encoded().into())
+    }
+
+    /// Returns whether this group stores the decision for a key, and no attempt is committed. The
+    /// key can then be used for other calls.
+    fn is_undecided_here(&self, key: &TransactionKey) -> bool {
+        let Some((_, Ok(state))) = self.keys.get(&unquoted(&key.key)) else { return false };
+        match KeyState::decode_all(state.clone()) {
+            Ok(KeyState::Claimed(_)) => true,
+            Ok(KeyState::Begun(_)) => {
+                key.claimed().is_none() || self.transactions.bugs().has(Mutant::FormerClaimReplaced)
+            }
+            Ok(KeyState::Committed { .. }) | Err(_) => false,
+        }
     }
 
     /// Returns the answer to an attempt that must not commit because of its key. Only the attempt
@@ -130,7 +166,7 @@ impl<S: StateMachine> Replica<S> {
             Ok(Some(Ok(KeyState::Committed { replies, others }))) => {
                 Answer::Repeated { replies, others }
             }
-            Ok(Some(Ok(KeyState::Begun(latest)))) => {
+            Ok(Some(Ok(KeyState::Begun(latest) | KeyState::Claimed(latest)))) => {
                 if latest == id || self.transactions.bugs().has(Mutant::AttemptNotFenced) {
                     return None;
                 }
@@ -217,7 +253,8 @@ impl<S: StateMachine> Replica<S> {
         &self,
         command: TransactionCommand,
     ) -> Result<Read<S::Command>, super::StopReason> {
-        for call in command.calls() {
+        // Another release may have prepared the branch, and saved it in a snapshot.
+        for call in command.calls().iter().chain(self.transactions.calls_committed_by(&command)) {
             if let Call::Command(command) = call {
                 let read = catch_unwind(AssertUnwindSafe(|| self.read_users_command(command)));
                 read.unwrap_or(Ok(Read::Panics))?;
@@ -247,7 +284,7 @@ impl<S: StateMachine> Replica<S> {
         if let Some((&MARK, query)) = query.split_first() {
             return self.answer_transaction(query);
         }
-        if is_deeper(query, COMMAND_DEPTH_MAX) {
+        if is_deeper(query, COMMAND_DEPTH_MAX) || self.check_state_keys(query).is_err() {
             return Err(Rejection::Malformed);
         }
         let answer = catch_unwind(AssertUnwindSafe(|| {

@@ -55,6 +55,7 @@ pub use command::{
 };
 pub use coordinator::{Coordinator, Effect, Event, Role, Verdict, Vote};
 pub use id::{InvalidTransactionId, TransactionId};
+pub use key::KeyHome;
 pub(crate) use key::KeyState;
 pub use lock_queue::{Admission, LockQueue};
 pub use locks::{LockTable, Parts};

@@ -1,7 +1,8 @@
 //! Known bugs of transactions across groups.
 
 crate::mutation::mutants! {
-    pinned by test, "the test", seldom OverrideForgotten;
+    pinned by test, "the test", seldom OverrideForgotten | UnreadableBranchSkipped
+        | FormerClaimReplaced | FormerHomeUnchecked;
 
     // The participant.
 
@@ -34,6 +35,10 @@ crate::mutation::mutants! {
     OverrideForgotten = "transaction-override-forgotten",
         "s46_operators_decision_is_kept_until_it_is_forgotten",
         "an operator's decision is kept, and compared with that of the home (TPC-P09, 46)";
+    /// A replica commits a branch without the calls that its program cannot read.
+    UnreadableBranchSkipped = "transaction-unreadable-branch-skipped",
+        "unreadable_branch_stops_the_replica",
+        "a replica stops at the decision for a branch that it cannot read";
 
     // The home, which stores the decision.
 
@@ -49,6 +54,14 @@ crate::mutation::mutants! {
     /// An earlier attempt with the same idempotency key can still commit.
     AttemptNotFenced = "transaction-attempt-not-fenced", "later_attempt_supersedes_earlier_ones",
         "a transaction commits once for an idempotency key";
+    /// A key moves to its own group although its former home may have committed it.
+    FormerClaimReplaced = "transaction-former-claim-replaced",
+        "key_stays_at_the_home_where_it_began",
+        "a key that was claimed before the raise keeps its former home and its calls";
+    /// The keys that an earlier release has committed are not looked for.
+    FormerHomeUnchecked = "transaction-former-home-unchecked",
+        "former_homes_are_checked_for_a_day",
+        "for one lifetime of a key after the raise, attempts also begin at the former home";
 
     // The coordinator.
 

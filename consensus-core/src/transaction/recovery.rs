@@ -21,7 +21,8 @@ use crate::{
 /// How long a leader leaves a transaction to its coordinator, before it acts itself.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The longest pause between two attempts.
+/// The longest pause between two attempts for a transaction that holds no locks here. A branch in
+/// doubt asks after each [`PATIENCE`], so that its locks end soon after its timeout.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// What a group decides alone for a transaction that stays in doubt. If its home has decided
@@ -98,12 +99,14 @@ impl Recovery {
         for Unfinished { id, waits_for, .. } in unfinished {
             let first = Schedule { seen: now, due: now + PATIENCE, pause: PATIENCE };
             let mut schedule = self.schedules.get(&id).copied().unwrap_or(first);
+            let has_locks = matches!(waits_for, WaitsFor::Decision { .. });
             if now >= schedule.due
                 && let Some(action) = self.action(id, waits_for, now.since(schedule.seen))
             {
                 actions.push(action);
                 schedule.due = now + schedule.pause;
-                schedule.pause = (schedule.pause * 2).min(PAUSE_MAX);
+                schedule.pause =
+                    (schedule.pause * 2).min(if has_locks { PATIENCE } else { PAUSE_MAX });
             }
             schedules.insert(id, schedule);
         }

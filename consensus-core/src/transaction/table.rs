@@ -145,6 +145,19 @@ impl TransactionTable {
         branches.chain(committed).chain(overrides)
     }
 
+    /// Returns the calls of the prepared branch that an entry commits, if it does.
+    pub(crate) fn calls_committed_by(&self, command: &TransactionCommand) -> &[Call] {
+        let (TransactionCommand::Commit { id, .. }
+        | TransactionCommand::Finish { id, decision: Decision::Commit }
+        | TransactionCommand::Override { id, decision: Decision::Commit }) = command
+        else {
+            return &[];
+        };
+        let branch = self.branches.get(id);
+        let branch = branch.filter(|_| !self.bugs.has(Mutant::UnreadableBranchSkipped));
+        branch.map_or(&[], |branch| &branch.calls)
+    }
+
     /// Returns whether the group has finished all transactions.
     pub(crate) fn is_empty(&self) -> bool {
         self.branches.is_empty() && self.committed.is_empty() && self.overrides.is_empty()

@@ -30,6 +30,9 @@ pub(crate) enum Command {
     Put(u32),
     Take(u32),
     Visit(i64),
+    ResetVisits,
+    /// Puts this many items, from the first number on, in place of as many of the present ones.
+    Exchange(u32, u32),
     Note(u32),
     BlindDraft(u32),
     ReplaceItems,
@@ -48,6 +51,12 @@ impl<const HAS_NOTE: bool> StateMachine for Cart<HAS_NOTE> {
             Command::Put(item) => _ = self.items.insert(cx, item),
             Command::Take(item) => _ = self.items.remove(cx, &item),
             Command::Visit(by) => _ = self.visits.add(cx, by),
+            Command::ResetVisits => self.visits.reset(cx),
+            Command::Exchange(first, count) => {
+                let old: Vec<u32> = self.items.iter().copied().take(count as usize).collect();
+                old.iter().for_each(|item| _ = self.items.remove(cx, item));
+                (first..first + count).for_each(|item| _ = self.items.insert(cx, item));
+            }
             Command::Note(note) => self.note.set(cx, note),
             Command::BlindDraft(draft) => self.drafts.put(cx, draft, &VersionContext::default()),
             Command::ReplaceItems => {
@@ -138,7 +147,11 @@ impl Cluster {
         config.founders = (1..=3).map(id).collect();
         let config = self.bug.into_iter().fold(config, Config::with_mutant);
         let (disk, mut effects) = (self.disks.entry(node).or_default().clone(), Vec::new());
-        self.replicas.insert(node, Replica::recover(config, self.clocks(node), disk, &mut effects));
+        let mut replica = Replica::recover(config, self.clocks(node), disk, &mut effects);
+        if self.log.is_some() {
+            replica.raise(consensus_core::replica::FRAMEWORK_VERSION, &mut effects);
+        }
+        self.replicas.insert(node, replica);
         self.carry_out(node, effects);
         self.read_log(node);
         self.settle();

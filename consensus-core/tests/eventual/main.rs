@@ -1,5 +1,6 @@
 //! Eventual groups: scripted clusters for the known pitfalls, and simulated ones for the rest.
 
+mod absences;
 mod cluster;
 mod pitfalls;
 mod rounds;

@@ -5,10 +5,13 @@ use std::{collections::BTreeSet, panic::catch_unwind};
 
 use consensus_core::eventual::{Action, Failure, Level, Machine, Mutant, Request};
 
-use crate::cluster::{Cart, Cluster, Command::*, command, id, request};
+use crate::{
+    absences::repeats_count_once_after_a_long_cut,
+    cluster::{Cart, Cluster, Command::*, command, id, request},
+};
 
 /// The ticks in which a cluster without faults has ended all rounds that it needs.
-const ALL_ROUNDS: u32 = 600;
+pub(crate) const ALL_ROUNDS: u32 = 600;
 
 fn round(cluster: &Cluster) -> u64 {
     cluster.replicas[&1].status().round
@@ -89,7 +92,8 @@ fn scripts_find_bugs() {
         late_message_is_dropped,
         round_needs_its_own_pulls,
         closed_writer_refuses_commands,
-        token_outlives_the_mark
+        token_outlives_the_mark,
+        repeats_count_once_after_a_long_cut
     );
     let mut found = BTreeSet::new();
     for (name, script) in scripts {

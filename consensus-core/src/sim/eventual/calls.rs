@@ -108,10 +108,15 @@ impl<const LAZY: bool> World<'_, LAZY> {
         }
         let has_token = |it: &&Call| call.uses_token && it.key == call.key && it.token.is_some();
         let earlier = self.calls.iter().skip(self.calls_before_loss).rfind(has_token);
+        let removes = matches!(
+            call.command().filter(|_| self.subject.is_none()),
+            Some(Command::Remove(_) | Command::ResetVisits | Command::RemoveStock(_))
+        );
+        let reads = is_query || removes || call.body.is_none();
         let [by_level, by_token] = &mut call.needs;
         earlier.inspect(|earlier| by_token.add(&earlier.saw));
         if let Some(history) =
-            self.history.get(call.key).filter(|_| is_query && call.level > Level::One)
+            self.history.get(call.key).filter(|_| reads && call.level > Level::One)
         {
             by_level.add(&history.at_quorum);
         }

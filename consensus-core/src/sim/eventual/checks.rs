@@ -96,7 +96,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
         match missed {
             [Some(write), _] => self.fail(
                 Flaw::Linearizability,
-                format!("read {number} at a quorum lacks write {write}, which a quorum had before"),
+                format!("call {number} at a quorum lacks write {write}, which a quorum had before"),
             ),
             [_, Some(write)] => {
                 self.fail(Flaw::Session, format!("call {number} lacks write {write} of its token"))

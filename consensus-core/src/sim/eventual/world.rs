@@ -263,7 +263,8 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
             return Ok(());
         }
         let (writer, mut out) = (Writer(self.random.any()), Vec::new());
-        let replica = self.recover(id, writer, &mut out);
+        let mut replica = self.recover(id, writer, &mut out);
+        replica.raise(crate::replica::FRAMEWORK_VERSION, &mut out);
         self.engine.note(Some(id), [3, 0, 0], || What::Up { text: "starts".to_owned() });
         let node = self.node(id);
         (node.replica, node.writer, node.log_read) = (Some(replica), writer, 0);

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use consensus_core::{
-    ForKey, GroupId, Index, Time,
-    replica::{Batch, BatchReplies, Rejection},
+    Decided, ForKey, GroupId, Index, Time,
+    codec::Encode,
+    replica::{Batch, BatchReplies, Body, GroupCommand, Program, Rejection},
     transaction::{
         Action, Answer, Call, Decision, Heuristic, Recovery, TransactionCommand, TransactionId,
         TransactionQuery,
@@ -289,4 +290,36 @@ fn s48_foreign_transactions_are_ignored() {
     assert_eq!((group.read("a"), group.balances()), (Err(Rejection::Locked), vec![100, 0]));
     group.finish(ID, Decision::Commit);
     assert_eq!(group.balances(), [101, 0]);
+}
+
+// Goal: a replica whose program cannot read a prepared call stops at the decision to commit, and
+// does not go on without the call.
+// Method: an earlier release gets the branch in a snapshot.
+#[test]
+pub(crate) fn unreadable_branch_stops_the_replica() {
+    for decision in [Decision::Commit, Decision::Abort] {
+        let mut group = Group::new(1);
+        group.prepare(ID, vec![withdraw("a", 30)]);
+        group.restore();
+        let mut replica = group.replica.with_program(Program::former(1, &["Withdraw"]));
+        let finish = GroupCommand::Transaction(TransactionCommand::Finish { id: ID, decision });
+        let body =
+            Body::Keyed { key: "finish".into(), digest: 0, command: finish.encoded().into() };
+        let (index, entry) = (replica.applied().next(), kv::envelope(group.now, body));
+        replica.apply(&Decided { index, command: Some(entry), ticket: None });
+        assert_eq!(replica.stopped().is_some(), decision == Decision::Commit);
+        assert_eq!(replica.has_locks(), decision == Decision::Commit);
+    }
+}
+
+// Goal: a branch in doubt asks for the decision every second, however long its timeout is.
+#[test]
+fn branch_in_doubt_keeps_asking() {
+    let (mut group, mut recovery) = (Group::new(1), Recovery::default());
+    group.prepare(ID, vec![withdraw("a", 30)]);
+    for second in 0..60 {
+        let now = Time::after_start(Duration::from_secs(second));
+        let actions = recovery.due_actions(now, group.replica.unfinished());
+        assert_eq!(actions.len(), usize::from(second > 0), "after {second} s");
+    }
 }

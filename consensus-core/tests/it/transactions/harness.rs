@@ -88,7 +88,7 @@ impl StateMachine for Account {
     }
 }
 
-fn encode<T: Serialize>(account: &str, operation: T) -> Bytes {
+pub(crate) fn encode<T: Serialize>(account: &str, operation: T) -> Bytes {
     kv::encode(&ForKey(account.to_owned(), operation))
 }
 
@@ -122,10 +122,18 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) fn new(id: u64) -> Self {
-        let id = GroupId(id);
+        Self::of_framework(id, Versions::known(1).framework)
+    }
+
+    /// Creates a group that uses this version of the framework.
+    pub(crate) fn of_framework(id: u64, framework: u32) -> Self {
+        let (id, mut to) = (GroupId(id), Versions::known(1));
         let replica = bug::replica(Replica::new(id));
         let mut group = Self { id, replica, now: NOON, entries: 0 };
-        group.raise();
+        to.framework = framework;
+        group
+            .apply(GroupCommand::Raise { to, fields: Vec::new() }.encoded().into())
+            .expect("raised");
         group.command("a", Command::Credit { amount: 100 }).expect("it is free");
         group
     }

@@ -53,7 +53,7 @@ pub(crate) fn snapshot_contains_decisions() {
 }
 
 /// Commits an attempt with an idempotency key.
-fn commit_with_key(home: &mut Group, id: TransactionId, key: &TransactionKey) -> Answer {
+pub(super) fn commit_with_key(home: &mut Group, id: TransactionId, key: &TransactionKey) -> Answer {
     let TransactionCommand::Commit { expires, waits, calls, participants, replies, .. } =
         commit(id, vec![withdraw("a", 60)], vec![])
     else {
@@ -71,7 +71,7 @@ fn commit_with_key(home: &mut Group, id: TransactionId, key: &TransactionKey) ->
     })
 }
 
-fn key(key: &'static str, digest: u128) -> TransactionKey {
+pub(super) fn key(key: &'static str, digest: u128) -> TransactionKey {
     TransactionKey { key: Bytes::from_static(key.as_bytes()), digest }
 }
 

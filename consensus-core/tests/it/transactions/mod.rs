@@ -7,6 +7,7 @@ mod encodings;
 mod groups;
 mod harness;
 mod homes;
+mod keys;
 mod lock_queue;
 mod random;
 mod scenarios;
@@ -26,10 +27,11 @@ pub(crate) use self::{
         prepared_branch_has_no_effect, prepared_branch_never_decides_alone,
         query_waits_for_the_decision, read_before_a_restore_counts_as_changed,
         refused_call_changes_nothing, s46_operators_decision_is_kept_until_it_is_forgotten,
-        snapshot_contains_prepared_branches,
+        snapshot_contains_prepared_branches, unreadable_branch_stops_the_replica,
     },
     homes::{
         abort_is_presumed_after_expiry_only, expired_transaction_never_commits,
         later_attempt_supersedes_earlier_ones, snapshot_contains_decisions,
     },
+    keys::{former_homes_are_checked_for_a_day, key_stays_at_the_home_where_it_began},
 };
