@@ -18,5 +18,6 @@ mod proxy;
 mod recovery;
 mod sagas;
 mod server;
+mod sessions;
 mod tables;
 mod transfers;

@@ -5,6 +5,7 @@
 use std::{
     env, fs,
     io::{self, Write},
+    os::unix::fs::{MetadataExt, PermissionsExt, chown},
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
     sync::{Arc, Mutex, PoisonError, Weak},
@@ -81,6 +82,8 @@ impl Server {
         let mut initdb = own.command("initdb");
         initdb.args(["-A", "trust", "-U", "postgres", "-E", "UTF8", "--locale=C", "--no-sync"]);
         assert_success("initdb", initdb.arg("-D").arg(own.data()).output());
+        fs::write(own.data().join("postgresql.auto.conf"), "listen_addresses = ''\n")
+            .expect("written");
         own.run();
         let socket = own.directory.path().display();
         Some(Self {
@@ -103,6 +106,22 @@ impl Server {
         let server = own.pid().expect("it runs");
         assert_success("kill", Command::new("kill").args(["-KILL", &server]).output());
         own.end();
+        own.run();
+    }
+
+    /// Writes files into the server's data directory, and restarts it. `postgresql.auto.conf` can
+    /// be among them.
+    #[allow(dead_code, reason = "not all tests that include this file configure the server")]
+    pub(crate) fn restart_with(&self, files: &[(&str, &str)]) {
+        let own = self.own.as_ref().expect("a server of the tests");
+        own.end();
+        let owner = fs::metadata(own.data()).expect("it has data").uid();
+        for (name, content) in files {
+            let path = own.data().join(name);
+            fs::write(&path, content).expect("it is written");
+            fs::set_permissions(&path, PermissionsExt::from_mode(0o600)).expect("it is private");
+            chown(&path, Some(owner), None).expect("it belongs to the server");
+        }
         own.run();
     }
 
@@ -160,7 +179,7 @@ impl OwnServer {
         let mut guarded = Command::new("sh");
         guarded.args(["-c", GUARDED, "sh"]).arg(server.get_program()).args(server.get_args());
         guarded.arg("-D").arg(self.data()).arg("-k").arg(self.directory.path());
-        guarded.args(["-c", "listen_addresses=", "-c", "fsync=off", "-c", "max_connections=300"]);
+        guarded.args(["-c", "fsync=off", "-c", "max_connections=300"]);
         guarded.args(["-c", &format!("max_prepared_transactions={}", self.prepared_max)]);
         guarded.current_dir(self.directory.path()).stdin(Stdio::piped());
         // The shell prints a message if its server was killed.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio_postgres::{Client, Transaction};
 
-use super::{Abort, Error, Participant, list};
+use super::{Abort, Error, Participant, list, pool::DURABLE_COMMITS};
 use crate::{
     client::encoding::encode_outcome,
     error::Result as NodeResult,
@@ -49,7 +49,7 @@ impl Participant {
         statements: &impl AsyncFn(&mut Transaction<'_>) -> Result<T, Abort>,
     ) -> Result<Vote, Error> {
         let mut connection = self.shared.branches.connection().await?;
-        let mut transaction = self.begin(&mut connection.client).await?;
+        let mut transaction = self.begin(&mut connection).await?;
         let result = catch_panic(statements(&mut transaction)).await.ok_or(Error::Panicked)?;
         let reply = result.and_then(|value| encode_outcome(&value).map_err(Abort::failed));
         let vote = self.conclude(transaction, info, reply).await;
@@ -61,7 +61,7 @@ impl Participant {
     /// sent to another thread.
     pub(super) async fn run_text(&self, info: BranchInfo, statements: &str) -> Result<Vote, Error> {
         let mut connection = self.shared.branches.connection().await?;
-        let transaction = self.begin(&mut connection.client).await?;
+        let transaction = self.begin(&mut connection).await?;
         let result = transaction.batch_execute(statements).await.map_err(Abort::from);
         let reply = result.and_then(|()| encode_outcome(&()).map_err(Abort::failed));
         let vote = self.conclude(transaction, info, reply).await;
@@ -107,9 +107,15 @@ impl Participant {
         let shared = &*self.shared;
         let name = shared.names.name(info);
         let prepare = format!("PREPARE TRANSACTION '{name}'");
+        // Only the role that prepares a branch may end it. Deferred triggers still run as the role
+        // that the program has chosen.
+        let reset = format!(
+            "SET CONSTRAINTS ALL IMMEDIATE; RESET SESSION AUTHORIZATION; RESET ROLE; {DURABLE_COMMITS}"
+        );
         // They are sent together, and the server carries them out in this order.
-        let (inserted, prepared, found) = tokio::join!(
+        let (was_reset, inserted, prepared, found) = tokio::join!(
             biased;
+            transaction.batch_execute(&reset),
             shared.outcomes.insert(&transaction, info.id),
             transaction.batch_execute(&prepare),
             list(transaction.client(), &name),
@@ -117,7 +123,7 @@ impl Participant {
         // The session is in no transaction any more. Dropping this value would request a rollback,
         // and the server would log a warning.
         std::mem::forget(transaction);
-        inserted?;
+        was_reset.and(inserted)?;
         prepared.map_err(Error::of_prepare)?;
         if found?.is_empty() {
             return Err(Error::Ended);

@@ -8,11 +8,12 @@ use tokio_postgres::{
 };
 
 use super::{
-    Participant, Shared,
+    Participant, Shared, connection_string,
     error::Error,
     names::Names,
     outcomes::{self, Outcomes, create_table},
-    pool::{Connector, Pool, connector},
+    pool::{Connector, Opener, Pool},
+    tls::TlsOptions,
     within_patience,
 };
 use crate::{
@@ -25,13 +26,16 @@ use crate::{
 /// The maximum number of connections for statements, unless the program sets another one.
 const CONNECTIONS: usize = 8;
 
+type WithTls = Box<dyn FnOnce(Config) -> Arc<dyn Connector> + Send>;
+
 /// A database about to take part in the transactions of a node: `.await` connects to it.
 #[must_use = "a database takes part once this is awaited"]
 pub struct Connecting {
     node: Node,
     name: String,
-    config: NodeResult<Config>,
-    connector: Box<dyn FnOnce(Config) -> Connector + Send>,
+    config: Result<(Config, Option<TlsOptions>), String>,
+    /// The encryption that the program has chosen.
+    tls: Option<WithTls>,
     connections: usize,
     limits: Limits,
     isolation_level: IsolationLevel,
@@ -43,6 +47,7 @@ impl Node {
     /// [`transaction::postgres`](crate::transaction::postgres).
     ///
     /// `config` is a connection string of [`tokio_postgres`]: `host=localhost user=bank`, or a URL.
+    /// It may also have libpq's options `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
     /// The node creates the table `transaction_outcome` if it does not exist.
     ///
     /// All nodes of the cluster must connect to the database under the same name and as the same
@@ -54,19 +59,11 @@ impl Node {
     /// transactions. [`Code::GroupExists`] if the node has a participant of this name.
     /// [`Code::Application`] if the database cannot be reached, or refuses.
     pub fn postgres(&self, name: impl Into<String>, config: impl AsRef<str>) -> Connecting {
-        let config = config.as_ref().parse().map_err(|error| {
-            // The text itself may contain a password.
-            let message = format!(
-                "the connection string is invalid: {error}; write \"host=localhost user=bank\", or \
-                 a URL, postgres://.."
-            );
-            NodeError::new(Code::Config, message)
-        });
         Connecting {
             node: self.clone(),
             name: name.into(),
-            config,
-            connector: Box::new(|config| connector(config, NoTls)),
+            config: connection_string::parse(config.as_ref()),
+            tls: None,
             connections: CONNECTIONS,
             limits: Limits::default(),
             isolation_level: IsolationLevel::ReadCommitted,
@@ -76,7 +73,8 @@ impl Node {
 }
 
 impl Connecting {
-    /// Encrypts the connections, for example with `postgres-native-tls`.
+    /// Encrypts the connections with another library, such as `postgres-native-tls`. It then checks
+    /// the certificates, whatever the connection string says.
     pub fn tls<T>(mut self, tls: T) -> Self
     where
         T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
@@ -84,14 +82,14 @@ impl Connecting {
         T::TlsConnect: Send,
         <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
     {
-        self.connector = Box::new(|config| connector(config, tls));
+        self.tls = Some(Box::new(|config| Arc::new((config, tls))));
         self
     }
 
     /// Changes the configuration, for example to set a password that the connection string lacks:
     /// `.configure(|config| { config.password(password); })`.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
-        if let Ok(config) = &mut self.config {
+        if let Ok((config, _)) = &mut self.config {
             change(config);
         }
         self
@@ -137,12 +135,23 @@ impl Connecting {
 
     async fn connect(self) -> NodeResult<Service<Participant>> {
         let Self { node, name, connections, .. } = self;
-        let connector = (self.connector)(self.config?);
-        let pool = || Pool::new(Arc::clone(&connector), node.arbiter(), connections);
-        let (branches, endings) = (pool(), pool());
+        let invalid = |reason| {
+            let message = format!(
+                "the connection string of {name:?} is invalid: {reason}; write \"host=localhost \
+                 user=bank\", or a URL, postgres://.."
+            );
+            NodeError::new(Code::Config, message)
+        };
+        let connector: Arc<dyn Connector> = match (self.config.map_err(invalid)?, self.tls) {
+            ((config, _), Some(with_tls)) => with_tls(config),
+            ((config, Some(tls)), None) => Arc::new((config, tls.connector().map_err(invalid)?)),
+            ((config, None), None) => Arc::new((config, NoTls)),
+        };
+        let mut opener = Opener { connector, arbiter: node.arbiter(), note_timeline: None };
         let schema = within_patience(async {
-            let connection = endings.connection().await?;
-            let schema = prepare_database(&connection.client).await?;
+            let pool = Pool::new(opener.clone(), 1);
+            let connection = pool.connection().await?;
+            let schema = prepare_database(&connection).await?;
             connection.keep();
             Ok(schema)
         });
@@ -150,11 +159,14 @@ impl Connecting {
             NodeError::from(error).with_prefix(&format!("the database {name:?} cannot be used: "))
         })?;
         let names = Names::new(&node.shared.cluster, &name, &schema);
+        let outcomes = Outcomes::new(&schema, names, self.outcomes_kept);
+        opener.note_timeline = Some(outcomes.note_timeline());
+        let [branches, endings] = [(); 2].map(|()| Pool::new(opener.clone(), connections));
         let participant = Participant {
             shared: Arc::new(Shared {
                 name: name.clone(),
                 names,
-                outcomes: Outcomes::new(&schema, names, self.outcomes_kept),
+                outcomes,
                 limits: self.limits,
                 isolation_level: self.isolation_level,
                 branches,

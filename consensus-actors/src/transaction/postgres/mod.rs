@@ -56,13 +56,17 @@
 //!
 //! The changes are only as durable as the setup of the database. If a lagging replica becomes the
 //! primary, it may lack prepared branches of committed transactions. A node reports them as errors.
+//! It may also have a branch prepared again that was committed, and whose decision is forgotten.
+//! A node rolls that back, and logs an error.
 
 mod branch;
 mod connecting;
+mod connection_string;
 mod error;
 mod names;
 mod outcomes;
 mod pool;
+mod tls;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -150,14 +154,27 @@ impl Participant {
     async fn end(&self, id: TransactionId, decision: Decision) -> Result<(), Error> {
         let shared = &*self.shared;
         let connection = shared.endings.connection().await?;
-        let client = &connection.client;
+        let client = &*connection;
         let known = lock(&shared.prepared).remove(&id);
         let name = match known {
             Some(name) => Some(name),
             None => list(client, &shared.names.prefix_of(id)).await?.pop(),
         };
         let is_ended = match name {
-            Some(name) => end_prepared(client, &name, decision).await?,
+            Some(name) => {
+                // The log comes first: the answer to the rollback may be lost.
+                if decision == Decision::Abort
+                    && shared.outcomes.precedes_failover(client, &name).await?
+                {
+                    tracing::error!(
+                        participant = %shared.name, transaction = %id,
+                        "a branch without a decision is rolled back after a failover of the \
+                         database; if the old primary had committed it, its changes are lost: \
+                         compare the database with the groups"
+                    );
+                }
+                end_prepared(client, &name, decision).await?
+            }
             None => false,
         };
         // An aborted branch may never have been prepared.
@@ -177,7 +194,7 @@ impl Participant {
     async fn list_in_doubt(&self) -> Result<Vec<BranchInfo>, Error> {
         let shared = &*self.shared;
         let connection = shared.endings.connection().await?;
-        let names = list(&connection.client, &shared.names.prefix()).await?;
+        let names = list(&connection, &shared.names.prefix()).await?;
         let (mut in_doubt, mut unreadable) = (Vec::new(), BTreeSet::new());
         for name in names {
             match shared.names.parse(&name) {
@@ -193,7 +210,7 @@ impl Participant {
                  keeps its locks; end it with COMMIT PREPARED or ROLLBACK PREPARED"
             );
         }
-        match shared.outcomes.delete_old(&connection.client).await {
+        match shared.outcomes.delete_old(&connection).await {
             Ok(()) => connection.keep(),
             Err(error) => {
                 let error = Error::Database(error);

@@ -11,6 +11,12 @@
 //! nothing in its first hour: homes that come back with it can first repeat their commits. If a row
 //! is missing nevertheless, nothing is lost: the commit is then reported as rolled back by hand,
 //! and never as done.
+//!
+//! # Timelines
+//!
+//! The table also has a row for each timeline of the server after its first, with the time when a
+//! node first saw it. These rows have the inverted number of the participant, so they are never
+//! deleted.
 
 use std::{sync::Mutex, time::Duration};
 
@@ -120,6 +126,33 @@ impl Outcomes {
     pub(super) fn confirmation(&self, id: TransactionId) -> String {
         let (table, number) = (&self.table, self.names.number());
         format!("INSERT INTO {table} (participant, id) VALUES ({number}, '{id}')")
+    }
+
+    /// Returns the statement that adds the row of the server's timeline.
+    pub(super) fn note_timeline(&self) -> String {
+        format!(
+            "INSERT INTO {} (participant, id) SELECT {}, lpad(timeline, 32, '0')::uuid \
+             FROM left(pg_walfile_name(pg_current_wal_lsn()), 8) AS timeline \
+             WHERE timeline <> '00000001' ON CONFLICT DO NOTHING",
+            self.table,
+            !self.names.number()
+        )
+    }
+
+    /// Returns whether a prepared branch is older than the last change of the server's timeline.
+    pub(super) async fn precedes_failover(
+        &self,
+        client: &Client,
+        name: &str,
+    ) -> Result<bool, tokio_postgres::Error> {
+        let statement = format!(
+            "SELECT FROM pg_prepared_xacts WHERE gid = $2 AND prepared < \
+             (SELECT max(used_at) FROM {} WHERE participant = $1)",
+            self.table
+        );
+        let number = !self.names.number();
+        let values = [(&number as _, Type::INT8), (&name as _, Type::TEXT)];
+        Ok(client.query_typed_opt(&statement, &values).await?.is_some())
     }
 
     /// Deletes old rows, if it is time for that.

@@ -4,47 +4,58 @@
 //! them.
 
 use std::{
-    future::Future,
+    ops::{Deref, DerefMut},
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
 use actix::ArbiterHandle;
-use tokio::{
-    sync::{Semaphore, SemaphorePermit, oneshot},
-    time::Instant,
-};
+use deadpool::managed::{self, Metrics, Object, PoolError, QueueMode, RecycleError, RecycleResult};
+use tokio::{sync::oneshot, time::timeout};
 use tokio_postgres::{
-    Client, Config, Socket,
+    CancelToken, Client, Config, Socket,
     tls::{MakeTlsConnect, TlsConnect},
 };
 
-use super::error::Error;
-use crate::sync::lock;
+use super::{PATIENCE, error::Error};
 
 /// After this time without use a connection is not used again. A firewall may have dropped it
 /// without telling anybody.
 const UNUSED_MAX: Duration = Duration::from_secs(60);
 
+/// No server allows more connections.
+const CONNECTIONS_MAX: usize = 1 << 18;
+
+/// Makes a session confirm a commit only when its synchronous standbys have it, whatever the
+/// defaults of its role are.
+pub(super) const DURABLE_COMMITS: &str = "SELECT set_config('synchronous_commit', 'on', false) \
+                                          WHERE current_setting('synchronous_commit') <> 'remote_apply'";
+
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 /// The channel for the client of a new connection.
 type Opened = oneshot::Sender<Result<Client, tokio_postgres::Error>>;
 
-/// Opens a connection and sends its client to the channel. Then it carries out what the client
-/// requests, until the client is dropped.
-pub(super) type Connector =
-    Arc<dyn Fn(Opened) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+/// The way to a server, without the type of its encryption.
+pub(super) trait Connector: Send + Sync {
+    /// Opens a connection and sends its client to the channel. Then it carries out what the client
+    /// requests, until the client is dropped.
+    fn connect(&self, opened: Opened) -> Task;
 
-/// Returns a connector that encrypts connections with `tls`, if the configuration says so.
-pub(super) fn connector<T>(config: Config, tls: T) -> Connector
+    /// Cancels the statement that a connection runs, if any.
+    fn cancel(&self, token: CancelToken) -> Task;
+}
+
+impl<T> Connector for (Config, T)
 where
     T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
     T::Stream: Send,
     T::TlsConnect: Send,
     <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
 {
-    Arc::new(move |opened| {
-        let (config, tls) = (config.clone(), tls.clone());
+    fn connect(&self, opened: Opened) -> Task {
+        let (config, tls) = self.clone();
         Box::pin(async move {
             match config.connect(tls).await {
                 Ok((client, connection)) => {
@@ -52,66 +63,101 @@ where
                     // If the connection is lost, the client reports it.
                     connection.await.ok();
                 }
-                Err(error) => {
-                    opened.send(Err(error)).ok();
-                }
+                Err(error) => drop(opened.send(Err(error))),
             }
         })
-    })
+    }
+
+    fn cancel(&self, token: CancelToken) -> Task {
+        let tls = self.1.clone();
+        // If the server cannot be reached, it ends the statement when it notices that.
+        Box::pin(async move { drop(timeout(PATIENCE, token.cancel_query(tls)).await) })
+    }
+}
+
+/// Opens the connections of a pool.
+#[derive(Clone)]
+pub(super) struct Opener {
+    pub(super) connector: Arc<dyn Connector>,
+    pub(super) arbiter: ArbiterHandle,
+    /// The statement that notes the server's timeline, once its table exists.
+    pub(super) note_timeline: Option<String>,
+}
+
+impl managed::Manager for Opener {
+    type Type = Client;
+    type Error = Error;
+
+    async fn create(&self) -> Result<Client, Error> {
+        let (opened, client) = oneshot::channel();
+        self.arbiter.spawn(self.connector.connect(opened));
+        let client = client.await.map_err(|_| Error::Stopping)??;
+        client.batch_execute(DURABLE_COMMITS).await?;
+        if let Some(statement) = &self.note_timeline {
+            // Some managed servers do not tell their timeline.
+            client.batch_execute(statement).await.ok();
+        }
+        Ok(client)
+    }
+
+    async fn recycle(&self, client: &mut Client, metrics: &Metrics) -> RecycleResult<Error> {
+        let is_usable = !client.is_closed() && metrics.last_used() < UNUSED_MAX;
+        if is_usable { Ok(()) } else { Err(RecycleError::message("it may be closed")) }
+    }
 }
 
 /// A limited number of connections.
-pub(super) struct Pool {
-    connector: Connector,
-    arbiter: ArbiterHandle,
-    /// The idle connections, each with the time of its last use.
-    unused: Mutex<Vec<(Client, Instant)>>,
-    permits: Semaphore,
-}
+pub(super) struct Pool(managed::Pool<Opener>);
 
-/// A connection in use. It is closed when it is dropped, unless it is [kept](Self::keep).
+/// A connection in use. Unless it is [kept](Self::keep), dropping it cancels its statement, which
+/// would keep its locks, and closes it.
 pub(super) struct Connection<'a> {
-    pub(super) client: Client,
-    pool: &'a Pool,
-    _permit: SemaphorePermit<'a>,
+    client: Option<Object<Opener>>,
+    opener: &'a Opener,
 }
 
 impl Pool {
-    pub(super) fn new(connector: Connector, arbiter: ArbiterHandle, connections: usize) -> Self {
-        let permits = Semaphore::new(connections.clamp(1, Semaphore::MAX_PERMITS));
-        Self { connector, arbiter, unused: Mutex::default(), permits }
+    pub(super) fn new(opener: Opener, connections: usize) -> Self {
+        let builder = managed::Pool::builder(opener).queue_mode(QueueMode::Lifo);
+        let pool = builder.max_size(connections.clamp(1, CONNECTIONS_MAX)).build();
+        Self(pool.expect("a pool without timeouts needs no runtime"))
     }
 
     /// Returns a connection that is open as far as it is known. Waits while all are in use.
     pub(super) async fn connection(&self) -> Result<Connection<'_>, Error> {
-        let permit = self.permits.acquire().await.map_err(|_| Error::Stopping)?;
-        let client = match self.take_unused() {
-            Some(client) => client,
-            None => self.open().await?,
-        };
-        Ok(Connection { client, pool: self, _permit: permit })
-    }
-
-    fn take_unused(&self) -> Option<Client> {
-        let mut unused = lock(&self.unused);
-        while let Some((client, since)) = unused.pop() {
-            if !client.is_closed() && since.elapsed() < UNUSED_MAX {
-                return Some(client);
-            }
+        match self.0.get().await {
+            Ok(client) => Ok(Connection { client: Some(client), opener: self.0.manager() }),
+            Err(PoolError::Backend(error)) => Err(error),
+            Err(_) => Err(Error::Stopping),
         }
-        None
-    }
-
-    async fn open(&self) -> Result<Client, Error> {
-        let (opened, client) = oneshot::channel();
-        self.arbiter.spawn((self.connector)(opened));
-        client.await.map_err(|_| Error::Stopping)?.map_err(Error::Database)
     }
 }
 
 impl Connection<'_> {
     /// Leaves the connection to the next user. Its session must not be in a transaction.
-    pub(super) fn keep(self) {
-        lock(&self.pool.unused).push((self.client, Instant::now()));
+    pub(super) fn keep(mut self) {
+        self.client = None;
+    }
+}
+
+impl Deref for Connection<'_> {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        self.client.as_ref().expect("it is not given back yet")
+    }
+}
+
+impl DerefMut for Connection<'_> {
+    fn deref_mut(&mut self) -> &mut Client {
+        self.client.as_mut().expect("it is not given back yet")
+    }
+}
+
+impl Drop for Connection<'_> {
+    fn drop(&mut self) {
+        if let Some(client) = self.client.take().map(Object::take).filter(|it| !it.is_closed()) {
+            self.opener.arbiter.spawn(self.opener.connector.cancel(client.cancel_token()));
+        }
     }
 }
