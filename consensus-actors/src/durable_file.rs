@@ -71,7 +71,8 @@ pub(crate) fn write_atomically<T>(
 ) -> io::Result<T> {
     create_durably(parent_of(path))?;
     let draft: PathBuf = path.with_added_extension(format!("{:08x}.part", getrandom::u32()?));
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(&draft)?;
+    let mut file =
+        File::options().read(true).write(true).create_new(true).mode(mode).open(&draft)?;
     let written = write(&mut file).and_then(|value| {
         file.sync_all()?;
         fs::rename(&draft, path)?;

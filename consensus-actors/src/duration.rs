@@ -4,6 +4,12 @@ use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
 
+/// Returns a duration that can be added to any instant. A longer one means "without a limit".
+pub(crate) fn bounded(duration: Duration) -> Duration {
+    const THIRTY_YEARS: Duration = Duration::from_secs(30 * 365 * 24 * 3_600);
+    duration.min(THIRTY_YEARS)
+}
+
 /// A length of time: a `Duration`, or text with a unit, such as `"250ms"`, `"2s"` or `"1m"`.
 pub trait IntoDuration {
     /// Returns the duration.

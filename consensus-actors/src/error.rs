@@ -173,8 +173,10 @@ impl Error {
             CallError::Refused(error @ SubmitError::Unsupported) => {
                 (Code::OrderRefused, format!("{group:?}: {error}"))
             }
-            CallError::Refused(error @ SubmitError::Forbidden) => (Code::Forbidden, format!("{group:?}: {error}; ask an operator")),
-CallError::Refused(SubmitError::NoLeases) => {
+            CallError::Refused(error @ SubmitError::Forbidden) => {
+                (Code::Forbidden, format!("{group:?}: {error}; ask an operator"))
+            }
+            CallError::Refused(SubmitError::NoLeases) => {
                 let message = format!(
                     "the members of {group:?} use no leases; set `lease` to true on all nodes, or \
                      read linearizably"
@@ -252,7 +254,7 @@ CallError::Refused(SubmitError::NoLeases) => {
     pub(crate) fn without_token() -> Self {
         let message = "only commands and queries of a group with a log have a commit token; in an \
                        eventual group, use `.write(level).token()` or `.read(level).token()`";
-        Self::new(Code::InvalidArgument, message)
+        Self::new(Code::InvalidArgument, message).with_outcome(Outcome::Applied)
     }
 
     /// Returns the error for a call that was in progress when the node began to stop.

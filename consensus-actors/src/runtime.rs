@@ -1,16 +1,33 @@
 //! Starting tasks, and whether an actor can start tasks and timers.
 
-use std::pin::Pin;
+use std::{future::poll_fn, pin::Pin};
 
 use tokio::task::JoinHandle;
 
-/// Starts a task on this thread.
+use crate::abort::AbortOnPanic;
+
+/// Starts a task of the framework on this thread. If it panics, the process ends.
+pub(crate) fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    spawn_users(guarded(future))
+}
+
+/// Starts a task with a user's code on this thread. Its handle reports a panic.
 ///
 /// The future is boxed, so that the runtime's code for a task is compiled once for each type of
 /// result, and not for each future.
-pub(crate) fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+pub(crate) fn spawn_users<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
     let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
     actix_rt::spawn(future)
+}
+
+/// Returns a future that ends the process if `future` panics. The panic would otherwise end only
+/// its task, or its actor, and the node would still look healthy.
+pub(crate) fn guarded<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    let mut future = Box::pin(future);
+    poll_fn(move |cx| {
+        let _guard = AbortOnPanic("task");
+        future.as_mut().poll(cx)
+    })
 }
 
 /// Tells whether this thread runs an async runtime.

@@ -23,8 +23,8 @@ const VERSION: u32 = 1;
 /// The length of the pieces of a state.
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// The greatest length of a part. It is twice that of the largest frame between nodes.
-const PART_BYTES_MAX: usize = 8 << 20;
+/// The greatest length of a part. The longest ones have records of an eventual group.
+const PART_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Part {
@@ -142,8 +142,11 @@ impl<R: Read> Reader<R> {
         if length > PART_BYTES_MAX {
             return Err(damaged("a part is too long"));
         }
-        let (checksum, body) =
-            (u64::from_le_bytes(self.fill([0; 8])?), self.fill(vec![0; length])?);
+        let (checksum, mut body) = (u64::from_le_bytes(self.fill([0; 8])?), Vec::new());
+        // The buffer grows as it is filled, so that a damaged length causes no huge allocation.
+        if self.input.by_ref().take(length as u64).read_to_end(&mut body)? < length {
+            return Err(damaged("its end is missing"));
+        }
         self.checksum = XxHash3_64::oneshot_with_seed(self.checksum, &body);
         if checksum != self.checksum {
             return Err(damaged("a part does not match its checksum"));

@@ -188,7 +188,8 @@ impl GroupCopy {
         )
     }
 
-    fn write(&self, additions: &[Bytes], out: &mut FileWriter<'_>) -> io::Result<()> {
+    /// Writes the copy into the seed with the id `seed`.
+    fn write(&self, seed: u64, additions: &[Bytes], out: &mut FileWriter<'_>) -> io::Result<()> {
         match &self.base {
             Base::Empty => {}
             Base::Snapshot(directory, manifest) => {
@@ -208,7 +209,8 @@ impl GroupCopy {
         let at = self.time().unwrap_or_default();
         additions.iter().try_for_each(|command| {
             let digest = twox_hash::XxHash3_128::oneshot(command);
-            let key = format!("recovered {digest:x}").into();
+            // The copy may still have the keys of an earlier recovery.
+            let key = format!("recovered {digest:x} into {seed:x}").into();
             let body = Body::Keyed { key, digest, command: command.clone() };
             out.put(&Part::Entry(Some(Envelope { at, body }.encoded().into())))
         })
@@ -256,7 +258,8 @@ pub(crate) fn recover(survivors: &[Survivor], data: &Path) -> io::Result<()> {
             .extend(survivors.iter().flat_map(|it| &it.seed).flat_map(|old| old.decisions.clone()));
         let mut usable = chosen.iter().filter_map(|(group, copy)| Some((*group, (*copy)?)));
         usable.try_for_each(|(group, copy)| {
-            seed.add_group(group, |out| copy.write(&additions[&group], out))
+            let id = seed.id;
+            seed.add_group(group, |out| copy.write(id, &additions[&group], out))
         })
     })
 }

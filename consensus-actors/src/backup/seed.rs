@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
-    io::{self, BufReader, BufWriter},
+    io::{self, BufReader, BufWriter, Seek},
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -79,7 +79,8 @@ impl Seed {
                 })
             })?;
             replace_file(data, crate::node::FAMILIES_FILE, &header.families)?;
-            replace_file(&seed.directory, MANIFEST, &seed)
+            replace_file(&seed.directory, MANIFEST, &seed)?;
+            Self::open(data).map(drop).map_err(io::Error::other)
         });
         written.inspect_err(|_| drop(fs::remove_dir_all(&seed.directory)))
     }
@@ -188,14 +189,18 @@ pub(crate) fn read_parts(path: &Path) -> io::Result<Reader<BufReader<File>>> {
     Reader::new(BufReader::new(File::open(path)?))
 }
 
-/// Replaces a file, once all parts are durable.
+/// Replaces a file, once all parts are durable and were read back.
 pub(crate) fn write_parts<T>(
     path: &Path,
     write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<T>,
 ) -> io::Result<T> {
     write_atomically(path, SECRET, |file| {
-        let mut out = Writer::new(BufWriter::new(file))?;
+        let mut out = Writer::new(BufWriter::new(&mut *file))?;
         let value = write(&mut out)?;
-        out.finish().map(|()| value)
+        out.finish()?;
+        file.rewind()?;
+        let mut parts = Reader::new(BufReader::new(file))?;
+        while parts.next_part()?.is_some() {}
+        Ok(value)
     })
 }

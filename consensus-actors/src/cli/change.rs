@@ -108,7 +108,7 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
         return Ok(ExitCode::from(USAGE));
     }
 
-    let until = Instant::now() + options.wait;
+    let until = Instant::now() + crate::duration::bounded(options.wait);
     let mut shown = String::new();
     loop {
         let (status, body) = request.send(addr, false)?;

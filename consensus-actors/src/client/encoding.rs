@@ -14,8 +14,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::error::{Code, Error, Result};
 
-/// The maximum size of an encoded command or query. It must fit into a log entry, and the entry
-/// into a frame.
+/// The maximum size of an encoded command or query, with the key of its state. It must fit into a
+/// log entry, and the entry into a frame.
 pub const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
@@ -48,22 +48,34 @@ fn encode_with(
     let written = write(&mut bytes).map_err(|error| {
         Error::new(Code::InvalidArgument, format!("the arguments cannot be encoded: {error}"))
     });
-    let encoded = written.and_then(|()| copy_within_limit(&bytes));
+    let encoded =
+        written.and_then(|()| check_size(bytes.len())).map(|()| Bytes::copy_from_slice(&bytes));
     bytes.shrink_to(SCRATCH_BYTES);
     SCRATCH.set(bytes);
     encoded
 }
 
-fn copy_within_limit(bytes: &[u8]) -> Result<Bytes> {
-    if bytes.len() > COMMAND_BYTES_MAX {
-        let message = format!(
-            "the arguments take {} bytes, but the limit is {COMMAND_BYTES_MAX}; split them into \
-             several commands",
-            bytes.len()
-        );
-        return Err(Error::new(Code::TooLarge, message));
+/// Checks the size of a call with the key of its state, or of a transaction's calls to one group.
+#[inline]
+pub(crate) fn check_size(bytes: usize) -> Result {
+    if bytes <= COMMAND_BYTES_MAX {
+        return Ok(());
     }
-    Ok(Bytes::copy_from_slice(bytes))
+    let message = format!(
+        "the arguments take {bytes} bytes, but the limit is {COMMAND_BYTES_MAX}; split them into \
+         several commands"
+    );
+    Err(Error::new(Code::TooLarge, message))
+}
+
+/// Returns the encoded command or query of a request.
+pub(crate) fn operation(ask: &Ask) -> &[u8] {
+    match ask {
+        Ask::Command(bytes)
+        | Ask::Keyed { command: bytes, .. }
+        | Ask::Query { query: bytes, .. } => bytes,
+        Ask::Admin(_) => &[],
+    }
 }
 
 /// Creates the request for a command with an idempotency key.

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consensus_core::client::Ask;
 
-use super::pending_call::{CallSink, PendingCall};
+use super::{
+    encoding::{check_size, operation},
+    pending_call::{CallSink, PendingCall},
+};
 use crate::transaction::HostedGroupInfo;
 
 /// Adds a key to the calls for one state.
@@ -30,6 +33,9 @@ impl KeySink {
 
 impl CallSink for KeySink {
     fn accept(self: Arc<Self>, call: PendingCall) {
+        if let Err(error) = check_size(self.prefix.len() + operation(&call.ask).len()) {
+            return call.refuse(error);
+        }
         let ask = self.address(call.ask);
         Arc::clone(&self.group).accept(PendingCall { ask, ..call });
     }

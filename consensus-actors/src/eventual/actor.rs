@@ -27,7 +27,9 @@ use crate::{
     clock::NodeClock,
     journal::Records,
     sync::lock,
-    transport::{Item, Kind, Links, PeerTable, Standing},
+    transport::{
+        Feature, Features, Item, Kind, Links, PeerTable, Standing, fragments::push_message,
+    },
 };
 
 /// The interval at which the status is published.
@@ -41,6 +43,7 @@ pub(crate) struct Services {
     pub(crate) clock: NodeClock,
     pub(crate) records: Records,
     pub(crate) links: Links,
+    pub(crate) features: Features,
     pub(crate) peer_table: PeerTable,
     /// The client of the group's log, which starts after this actor.
     pub(crate) log: Arc<OnceLock<Client<Metadata>>>,
@@ -103,7 +106,7 @@ impl EventualReplica {
 
     /// Carries out the waiting effects. Returns the last record if all are durable already.
     fn carry_out(&mut self, is_awaited: bool) -> Option<consensus_core::Token> {
-        let Services { group, data, records, links, log, .. } = &self.services;
+        let Services { group, data, records, links, features, log, .. } = &self.services;
         let (mut written, mut compacted) = (Vec::new(), None);
         let mut items = BTreeMap::<NodeId, Vec<Item>>::new();
         for effect in self.effects.drain(..) {
@@ -111,11 +114,9 @@ impl EventualReplica {
                 Effect::Persist { token, record } => written.push((token, record)),
                 Effect::Send(to, message) => {
                     let bytes = message.encoded().into();
-                    items.entry(to).or_default().push(Item {
-                        group: *data,
-                        kind: Kind::Message,
-                        bytes,
-                    });
+                    let item = Item { group: *data, kind: Kind::Message, bytes };
+                    let knows_fragments = || features.has(to, Feature::Fragments) == Some(true);
+                    push_message(items.entry(to).or_default(), item, knows_fragments);
                 }
                 Effect::Answer(ticket, result) => {
                     self.callers
@@ -161,6 +162,13 @@ impl Message for Wake {
 pub(super) struct Step(pub(super) Vec<Input>);
 
 impl Message for Step {
+    type Result = ();
+}
+
+/// The version of the framework that the group's log uses.
+pub(crate) struct Raise(pub(crate) u32);
+
+impl Message for Raise {
     type Result = ();
 }
 
@@ -214,6 +222,16 @@ impl Handler<Step> for EventualReplica {
         let _guard = AbortOnPanic("eventual replica");
         let is_awaited = inputs.iter().any(|input| matches!(input, Input::Receive(..)));
         self.step(inputs, is_awaited);
+    }
+}
+
+impl Handler<Raise> for EventualReplica {
+    type Result = ();
+
+    fn handle(&mut self, Raise(framework): Raise, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("eventual replica");
+        self.core.raise(framework, &mut self.effects);
+        self.step(Vec::new(), false);
     }
 }
 

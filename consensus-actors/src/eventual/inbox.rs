@@ -1,6 +1,9 @@
 //! The way by which calls, messages, ticks and the disk reach the actor of an eventual group.
 
-use std::sync::{Arc, Mutex};
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use actix::Addr;
 use bytes::Bytes;
@@ -21,11 +24,11 @@ use crate::{
         call::Answer,
         pending_call::{CallSink, PendingCall, WAITING_MAX},
     },
-    clock::TickReceiver,
+    clock::{NodeClock, TickReceiver},
     error::Result,
     journal::Durability,
     sync::lock,
-    transport::{GroupReceiver, Item, external_client::ExternalClient},
+    transport::{GroupReceiver, Item, external_client::ExternalClient, fragments::Fragments},
 };
 
 /// The receiver of the answer to a request.
@@ -69,6 +72,8 @@ pub(crate) struct Inbox {
     pub(crate) group: Addressee,
     pub(crate) actor: Addr<EventualReplica>,
     pub(crate) shared: Arc<Shared>,
+    pub(crate) clock: NodeClock,
+    pub(crate) fragments: Fragments,
 }
 
 impl Inbox {
@@ -118,6 +123,17 @@ impl Inbox {
         idle
     }
 
+    /// Returns a future that is ready when the replica has all writes that were acknowledged at a
+    /// quorum before this call.
+    pub(crate) fn complete(&self) -> impl Future<Output = ()> {
+        let began = self.clock.now();
+        async move {
+            while self.status().complete_until.is_none_or(|until| until <= began) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
+
     /// Returns all keys with their records.
     pub(crate) async fn records(&self) -> Option<Vec<(Bytes, Bytes)>> {
         self.actor.send(CopyRecords).await.ok()
@@ -138,8 +154,13 @@ impl CallSink for Inbox {
 
 impl GroupReceiver for Inbox {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
-        let inputs = items.into_iter().map(|item| Ok(Input::Receive(from, item.into_message()?)));
-        self.actor.do_send(Step(inputs.collect::<Result<_, DecodeError>>()?));
+        let mut inputs = Vec::with_capacity(items.len());
+        for item in items {
+            if let Some(item) = self.fragments.join(from, item)? {
+                inputs.push(Input::Receive(from, item.into_message()?));
+            }
+        }
+        self.actor.do_send(Step(inputs));
         Ok(())
     }
 

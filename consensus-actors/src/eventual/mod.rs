@@ -55,7 +55,7 @@ pub use consensus_core::{
 };
 pub use consensus_macros::Mergeable;
 
-use crate::{Call, Client, Replicated};
+use crate::{Call, Client, Replicated, client::encoding::COMMAND_BYTES_MAX};
 
 /// Gives the typed client of a mergeable state the method `delete`.
 pub trait Delete {
@@ -85,5 +85,12 @@ pub(crate) fn seed_commands(records: &[(Bytes, Bytes)]) -> Vec<Bytes> {
         let command = rmp_serde::to_vec_named(&MetadataCommand::Seed(records.to_vec()));
         command.expect("plain data can be encoded").into()
     };
-    records.chunks(64).map(encode).collect()
+    let mut bytes = 0;
+    let chunks = records.split_inclusive(|(key, record)| {
+        bytes += key.len() + record.len();
+        let is_full = bytes >= COMMAND_BYTES_MAX;
+        bytes = if is_full { 0 } else { bytes };
+        is_full
+    });
+    chunks.map(encode).collect()
 }

@@ -80,6 +80,10 @@ pub(crate) use messages::{Decisions, FollowerProgress, Requests, Responses, Tick
 /// only if it repeats requests too often, or ignores its own window, which is smaller.
 const REQUESTS_MAX: usize = 1 << 15;
 
+/// The maximum size of a request, from any node: the largest calls, and what an envelope and a
+/// transaction add to them. A larger entry might not fit into a frame, and would stop the group.
+const REQUEST_BYTES_MAX: usize = crate::client::encoding::COMMAND_BYTES_MAX + (48 << 10);
+
 /// The actor that holds a group's state on this node.
 ///
 /// Its address accepts the messages that `#[replicated]` generates for commands and queries:
@@ -267,6 +271,10 @@ impl<S: StateMachine> Replica<S> {
     /// Passes a request to the protocol, under its ticket.
     fn send_to_protocol(&mut self, ticket: Ticket, request: Request) {
         match request {
+            request if request.size() > REQUEST_BYTES_MAX => {
+                let malformed = Failure::Rejected(replica::Rejection::Malformed);
+                self.answer(self.context.clock.now(), ticket, Err(malformed));
+            }
             Request::Propose(command) if self.must_pause(&command) => {
                 self.paused.push((ticket, command))
             }

@@ -194,7 +194,7 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
                     self.replica.do_send(PeerDigest(from, report));
                 }
                 Kind::Trace => self.replica.do_send(TraceContext(item.bytes)),
-                Kind::ClusterInfo | Kind::Report => {
+                Kind::ClusterInfo | Kind::Report | Kind::Fragment => {
                     return Err(DecodeError::Invalid("item of a peer"));
                 }
             }

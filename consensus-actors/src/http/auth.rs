@@ -48,7 +48,7 @@ pub(super) fn principal(request: &HttpRequest) -> Principal {
 /// Returns the role that a request needs. A route that is not listed needs an operator.
 fn needed_role(request: &ServiceRequest) -> Option<Role> {
     let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
-    let pattern = request.match_pattern().unwrap_or_default();
+    let pattern = super::routes::matched_path(request.request()).unwrap_or_default();
     // The answer is 404. An encoded path may still lead to a route.
     if pattern.is_empty() && !request.path().contains('%') {
         return Some(Role::Read);

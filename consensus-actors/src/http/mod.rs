@@ -31,7 +31,7 @@ mod origin;
 mod problem;
 mod reading;
 mod request_gate;
-mod routes;
+pub(crate) mod routes;
 mod sagas;
 mod snapshots;
 mod status;
@@ -133,15 +133,18 @@ fn add_routes(config: &mut web::ServiceConfig) {
         .service(page("/v1/groups", get().to(status::groups)))
         .service(page("/v1/groups/{group}", get().to(status::group)))
         .service(page("/v1/groups/{group}/state", web::delete().to(delete)))
-        .service(page("/v1/groups/{group}/keys/{key}", web::delete().to(delete_key)))
+        .service(page("/v1/groups/{group}/keys/{key:[^/]*}", web::delete().to(delete_key)))
         .service(page("/v1/dev/cut", web::post().to(cut::cut)))
         .service(page("/v1/groups/{group}/commands/{name}", web::post().to(command)))
         .service(page("/v1/groups/{group}/queries/{name}", get().to(query)))
         .service(page(
-            "/v1/groups/{group}/keys/{key}/commands/{name}",
+            "/v1/groups/{group}/keys/{key:[^/]*}/commands/{name}",
             web::post().to(command_for_key),
         ))
-        .service(page("/v1/groups/{group}/keys/{key}/queries/{name}", get().to(query_for_key)))
+        .service(page(
+            "/v1/groups/{group}/keys/{key:[^/]*}/queries/{name}",
+            get().to(query_for_key),
+        ))
         .service(
             web::resource("/v1/transactions")
                 .route(get().to(transactions::list))
@@ -348,7 +351,7 @@ fn deadline(request: &HttpRequest) -> Result<Option<Duration>> {
 
 async fn wrong_method(request: HttpRequest) -> HttpResponse {
     let path = request.path();
-    let pattern = request.match_pattern().unwrap_or_default();
+    let pattern = routes::matched_path(&request).unwrap_or_default();
     let methods: Vec<&str> =
         routes::ROUTES.iter().filter(|it| it.path == pattern).map(|it| it.method).collect();
     let (right, allowed) = (methods.join(" or "), methods.join(", ").replace("GET", "GET, HEAD"));

@@ -2,6 +2,12 @@
 
 use crate::access::Role::{self, Operate, Read, Write};
 
+/// Returns the path of the route that a request matches, as it is listed here.
+pub(crate) fn matched_path(request: &actix_web::HttpRequest) -> Option<String> {
+    // The router's pattern also accepts the empty key.
+    request.match_pattern().map(|pattern| pattern.replace("{key:[^/]*}", "{key}"))
+}
+
 pub(super) struct RouteInfo {
     pub(super) name: &'static str,
     pub(super) summary: &'static str,

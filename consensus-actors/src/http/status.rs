@@ -47,7 +47,8 @@ fn find_unready_reason(node: &Shared, only: Option<&str>) -> Option<String> {
         groups.into_iter().partition(|(_, group)| group.is_eventual());
     let without_data = eventual.into_iter().filter(|(_, group)| {
         let status = group.eventual().map(Inbox::status).unwrap_or_default();
-        !status.is_replica || !status.is_counted && status.voters.contains(&node.id)
+        let is_new = !status.is_counted && status.voters.contains(&node.id);
+        !status.is_replica || is_new || status.is_catching_up
     });
     let without_data =
         without_data.last().map(|(name, _)| format!("this node has not copied {name}"));

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, Index, Outcome, decisions::Name, snapshot, sorted::SortedMap, transaction::WaitsFor,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Group, Shared, read_families};
 use crate::{
@@ -37,6 +37,9 @@ pub(super) const SCRATCH: &str = "backup.tmp";
 
 /// A transaction that is in doubt for so long will not end within a pause.
 const IN_DOUBT_MAX: Duration = Duration::from_secs(5);
+
+/// How long an eventual group may take to pull what this node lacks.
+const PULL_PATIENCE: Duration = Duration::from_secs(30);
 
 /// How many decisions are read at once.
 const DECISIONS_AT_ONCE: usize = 256;
@@ -83,6 +86,7 @@ impl Shared {
         let _turn = self.backup_peers.turn.lock().await;
         let groups = self.groups().clone();
         groups.iter().try_for_each(|(name, group)| self.check_group(name, &**group))?;
+        pull_eventual_data(&groups).await?;
         let states = self.find_cut(&groups, pause_max).await?;
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
 
@@ -196,6 +200,25 @@ async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {
     join_all(groups.values().map(|group| group.read_index()))
         .await
         .map_err(|it| it.with_outcome(Outcome::NotApplied))
+}
+
+/// Waits until the eventual groups have all writes that were acknowledged at a quorum before.
+async fn pull_eventual_data(groups: &Groups) -> Result {
+    let eventual = groups.iter().filter_map(|(name, group)| Some((name, group.eventual()?)));
+    let pulls: Vec<_> = eventual.map(|(name, data)| (name, data.complete())).collect();
+    if !pulls.is_empty() {
+        // Without a majority, this fails sooner.
+        read_indexes(groups).await?;
+    }
+    for (name, pull) in pulls {
+        timeout(PULL_PATIENCE, pull).await.map_err(|_| {
+            refusal(format!(
+                "this node has not pulled the data of {name:?} from a majority of its replicas; \
+                 start the missing nodes, try again, or ask another node"
+            ))
+        })?;
+    }
+    Ok(())
 }
 
 /// Returns `None` if a transaction is in doubt, or a group has gone on.

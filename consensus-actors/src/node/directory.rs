@@ -160,7 +160,8 @@ impl IdentityStore {
     pub(super) fn adopt_seed(&self, id: u64) -> bool {
         let stored = self.change(|file| {
             let has_met = file.peers.values().any(SavedPeer::has_been_met);
-            if file.founders.is_empty() && file.journal == Some(JournalState::NotYet) && !has_met {
+            // The journal tells nothing: an eventual group writes to it when it starts.
+            if file.founders.is_empty() && !has_met {
                 file.set_seed(id);
             }
         });

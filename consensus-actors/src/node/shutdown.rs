@@ -72,7 +72,7 @@ impl Drop for RunningRequest {
 /// Prepares the end of the node, for at most `grace`. Returns true if the journal has written
 /// everything that was queued.
 pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
-    let until = Instant::now() + grace;
+    let until = Instant::now() + crate::duration::bounded(grace);
     shared.request_gate.close();
     let groups: Vec<Arc<dyn Group>> = shared.groups().values().cloned().collect();
     let handed_over: Vec<_> =

@@ -28,7 +28,7 @@ use crate::{
     },
     error::{Code, Error, Result},
     eventual::{
-        actor::{EventualReplica, Services, Stop},
+        actor::{EventualReplica, Raise, Services, Stop},
         data_id,
         inbox::Inbox,
         request::Addressee,
@@ -99,6 +99,7 @@ impl NodeActor {
             clock: self.time.clone(),
             records: self.records.clone(),
             links: self.links.clone(),
+            features: self.features.clone(),
             peer_table: self.peer_table.clone(),
             log: Arc::clone(&log),
         };
@@ -110,7 +111,8 @@ impl NodeActor {
             None => actor.start(),
         };
 
-        let inbox = Arc::new(Inbox { group, actor: actor.clone(), shared });
+        let (clock, fragments) = (self.time.clone(), Default::default());
+        let inbox = Arc::new(Inbox { group, actor: actor.clone(), shared, clock, fragments });
         self.records.register(data, Arc::clone(&inbox) as _);
         // The first record of the data precedes that of the log: see `check_eventual_data`.
         let first = effects.into_iter().map(|effect| match effect {
@@ -170,6 +172,7 @@ async fn follow_log(
     loop {
         let is_seeded = status.read().1 >= seed_index || status.release().stopped.is_some();
         let Ok(metadata) = log.addr().send(CopyState(PhantomData)).await else { return };
+        inbox.actor.do_send(Raise(status.versions().framework));
         inbox.send(Input::Metadata(Box::new(metadata), (&status.membership()).into()));
         has_seed.take_if(|_| is_seeded);
         tokio::select! {

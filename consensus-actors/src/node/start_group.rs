@@ -352,6 +352,7 @@ impl NodeActor {
         let info = HostedGroupInfo {
             id: group,
             name: hosted_name,
+            has_keys: S::HAS_KEYS,
             arbiter: arbiter.or_else(Arbiter::try_current),
             status: Arc::clone(&group_status),
             deadline,

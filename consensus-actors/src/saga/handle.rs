@@ -420,5 +420,5 @@ fn refusal_error(refusal: Refusal, saga: SagaId) -> Error {
 /// Returns the error for an answer that does not belong to the question.
 fn unexpected_answer(answer: &impl std::fmt::Debug) -> Error {
     let message = format!("the group of the sagas sent an unexpected answer: {answer:?}");
-    Error::new(Code::Undecodable, message)
+    Error::new(Code::Undecodable, message).with_outcome(consensus_core::Outcome::Unknown)
 }

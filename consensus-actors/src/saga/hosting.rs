@@ -125,7 +125,7 @@ impl IntoFuture for HostingSagas {
             let check = DefinitionCheck::new(&context);
             match &arbiter {
                 Some(arbiter) => drop(arbiter.spawn(check.run())),
-                None => drop(crate::runtime::spawn(check.run())),
+                None => drop(crate::runtime::spawn_users(check.run())),
             }
             let coordinator = Coordinator::launch(context, arbiter.as_ref());
             let coordinator = (coordinator, Arc::clone(&common.idle_epoch));

@@ -184,7 +184,8 @@ pub(crate) async fn trace_request<B>(
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, Error> {
-    let Some(route) = request.match_pattern().filter(|route| route.starts_with("/v1/")) else {
+    let route = crate::http::routes::matched_path(request.request());
+    let Some(route) = route.filter(|route| route.starts_with("/v1/")) else {
         return next.call(request).await;
     };
     let header = |name: &str| {

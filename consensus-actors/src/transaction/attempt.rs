@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 use actix::Addr;
 use bytes::Bytes;
 use consensus_core::{
-    Index, Outcome, WallTime,
-    transaction::{self, Effect, Event, Role, TransactionId, Verdict},
+    GroupId, Index, Outcome, WallTime,
+    transaction::{self, Effect, Event, KeyHome, Role, TransactionId, Verdict},
 };
 use tokio::{
     sync::{mpsc, oneshot},
@@ -15,8 +15,8 @@ use tokio::{
 };
 
 use super::{
-    branch::{Plan, Target},
-    coordinator::{Coordinator, Finished, draw_id},
+    branch::{HomeGroup, Plan},
+    coordinator::{Coordinator, Finished},
     replies::Replies,
 };
 use crate::error::{Code, Error, Result};
@@ -27,14 +27,16 @@ pub(super) enum End {
     Answered(Result<Vec<Bytes>>),
     /// Another transaction was in the way. This one can be repeated.
     Conflict,
+    /// A group's time was later than this node knew. The transaction can be repeated.
+    Expired,
 }
 
 /// What a participant has answered.
 pub(super) enum Answered {
     /// The replies to its calls, and the index of the state that they come from.
     Replies(Vec<Bytes>, Index),
-    /// The transaction was committed before, with these replies.
-    Repeated(Vec<Bytes>, Bytes),
+    /// This group has committed the transaction before, with its own and the other replies.
+    Repeated(GroupId, Vec<Bytes>, Bytes),
     /// The reason why the transaction fails, if the coordinator decides so.
     Failed(Error),
     Nothing,
@@ -46,6 +48,8 @@ pub(super) type Received = (Event, Option<usize>, Answered);
 /// One attempt.
 pub(super) struct Attempt {
     pub(super) plan: Arc<Plan>,
+    /// The group that stores the decision.
+    pub(super) home: HomeGroup,
     pub(super) roles: Vec<Role>,
     pub(super) id: TransactionId,
     pub(super) expires: WallTime,
@@ -65,25 +69,25 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    /// Prepares an attempt. `is_ordered` is set after a conflict, and `locks_reads` after several.
+    /// Prepares an attempt. `claimed` is the answer to the claim of its key. `is_ordered` is set
+    /// after a conflict, and `locks_reads` after several.
     pub(super) fn new(
-        plan: Arc<Plan>,
+        (plan, id, claimed): (Arc<Plan>, TransactionId, Option<KeyHome>),
         (is_ordered, locks_reads): (bool, bool),
         deadline: Instant,
         (ended, actor): (oneshot::Sender<End>, Addr<Coordinator>),
-    ) -> Result<Self> {
-        let mut effects = Vec::new();
-        let roles = plan.roles(locks_reads);
-        let coordinator = transaction::Coordinator::start(
-            roles.clone(),
-            is_ordered,
-            plan.key.is_some(),
-            &mut effects,
-        );
+    ) -> Self {
+        let key_home = plan.key_home.as_ref().filter(|_| claimed != Some(KeyHome::Former));
+        let home = key_home.unwrap_or(&plan.home).clone();
+        let begins = matches!(claimed, Some(KeyHome::Former | KeyHome::OwnAfterFormer));
+        let (roles, mut effects) = (plan.roles(home.info.id, locks_reads), Vec::new());
+        let coordinator =
+            transaction::Coordinator::start(roles.clone(), is_ordered, begins, &mut effects);
         let left = deadline.saturating_duration_since(Instant::now());
-        Ok(Self {
-            id: draw_id()?,
-            expires: plan.home.status.voter_time() + left,
+        Self {
+            id,
+            expires: plan.time(&home.info) + left,
+            home,
             deadline,
             coordinator,
             effects,
@@ -96,7 +100,7 @@ impl Attempt {
             waiting: 0,
             roles,
             plan,
-        })
+        }
     }
 
     /// Runs until all participants know the decision, or have not answered in time.
@@ -139,9 +143,8 @@ impl Attempt {
                     *place = index;
                 }
             }
-            Answered::Repeated(home, others) => {
-                let home_positions = branch.map(|it| it.positions.clone()).unwrap_or_default();
-                let result = self.replies.repeated(&home_positions, home, &others);
+            Answered::Repeated(group, home, others) => {
+                let result = self.replies.repeated(self.plan.positions(group), home, &others);
                 self.answer(End::Answered(result));
             }
             Answered::Failed(error) => {
@@ -153,10 +156,7 @@ impl Attempt {
 
     /// Returns the branch of the home, if it has calls.
     pub(super) fn home_branch(&self) -> Option<usize> {
-        self.plan.branches.iter().position(|branch| match &branch.target {
-            Target::Group { info, .. } => info.id == self.plan.home.id,
-            Target::Service { .. } => false,
-        })
+        self.plan.branch_of(self.home.info.id)
     }
 
     fn answer(&mut self, end: End) {
@@ -188,7 +188,7 @@ impl Attempt {
             Effect::Resolve => self.resolve(),
             Effect::Finish(participant, decision) => self.finish(participant, decision),
             Effect::Forget => {
-                self.actor.do_send(Finished { home: self.plan.home.id, id: self.id });
+                self.actor.do_send(Finished { home: self.home.info.id, id: self.id });
             }
             Effect::Answer(verdict) => self.end(verdict),
         }
@@ -199,7 +199,7 @@ impl Attempt {
         let error = self.error.take();
         let late = |participant: Option<usize>| {
             let branch = participant.and_then(|at| self.plan.branches.get(at));
-            let name = branch.map_or(&*self.plan.home.name, |branch| branch.name());
+            let name = branch.map_or(&*self.home.info.name, |branch| branch.name());
             let message = format!("{name:?} did not answer before the deadline of the transaction");
             Error::new(Code::Deadline, message)
         };
@@ -215,15 +215,12 @@ impl Attempt {
             Verdict::Refused(participant) | Verdict::TimedOut(participant) => {
                 End::Answered(Err(error.unwrap_or_else(|| late(participant))))
             }
-            Verdict::Expired => {
-                let message = "the transaction took longer than its timeout; allow more time";
-                End::Answered(Err(error.unwrap_or_else(|| Error::new(Code::Deadline, message))))
-            }
+            Verdict::Expired => End::Expired,
             Verdict::Unknown => {
                 let message = format!(
                     "the deadline passed while {:?} committed the transaction {}; it may have been \
                      applied: read the state before you repeat it, or use an idempotency key",
-                    self.plan.home.name, self.id
+                    self.home.info.name, self.id
                 );
                 let error = Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown);
                 End::Answered(Err(error))

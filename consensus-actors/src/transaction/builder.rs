@@ -27,6 +27,10 @@ use crate::{
 /// The timeout of transactions without a group that have none of their own.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// If a coordinator fails, the locks of its transactions stay until their timeouts. An attempt must
+/// also not outlive its idempotency key.
+const TIMEOUT_MAX: Duration = consensus_core::replica::KEY_LIFETIME;
+
 /// A transaction: either all of its calls take effect, or none.
 ///
 /// ```no_run
@@ -221,8 +225,8 @@ impl<T> Transaction<T> {
     where
         T: Append<One<R, Reads>>,
     {
-        let ServiceBranch { name, service, prepare, .. } = branch;
-        self.with([Ok(PlannedCall::Service { name, service, prepare })])
+        let ServiceBranch { name, service, prepare, request, .. } = branch;
+        self.with([Ok(PlannedCall::Service { name, service, prepare, request })])
     }
 
     fn with<L>(self, calls: impl IntoIterator<Item = Result<PlannedCall>>) -> Transaction<L> {
@@ -238,7 +242,7 @@ impl<T> Transaction<T> {
     }
 
     /// Sets the time after which the transaction is aborted: a `Duration`, or text such as `"2s"`.
-    /// Default: the deadline of calls.
+    /// Default: the deadline of calls. A time of more than a day counts as a day.
     pub fn timeout(mut self, timeout: impl IntoDuration) -> Self {
         match timeout.into_duration() {
             Ok(timeout) => self.timeout = Some(timeout),
@@ -257,6 +261,7 @@ impl<T> Transaction<T> {
 
     /// Commits the transaction once for a key that the caller chooses, such as `"order-17"`. A
     /// transaction that repeats the key within a day, with the same calls, gets the first replies.
+    /// Other calls to the same families and groups are refused.
     pub fn key(mut self, key: impl AsRef<str>) -> Self {
         match idempotency_key(key.as_ref()) {
             Ok(key) => self.key = Some(key),
@@ -307,10 +312,10 @@ pub(crate) async fn run(
         return Err(Error::new(Code::InvalidArgument, message));
     };
     let plan = Plan::new(calls, key, home)?;
-    let services = Arc::clone(&plan.home.services);
+    let services = Arc::clone(&plan.home.info.services);
     let stopping = || Error::stopping(consensus_core::Outcome::NotApplied);
     let coordinator = services.coordinator().ok_or_else(stopping)?;
-    let timeout = timeout.unwrap_or(plan.home.deadline);
+    let timeout = timeout.unwrap_or(plan.home.info.deadline).min(TIMEOUT_MAX);
     let (answer, answered) = oneshot::channel();
     send(coordinator, Run { plan, timeout, answer })?;
     let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
@@ -353,7 +358,7 @@ async fn run_without_group(
     };
     let coordinator = services.coordinator().ok_or_else(stopping)?;
     let (answer, answered) = oneshot::channel();
-    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
+    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX);
     let run = RunWithoutGroup { protocol, calls, timeout, answer };
     send(coordinator, run)?;
     let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);

@@ -1,9 +1,9 @@
 //! The actor that runs the transactions of a node. It makes no decisions:
 //! [`consensus_core::transaction::Coordinator`] does.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
-use actix::{Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
+use actix::{Actor, AsyncContext, Context, Handler, Message, WrapFuture};
 use bytes::Bytes;
 use consensus_core::{
     GroupId, Outcome,
@@ -19,12 +19,14 @@ use super::{
     atomic_commit::{self, CommitProtocol},
     attempt::{Attempt, End},
     branch::{Plan, PlannedCall},
+    requests::claim,
     services::TransactionServices,
 };
 use crate::{
     abort::AbortOnPanic,
     backup::pause::WritePause,
     error::{Code, Error, Result},
+    runtime::guarded,
 };
 
 /// How many times a transaction is tried before the groups that it only reads are locked, too.
@@ -106,7 +108,7 @@ impl Handler<Run> for Coordinator {
             let Run { plan, timeout, answer } = run;
             answer.send(repeat(plan, timeout, coordinator, &pause).await).ok();
         };
-        ctx.spawn(task.into_actor(self));
+        ctx.spawn(guarded(task).into_actor(self));
     }
 }
 
@@ -119,7 +121,7 @@ impl Handler<RunWithoutGroup> for Coordinator {
         let task = async move {
             answer.send(atomic_commit::commit(services, protocol, calls, timeout).await).ok();
         };
-        ctx.spawn(task.into_actor(self));
+        ctx.spawn(guarded(task).into_actor(self));
     }
 }
 
@@ -154,7 +156,7 @@ impl Coordinator {
                 // If this fails, the leader of the home forgets them later.
                 services.send_to_group(home, &TransactionCommand::Forget { ids }, None).await.ok();
             };
-            ctx.spawn(task.into_actor(self).map(|(), _, _| ()));
+            ctx.spawn(guarded(task).into_actor(self));
         }
     }
 }
@@ -172,19 +174,27 @@ async fn repeat(
         if pause.is_on() && timeout_at(deadline, pause.wait_for_end()).await.is_err() {
             return Err(Error::new(Code::Busy, "a backup has paused transactions; call again"));
         }
-        let locks_reads = number >= OPTIMISTIC_ATTEMPTS;
+        let (id, left) = (draw_id()?, deadline.saturating_duration_since(Instant::now()));
+        let claimed = match claim(&plan, id, left).await {
+            ControlFlow::Continue(claimed) => claimed,
+            ControlFlow::Break(result) => return result,
+        };
         let (ended, end) = oneshot::channel();
         let attempt = Attempt::new(
-            Arc::clone(&plan),
-            (number > 0, locks_reads),
+            (Arc::clone(&plan), id, claimed),
+            (number > 0, number >= OPTIMISTIC_ATTEMPTS),
             deadline,
             (ended, coordinator.clone()),
-        )?;
+        );
         // It continues after the caller has its answer, until the participants have theirs.
         crate::runtime::spawn(attempt.run());
         match end.await {
             Ok(End::Answered(result)) => return result,
-            Ok(End::Conflict) if Instant::now() < deadline => {}
+            Ok(End::Conflict | End::Expired) if Instant::now() < deadline => {}
+            Ok(End::Expired) => {
+                let message = "the transaction took longer than its timeout; allow more time";
+                return Err(Error::new(Code::Deadline, message));
+            }
             Ok(End::Conflict) => break,
             Err(_) => return Err(Error::stopping(Outcome::Unknown)),
         }

@@ -12,7 +12,7 @@ use super::{
     service::Service,
     services::TransactionServices,
 };
-use crate::{error::Result, node::Node};
+use crate::{error::Result, node::Node, runtime::guarded};
 
 /// How long a branch is left to its coordinator, and the pause between two checks for branches
 /// whose coordinator has failed.
@@ -36,7 +36,7 @@ impl Node {
         let service = Service::new(&name, Arc::new(participant));
         let services = Arc::clone(&self.shared.transactions);
         services.add_service(&name, Arc::clone(&service.guarded))?;
-        self.arbiter().spawn(recover(services, name, Arc::clone(&service.guarded)));
+        self.arbiter().spawn(guarded(recover(services, name, Arc::clone(&service.guarded))));
         Ok(service)
     }
 
@@ -52,6 +52,8 @@ impl Node {
 /// Finishes the branches of a service whose coordinators have failed, as long as the node runs.
 async fn recover(services: Arc<TransactionServices>, name: String, service: Arc<dyn Participant>) {
     let mut before: Vec<BranchInfo> = Vec::new();
+    // The number of checks in a row at which a branch could not be ended.
+    let mut failures = 0_u32;
     loop {
         sleep(PAUSE).await;
         let in_doubt = match service.in_doubt().await {
@@ -65,10 +67,17 @@ async fn recover(services: Arc<TransactionServices>, name: String, service: Arc<
         let old = in_doubt.iter().filter(|branch| before.contains(branch)).count();
         services.set_in_doubt(&name, Some(old));
         // A new branch is left to its coordinator for one pause.
+        let mut failure = None;
         for branch in in_doubt.iter().filter(|branch| before.contains(branch)) {
-            if let Err(error) = resolve(&services, &*service, *branch).await {
-                tracing::debug!(participant = %name, transaction = %branch.id, %error, "in doubt");
-            }
+            let resolved = resolve(&services, &*service, *branch).await;
+            failure = resolved.err().map(|error| (branch.id, error)).or(failure);
+        }
+        failures = if failure.is_some() { failures.saturating_add(1) } else { 0 };
+        if let Some((transaction, error)) = failure.filter(|_| failures.is_power_of_two()) {
+            tracing::warn!(
+                participant = %name, %transaction, %error,
+                "a branch in doubt cannot be ended, and keeps its locks; this node tries again"
+            );
         }
         before = in_doubt;
     }

@@ -286,7 +286,8 @@ impl GroupReceiver for PeerRequests {
                 | Kind::Release
                 | Kind::Report
                 | Kind::Digest
-                | Kind::Trace => {
+                | Kind::Trace
+                | Kind::Fragment => {
                     return Err(DecodeError::Invalid("item of a peer"));
                 }
             }
@@ -328,7 +329,7 @@ impl Handler<Requested> for Responder {
             let answer = carry_out(&services, request).await;
             links.send(from, vec![item(Kind::Response, number, &answer)]);
         };
-        ctx.spawn(respond.into_actor(self));
+        ctx.spawn(crate::runtime::guarded(respond).into_actor(self));
     }
 }
 

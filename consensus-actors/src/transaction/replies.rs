@@ -53,7 +53,7 @@ impl Replies {
     }
 }
 
-fn missing() -> Error {
-    let message = "the transaction is committed, but a reply is missing; read the state";
-    Error::new(Code::Undecodable, message).with_outcome(Outcome::Applied)
+pub(super) fn missing() -> Error {
+    let message = "the transaction is committed, but its replies are not stored; read the state";
+    Error::new(Code::AlreadyAnswered, message).with_outcome(Outcome::Applied)
 }

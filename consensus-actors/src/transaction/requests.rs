@@ -1,47 +1,69 @@
 //! The requests of a transaction to its participants, and what their answers mean.
 
-use std::{sync::Arc, time::Duration};
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
     Index, Outcome, ReadLevel,
     client::Ask,
     transaction::{
-        Answer, Call, Decision, Event, Participant as ParticipantId, Role, TransactionCommand,
-        TransactionQuery, Vote,
+        Answer, Call, Decision, Event, KeyHome, Participant as ParticipantId, Role,
+        TransactionCommand, TransactionId, TransactionQuery, Vote,
     },
 };
 use tokio::time::sleep;
 
 use super::{
     attempt::{Answered, Attempt, Received},
-    branch::{Branch, Target},
+    branch::{Branch, HomeGroup, Plan, Target},
     participant::{self, BranchInfo},
+    replies::{self, Replies},
     services::{ask, send},
 };
 use crate::{
-    client::pending_call::CallSink,
+    client::{encoding::check_size, pending_call::CallSink},
     error::{Code, Error, Result},
 };
 
 /// The pause before a request is repeated.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// Claims the idempotency key for the attempt `id`. Breaks with the caller's answer if the attempt
+/// must not run.
+pub(super) async fn claim(
+    plan: &Plan,
+    id: TransactionId,
+    left: Duration,
+) -> ControlFlow<Result<Vec<Bytes>>, Option<KeyHome>> {
+    let Some(HomeGroup { info, sink, key: Some(key) }) = plan.key_home.clone() else {
+        return ControlFlow::Continue(None);
+    };
+    ControlFlow::Break(match send(sink, &TransactionCommand::Begin { id, key }, Some(left)).await {
+        Ok(Answer::Repeated { replies, others }) => {
+            Replies::new(plan.calls).repeated(plan.positions(info.id), replies, &others)
+        }
+        Ok(answer) => match KeyHome::of(&answer) {
+            Some(home) => return ControlFlow::Continue(Some(home)),
+            None => Err(describe(&answer, &[])),
+        },
+        Err(error) => Err(of_begin(error)),
+    })
+}
+
 impl Attempt {
-    /// Tells the home that a transaction with an idempotency key begins.
+    /// Tells the former home that a transaction with an idempotency key begins.
     pub(super) fn begin(&mut self) {
-        let Some(key) = self.plan.key.clone() else { return };
-        let command = TransactionCommand::Begin { id: self.id, key };
-        let (sink, left) = (Arc::clone(&self.plan.home_sink), self.time_left());
+        let HomeGroup { info, sink, key: Some(key) } = self.plan.home.clone() else { return };
+        let (command, left) = (TransactionCommand::Begin { id: self.id, key }, self.time_left());
         self.request(async move {
             match send(sink, &command, Some(left)).await {
                 Ok(Answer::Done) => (Event::Begun, None, Answered::Nothing),
                 // The coordinator ends the transaction, which has not changed anything.
                 Ok(Answer::Repeated { replies, others }) => {
-                    (Event::Deadline, None, Answered::Repeated(replies, others))
+                    (Event::Deadline, None, Answered::Repeated(info.id, replies, others))
                 }
                 Ok(answer) => (Event::Deadline, None, Answered::Failed(describe(&answer, &[]))),
-                Err(error) => (Event::Deadline, None, Answered::Failed(without_effect(error))),
+                Err(error) => (Event::Deadline, None, Answered::Failed(of_begin(error))),
             }
         });
     }
@@ -78,7 +100,7 @@ impl Attempt {
     /// Asks a participant to prepare its branch.
     pub(super) fn prepare(&mut self, at: usize, waits: bool) {
         let Some(branch) = self.plan.branches.get(at).cloned() else { return };
-        let info = BranchInfo { id: self.id, home: self.plan.home.id, expires: self.expires };
+        let info = BranchInfo { id: self.id, home: self.home.info.id, expires: self.expires };
         let left = self.time_left();
         match branch.target {
             Target::Service { ref name, ref prepare, .. } => {
@@ -118,16 +140,21 @@ impl Attempt {
         let changed = changed.filter(|(role, _)| must_finish(role));
         let participants: Vec<ParticipantId> =
             changed.map(|(_, branch)| branch.participant()).collect();
+        // Replies that do not fit into the entry are not kept for a repeat.
+        let fits =
+            |replies: &Bytes| check_size(replies.len() + branch.map_or(0, Branch::bytes)).is_ok();
+        let replies = self.home.key.as_ref().map(|_| self.replies.encoded()).filter(fits);
+        let home = self.home.info.id;
         let command = TransactionCommand::Commit {
             id: self.id,
             expires: self.expires,
             waits: true,
-            key: self.plan.key.clone(),
+            key: self.home.key.clone(),
             calls: calls.unwrap_or_default(),
             participants,
-            replies: if self.plan.key.is_some() { self.replies.encoded() } else { Bytes::new() },
+            replies: replies.unwrap_or_default(),
         };
-        let (sink, left) = (Arc::clone(&self.plan.home_sink), self.time_left());
+        let (sink, left) = (Arc::clone(&self.home.sink), self.time_left());
         self.request(async move {
             let answer = send(sink, &command, Some(left)).await;
             match answer {
@@ -138,7 +165,7 @@ impl Attempt {
                     (Event::Decided(Vote::Yes), None, replies)
                 }
                 Ok(Answer::Repeated { replies, others }) => {
-                    (Event::Decided(Vote::No), None, Answered::Repeated(replies, others))
+                    (Event::Decided(Vote::No), None, Answered::Repeated(home, replies, others))
                 }
                 Ok(Answer::Locked { .. }) => {
                     (Event::Decided(Vote::Conflict), None, Answered::Nothing)
@@ -159,7 +186,7 @@ impl Attempt {
     /// Asks the home what it has decided, until it answers.
     pub(super) fn resolve(&mut self) {
         let command = TransactionCommand::Resolve { id: self.id, expires: self.expires };
-        let sink = Arc::clone(&self.plan.home_sink);
+        let sink = Arc::clone(&self.home.sink);
         self.request(async move {
             loop {
                 let answer = send(Arc::clone(&sink), &command, None).await;
@@ -265,6 +292,15 @@ pub(super) fn vote_of_service(
 /// because of it.
 fn without_effect(error: Error) -> Error {
     error.with_outcome(Outcome::NotApplied)
+}
+
+/// Returns the error of a transaction whose attempt could not begin.
+fn of_begin(error: Error) -> Error {
+    match error.outcome() {
+        // Only the replies of a committed transaction are long enough to be dropped.
+        Outcome::Applied => replies::missing(),
+        Outcome::NotApplied | Outcome::Unknown => without_effect(error),
+    }
 }
 
 /// Returns the error for a vote of no.

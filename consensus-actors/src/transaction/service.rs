@@ -2,6 +2,7 @@
 
 use std::{marker::PhantomData, sync::Arc};
 
+use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{branch::Prepare, panic_guard::PanicGuard, participant::Participant};
@@ -36,6 +37,8 @@ pub struct ServiceBranch<R> {
     pub(super) name: String,
     pub(super) service: Arc<dyn Participant>,
     pub(super) prepare: Prepare,
+    /// The encoded request; empty for a closure.
+    pub(super) request: Bytes,
     reply: PhantomData<fn() -> R>,
 }
 
@@ -66,10 +69,12 @@ impl<P: Participant> Service<P> {
     ) -> Result<ServiceBranch<R>> {
         let request = encode(request)?;
         let participant = Arc::clone(&self.guarded);
-        Ok(self.branch(Arc::new(move |info| {
-            let (participant, request) = (Arc::clone(&participant), request.clone());
+        let sent = request.clone();
+        let branch = self.branch(Arc::new(move |info| {
+            let (participant, request) = (Arc::clone(&participant), sent.clone());
             Box::pin(async move { participant.prepare(info, request).await })
-        })))
+        }));
+        Ok(ServiceBranch { request, ..branch })
     }
 
     /// Returns a branch that `prepare` prepares.
@@ -78,6 +83,7 @@ impl<P: Participant> Service<P> {
             name: self.name.to_string(),
             service: Arc::clone(&self.guarded),
             prepare,
+            request: Bytes::new(),
             reply: PhantomData,
         }
     }

@@ -28,7 +28,7 @@ use crate::{
         pending_call::{CallSink, PendingCall},
     },
     error::{Code, Error, Result},
-    group::status::GroupStatus,
+    group::{sharding::family_of, status::GroupStatus},
     sync::lock,
     trace::Parent,
 };
@@ -58,10 +58,20 @@ pub(crate) struct HostedGroupInfo {
     pub(crate) arbiter: Option<actix::ArbiterHandle>,
     pub(crate) id: GroupId,
     pub(crate) name: Arc<str>,
+    /// Whether it has a state for each key.
+    pub(crate) has_keys: bool,
     pub(crate) status: Arc<GroupStatus>,
     /// The deadline of calls that have none of their own.
     pub(crate) deadline: Duration,
     pub(crate) services: Arc<TransactionServices>,
+}
+
+impl HostedGroupInfo {
+    /// Returns the name of the group's family, and the number of its groups.
+    pub(super) fn family(&self) -> Option<(&str, usize)> {
+        let groups = self.name.rsplit_once("-of-")?.1.parse().ok()?;
+        Some((family_of(&self.name).filter(|_| self.has_keys)?, groups))
+    }
 }
 
 impl TransactionServices {

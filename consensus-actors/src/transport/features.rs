@@ -24,16 +24,19 @@ pub(crate) enum Feature {
     Digests,
     /// The node accepts [`Kind::Trace`](super::Kind) items.
     Traces,
+    /// The node accepts [`Kind::Fragment`](super::Kind) items for eventual groups.
+    Fragments,
 }
 
 impl Feature {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
         Self::Backups,
         Self::Digests,
         Self::Traces,
+        Self::Fragments,
     ];
 
     fn name(self) -> &'static str {
@@ -44,6 +47,7 @@ impl Feature {
             Self::Backups => "backups",
             Self::Digests => "digests",
             Self::Traces => "traces",
+            Self::Fragments => "fragments",
         }
     }
 

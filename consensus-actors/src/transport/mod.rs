@@ -28,6 +28,7 @@ mod disks;
 pub(crate) mod external_client;
 mod failure_detector;
 mod features;
+pub(crate) mod fragments;
 mod frame;
 pub(crate) mod framed_connection;
 mod handshake;
@@ -100,6 +101,8 @@ pub(crate) enum Kind {
     Digest,
     /// The trace context of a command, for peers with [`Feature::Traces`].
     Trace,
+    /// A part of a large message, for peers with [`Feature::Fragments`].
+    Fragment,
 }
 
 impl Kind {
@@ -113,6 +116,7 @@ impl Kind {
             Self::Report => 5,
             Self::Digest => 6,
             Self::Trace => 7,
+            Self::Fragment => 8,
         }
     }
 }
@@ -160,6 +164,7 @@ impl Item {
             5 => Kind::Report,
             6 => Kind::Digest,
             7 => Kind::Trace,
+            8 => Kind::Fragment,
             tag => return Err(DecodeError::UnknownTag { what: "item", tag }),
         };
         Ok(Self { group, kind, bytes: take_bytes(input)? })

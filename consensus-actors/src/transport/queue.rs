@@ -19,10 +19,10 @@ use crate::sync::lock;
 
 /// How many bytes may wait for a peer. Further items are dropped, as a network would drop them, and
 /// the protocols send them again.
-const WAITING_BYTES_MAX: usize = 64 << 20;
+pub(super) const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// The greatest number of bytes of items in a frame. The rest is room for the node's own report.
-const ITEMS_BYTES_MAX: usize = FRAME_BYTES_MAX - 64;
+pub(super) const ITEMS_BYTES_MAX: usize = FRAME_BYTES_MAX - 64;
 
 /// The items for a peer, in order.
 #[derive(Default)]
@@ -47,7 +47,15 @@ impl Queue {
         }
         for item in items {
             let size = item.size();
-            if size > ITEMS_BYTES_MAX || waiting.bytes + size > WAITING_BYTES_MAX {
+            if size > ITEMS_BYTES_MAX {
+                tracing::error!(
+                    group = ?item.group, size, limit = ITEMS_BYTES_MAX,
+                    "a message is too large to be sent, and is dropped; update all nodes, and if \
+                     that does not help, please report it"
+                );
+                continue;
+            }
+            if waiting.bytes + size > WAITING_BYTES_MAX {
                 tracing::debug!(size, "an item is dropped: no room");
                 continue;
             }

@@ -1,6 +1,9 @@
 //! Transactions with idempotency keys.
 
-use consensus_actors::Code;
+use std::time::Duration;
+
+use consensus_actors::{Code, Outcome};
+use consensus_core::STATE_KEY_BYTES_MAX;
 
 use crate::transactions::bank::Bank;
 
@@ -65,4 +68,64 @@ async fn callers_with_one_key_commit_once() {
     }
     assert!(committed > 0);
     assert_eq!((bank.balance("alice").await, bank.balance("bob").await), (99, 1));
+}
+
+// Goal: after a commit, a key is refused for other states, whichever groups have them. Before, it
+// is free for other calls.
+#[tokio::test]
+async fn key_is_bound_by_its_commit_only() {
+    let bank = Bank::open(4).await;
+    let accounts = &bank.accounts[0];
+    accounts.at("alice").deposit(100).await.unwrap();
+    let pay = |key: &str, to: &str, cents| {
+        let pay = accounts.transaction().call(accounts.at("alice").withdraw(cents));
+        pay.call(accounts.at(to).deposit(cents)).key(key).commit()
+    };
+    let names = ["bob", "carol", "dave", "erin", "frank", "grace"];
+    for (paid, name) in (1..).zip(names) {
+        assert_eq!(pay(name, "heidi", 500).await.unwrap_err().code(), Code::Refused);
+        assert_eq!(pay(name, name, 1).await.unwrap(), (100 - paid, 1));
+        for other in names.iter().filter(|other| **other != name) {
+            assert_eq!(pay(name, other, 1).await.unwrap_err().code(), Code::KeyReused);
+        }
+        assert_eq!(pay(name, name, 1).await.unwrap(), (100 - paid, 1));
+    }
+}
+
+// Goal: the key of a command counts for its state, whichever group has it.
+#[tokio::test]
+async fn key_of_a_command_counts_for_its_state() {
+    let bank = Bank::open(2).await;
+    let accounts = &bank.accounts[0];
+    // A transaction waits until the groups use this release's version.
+    for name in ["alice", "bob", "carol", "dave"] {
+        accounts.transaction().call(accounts.at(name).deposit(1)).commit().await.unwrap();
+    }
+    for name in ["alice", "bob", "carol", "dave"].repeat(2) {
+        assert_eq!(accounts.at(name).deposit(5).key("bonus").await.unwrap(), 6);
+    }
+}
+
+// Goal: the largest legal timeout, key and number of calls work. One more is refused before
+// anything is proposed, and the group goes on.
+#[tokio::test]
+async fn limits_stop_no_group() {
+    let bank = Bank::open(1).await;
+    for accounts in &bank.accounts {
+        let pay = |length, calls| {
+            let deposits = (0..calls).map(|_| accounts.at("k".repeat(length)).deposit(1));
+            accounts.transaction().calls(deposits).timeout(Duration::MAX).commit()
+        };
+        for (length, calls) in
+            [(STATE_KEY_BYTES_MAX + 1, 1), (1, 1_025), (16_000, 66), (800_000, 5)]
+        {
+            let error = pay(length, calls).await.unwrap_err();
+            assert_eq!((error.code(), error.outcome()), (Code::TooLarge, Outcome::NotApplied));
+        }
+        for (length, calls) in [(STATE_KEY_BYTES_MAX, 1), (1_000, 1_024)] {
+            assert_eq!(pay(length, calls).await.unwrap().0.len(), calls);
+        }
+        let error = accounts.at("k".repeat(5 << 20)).deposit(1).await.unwrap_err();
+        assert_eq!(error.code(), Code::TooLarge);
+    }
 }

@@ -248,3 +248,18 @@ async fn ledgers_agree_after_nodes_have_ended() {
         }
     }
 }
+
+// Goal: an idempotency key is valid for the request to a service that it was committed with.
+#[tokio::test]
+async fn key_is_refused_for_another_request() {
+    let bank = Bank::open(4).await;
+    let accounts = &bank.accounts[0];
+    let ledger = bank.cluster.nodes()[0].participant("ledger", Ledger::default()).unwrap();
+    let pay = |entry: &str| {
+        let pay = accounts.transaction().call(accounts.at("alice").deposit(1));
+        pay.branch(ledger.call::<u64>(&entry.to_owned()).unwrap()).key("order").commit()
+    };
+    assert_eq!(pay("rent").await.unwrap(), (1, 1));
+    assert_eq!(pay("food").await.unwrap_err().code(), Code::KeyReused);
+    assert_eq!(pay("rent").await.unwrap(), (1, 1));
+}

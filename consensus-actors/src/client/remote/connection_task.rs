@@ -105,7 +105,7 @@ impl ConnectionTask {
         mut calls: CallReceiver,
         (found, deadline): (oneshot::Sender<Result>, Duration),
     ) {
-        self.search = Some((found, Instant::now() + deadline));
+        self.search = Some((found, Instant::now() + crate::duration::bounded(deadline)));
         let mut alarm = pin!(sleep_until(Instant::now()));
         let mut open = true;
         while open || !self.client.is_quiet() {
@@ -233,7 +233,12 @@ impl ConnectionTask {
                 Kind::Release => {
                     self.sends_batches = take_u32(&mut item.bytes)? >= BATCHES_FROM;
                 }
-                Kind::Message | Kind::Request | Kind::Report | Kind::Digest | Kind::Trace => {
+                Kind::Message
+                | Kind::Request
+                | Kind::Report
+                | Kind::Digest
+                | Kind::Trace
+                | Kind::Fragment => {
                     return Err(DecodeError::Invalid("item"));
                 }
             }

@@ -53,6 +53,8 @@ struct OpenCall {
     deadline: Instant,
     /// The node that may have run the command.
     taken_by: Option<NodeId>,
+    /// Whether the command was sent more than once.
+    is_repeated: bool,
 }
 
 pub(super) struct EventualTask {
@@ -93,6 +95,15 @@ pub(super) async fn find_node(
     let (place, found) = found.ok_or_else(|| config.not_found(&errors))?;
     config.seeds.rotate_left(place);
     Ok(found)
+}
+
+/// Returns the error of a command whose repeat has failed with `error`.
+fn of_repeat(error: Error) -> Error {
+    if error.outcome() != Outcome::NotApplied {
+        return error;
+    }
+    let prefix = "the command may have run before the connection was lost, and its repeat failed: ";
+    error.with_prefix(prefix).with_outcome(Outcome::Unknown)
 }
 
 impl EventualTask {
@@ -142,11 +153,10 @@ impl EventualTask {
             Ok(request) => request,
             Err(error) => return call.refuse(error),
         };
-        let now = Instant::now();
-        let deadline =
-            now.checked_add(request.timeout.min(Duration::from_secs(1 << 30))).unwrap_or(now);
+        let deadline = Instant::now() + crate::duration::bounded(request.timeout);
         self.last_call += 1;
-        let call = OpenCall { request, caller: call.answer, deadline, taken_by: None };
+        let call =
+            OpenCall { request, caller: call.answer, deadline, taken_by: None, is_repeated: false };
         self.calls.insert(self.last_call, call);
         self.unsent.push_back(self.last_call);
     }
@@ -237,7 +247,9 @@ impl EventualTask {
             let answered = result.map_err(|_| DecodeError::Invalid("answer"))?;
             let RemoteAnswer(result) = RemoteAnswer::decode_all(answered.reply)?;
             if let Some(call) = self.calls.remove(&attempt.0) {
-                call.caller.send(self.group.answer(&call.request.key, result)).ok();
+                let answer = self.group.answer(&call.request.key, result);
+                let answer = if call.is_repeated { answer.map_err(of_repeat) } else { answer };
+                call.caller.send(answer).ok();
             }
         }
         Ok(())
@@ -262,7 +274,7 @@ impl EventualTask {
                 let Some(call) = calls.get_mut(&number) else { continue };
                 call.request.timeout = call.deadline.saturating_duration_since(now);
                 if !matches!(call.request.action, Action::Query(_)) {
-                    call.taken_by = Some(host.node);
+                    call.is_repeated = call.taken_by.replace(host.node).is_some();
                 }
                 let request = client::Request::Propose(call.request.encoded().into());
                 put_item(

@@ -3,8 +3,7 @@
 use actix::{Actor, Context, Handler};
 use consensus_core::{
     Outcome, StateMachine,
-    client::{Attempted, Failure, Response},
-    replica::Rejection,
+    client::{Attempted, Response},
 };
 
 use super::{
@@ -13,10 +12,7 @@ use super::{
     messages::{Decisions, FollowerProgress, Requests, Responses, StartCalls, Tick, TraceContext},
     requester::{Origin, Requester},
 };
-use crate::{abort::AbortOnPanic, client::encoding::COMMAND_BYTES_MAX, error::Error};
-
-/// The maximum size of a peer's request: a command and its envelope, whose parts are limited.
-const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1_024;
+use crate::{abort::AbortOnPanic, error::Error};
 
 impl<S: StateMachine> Actor for Replica<S> {
     type Context = Context<Self>;
@@ -83,11 +79,6 @@ impl<S: StateMachine> Handler<Requests> for Replica<S> {
                 .for_each(|request| self.on_signed_request(client, request));
         }
         for Attempted { attempt, request } in requests {
-            if request.size() > REQUEST_BYTES_MAX {
-                let result = Err(Failure::Rejected(Rejection::Malformed));
-                self.respond(&from, Response { attempt, result });
-                continue;
-            }
             self.forward_request(Requester::Remote(from.clone(), attempt), request);
         }
         self.flush();

@@ -14,7 +14,7 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use super::{Replica, ReplicaContext};
-use crate::{group::status::TransactionStatus, transaction::carry_out};
+use crate::{group::status::TransactionStatus, runtime::guarded, transaction::carry_out};
 
 /// What the actor keeps for the transactions of its group.
 pub(super) struct Transactions {
@@ -190,7 +190,7 @@ impl<S: StateMachine> Replica<S> {
         }
         for action in self.transactions.recovery.due_actions(now, self.replica.unfinished()) {
             let services = Arc::clone(&self.context.transactions);
-            ctx.spawn(carry_out(services, self.context.group, action).into_actor(self));
+            ctx.spawn(guarded(carry_out(services, self.context.group, action)).into_actor(self));
         }
     }
 }

@@ -143,6 +143,8 @@ impl<S: StateMachine> Replica<S> {
     ///
     /// The check is made here because a leader of the first release does not check commands.
     pub(crate) fn check_call(&self, ask: &Ask) -> Result {
+        let keys = self.replica.check_state_keys(crate::client::encoding::operation(ask));
+        keys.map_err(|reason| Error::new(Code::TooLarge, reason))?;
         let (Ask::Command(command) | Ask::Keyed { command, .. }) = ask else {
             return Ok(());
         };

@@ -60,9 +60,13 @@ impl<S: StateMachine> Replica<S> {
             stamps.clocks.update(&group_status.membership(), peer_clocks);
             stamps.due = now + *heartbeat;
         }
+        // Under PBFT, the primary's clock may have moved the time in the log far ahead.
+        let has_jumped = self.replica.now() > stamps.latest;
         stamps.latest = stamps.clocks.stamp(now, clock.reading(now), self.replica.now());
-        if is_due {
+        if is_due || has_jumped {
             group_status.set_voter_time(now, stamps.latest);
+        }
+        if is_due {
             self.advance_time(now);
         }
         (now, self.stamps.latest)

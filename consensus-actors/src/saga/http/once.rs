@@ -181,7 +181,7 @@ impl Once {
 
     /// Returns when a handler that is started now has to be dropped.
     pub(super) fn handler_deadline(&self) -> Instant {
-        Instant::now() + self.limit
+        Instant::now() + crate::duration::bounded(self.limit)
     }
 
     /// Asks the group what to do with a request.

@@ -60,7 +60,7 @@ pub(crate) async fn commit(
 ) -> Result<Vec<Bytes>> {
     let mut branches: Vec<Branch> = Vec::with_capacity(calls.len());
     for call in calls {
-        let PlannedCall::Service { name, service, prepare } = call else {
+        let PlannedCall::Service { name, service, prepare, .. } = call else {
             let message = "a transaction with calls to groups stores its decision in a group; \
                            leave out `.protocol(..)`";
             return Err(Error::new(Code::InvalidArgument, message));

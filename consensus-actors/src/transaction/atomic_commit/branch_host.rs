@@ -150,7 +150,7 @@ impl Handler<Reported> for BranchHost {
                     }
                     roles.request(HostControl::CarriedOut { id });
                 };
-                ctx.spawn(carry_out.into_actor(self));
+                ctx.spawn(crate::runtime::guarded(carry_out).into_actor(self));
             }
             Report::Answer(ticket, decision) => {
                 if let Some(answer) = self.waiting.remove(&ticket) {
