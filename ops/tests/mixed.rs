@@ -1,0 +1,157 @@
+//! The application for `test_operators.py`: a plain group, a family with transactions, eventual
+//! families and sagas in one program. Each effect has a name, so that the test can count it.
+//!
+//! It starts a saga for each name on its standard input, and prints one line for it.
+
+use std::{
+    io::{self, Write},
+    sync::OnceLock,
+};
+
+use consensus_actors::{
+    Protocol,
+    eventual::{AddWinsSet, Counter, LastWrite},
+    prelude::*,
+    saga::{Guard, Guarded, Outcome, Request, SagaCx},
+};
+
+static DIARY: OnceLock<DiaryClient> = OnceLock::new();
+
+#[consensus_actors::main]
+async fn main(node: Node) -> consensus_actors::Result {
+    DIARY.set(node.host::<Diary>("diary").await?).ok();
+    node.family::<Account>("bank").groups(2).await?;
+    for name in ["carts", "notes"] {
+        node.family::<Cart>(name).each(|group| group.protocol(Protocol::Eventual)).await?;
+    }
+    let sagas = node.sagas("trips").register::<Trip>().await?;
+    std::thread::spawn(move || {
+        let system = actix_rt::System::new();
+        for name in io::stdin().lines().map_while(Result::ok) {
+            let started = system.block_on(sagas.start_once(&name, Trip { name: name.clone() }));
+            let answer = started.map_or_else(|error| error.to_string(), |_| "started".to_owned());
+            writeln!(io::stdout(), "{answer}").ok();
+        }
+    });
+    node.run().await
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(version = 2)]
+struct Diary {
+    names: Vec<String>,
+    guard: Guard,
+}
+
+#[replicated]
+impl Diary {
+    #[command]
+    fn write(&mut self, name: String) -> u64 {
+        self.names.push(name);
+        self.names.len() as u64
+    }
+
+    #[command]
+    fn step(&mut self, of: Request, name: String) -> Guarded<()> {
+        self.guard.act(of, || {
+            self.names.push(name);
+            Ok::<_, &str>(())
+        })
+    }
+
+    #[command]
+    fn version(&mut self, cx: &mut Cx) -> u32 {
+        cx.version()
+    }
+
+    #[query]
+    fn names(&self) -> Vec<String> {
+        self.names.clone()
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String)]
+struct Account {
+    names: Vec<String>,
+}
+
+#[replicated]
+impl Account {
+    #[command(tx)]
+    fn book(&mut self, name: String) -> u64 {
+        self.names.push(name);
+        self.names.len() as u64
+    }
+
+    #[command(tx)]
+    fn measure(&mut self, text: String) -> u64 {
+        text.len() as u64
+    }
+
+    #[query]
+    fn names(&self) -> Vec<String> {
+        self.names.clone()
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(protocol = eventual, keyed = String)]
+struct Cart {
+    items: AddWinsSet<String>,
+    taken: AddWinsSet<String>,
+    puts: Counter,
+    note: LastWrite<String>,
+}
+
+#[replicated]
+impl Cart {
+    #[command]
+    fn put(&mut self, name: String, cx: &mut Cx) {
+        self.items.insert(cx, name);
+        self.puts.add(cx, 1);
+    }
+
+    #[command]
+    fn take(&mut self, name: String, cx: &mut Cx) {
+        if self.items.contains(&name) {
+            self.items.remove(cx, &name);
+            self.taken.insert(cx, name);
+        }
+    }
+
+    #[command]
+    fn set_note(&mut self, text: String, cx: &mut Cx) {
+        self.note.set(cx, text);
+    }
+
+    /// Returns the items, those that were taken, the number of puts, and the length of the note.
+    #[query]
+    fn show(&self) -> (Vec<String>, Vec<String>, i64, u64) {
+        let names = |set: &AddWinsSet<String>| set.iter().cloned().collect();
+        let note = self.note.get().map_or(0, |note| note.len() as u64);
+        (names(&self.items), names(&self.taken), self.puts.value(), note)
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Trip {
+    name: String,
+}
+
+#[saga(version = 1)]
+impl Trip {
+    #[step(pivot, timeout = "2s", retry(backoff = "50ms..500ms"))]
+    async fn depart(&self, cx: &SagaCx) -> Outcome<()> {
+        write_step(cx, format!("{}-out", self.name)).await
+    }
+
+    #[step(retriable, timeout = "2s", retry(backoff = "50ms..500ms"))]
+    async fn come_back(&self, cx: &SagaCx) -> Outcome<()> {
+        write_step(cx, format!("{}-back", self.name)).await
+    }
+}
+
+async fn write_step(cx: &SagaCx, name: String) -> Outcome<()> {
+    DIARY.get().expect("it is hosted before the sagas").step(cx.request(), name).await.into()
+}
