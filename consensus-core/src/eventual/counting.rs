@@ -82,6 +82,11 @@ fn repeats(items: &[(Dot, &CountItem)], resets: &Reset) -> Vec<(Dot, Repeat)> {
     all
 }
 
+/// Returns whether an addition that this record has seen is still in its run.
+pub(super) fn has(record: &Record, path: &Path, addition: &Repeat) -> bool {
+    addition.is_needed(&Vec::from_iter(items(record, path)), &resets(record, path))
+}
+
 /// Cancels additions that this record has seen, unless that is done or a reset has removed them.
 pub(super) fn cancel(record: &mut Record, path: &Path, mut new: Vec<Repeat>, last: &mut Dot) {
     let (all, resets) = (Vec::from_iter(items(record, path)), resets(record, path));

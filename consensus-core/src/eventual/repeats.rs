@@ -3,6 +3,9 @@
 //! Replicas that are cut off from each other may each run a command with the same key. The record
 //! of the key then has several attempts. If their additions are in runs (`counting.rs`), each
 //! replica that sees them cancels those of all attempts but one.
+//!
+//! A replica that has missed the raise to [`SCOPED_KEYS_FROM`] still stores keys for the whole
+//! group. So the attempts of one command may be in two records.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +19,12 @@ use super::{
     mutant::Mutant,
     record::{Item, Path, Record},
     replica::Replica,
+    store::{ATTEMPT, key_of},
 };
-use crate::codec::from_compact;
+use crate::{
+    codec::from_compact,
+    replica::{SCOPED_KEYS_FROM, without_scope},
+};
 
 /// The record of a command that ran under an idempotency key.
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,6 +39,29 @@ pub(super) struct Attempt {
     pub(super) in_runs: Option<(Bytes, Vec<(Path, Repeat)>)>,
 }
 
+impl Attempt {
+    /// Of the attempts that count, the one with the lowest rank stays. An attempt whose additions
+    /// are items of their own cannot be cancelled.
+    fn rank(&self) -> (bool, Option<Dot>) {
+        (self.in_runs.is_some(), self.dot)
+    }
+
+    /// Returns whether the attempt has added to a counter, and no reset has removed that.
+    fn counts(&self, record: &Record, path: &Path) -> bool {
+        match &self.in_runs {
+            None => counting::has_keyed(record, path, self.tag),
+            Some((_, all)) => {
+                all.iter().any(|(of, it)| of == path && counting::has(record, path, it))
+            }
+        }
+    }
+}
+
+/// Returns the key of the whole group's record, if `key` is an idempotency key of one state.
+fn whole_key(key: &[u8]) -> Option<Bytes> {
+    Some(key_of(ATTEMPT, without_scope(key.strip_prefix(&[ATTEMPT])?)?))
+}
+
 /// Returns the attempts in the record of an idempotency key.
 pub(super) fn attempts(record: &Record) -> impl Iterator<Item = Attempt> {
     let stored = record.items.values().filter_map(Item::timed);
@@ -39,6 +69,23 @@ pub(super) fn attempts(record: &Record) -> impl Iterator<Item = Attempt> {
 }
 
 impl Replica {
+    /// Notes a record if it is that of an idempotency key whose command may have run twice.
+    pub(super) fn note_attempts(&mut self, key: &Bytes, record: &Record) {
+        let has_whole = || whole_key(key).is_some_and(|whole| self.store.get(&whole).is_some());
+        if key.first() == Some(&ATTEMPT) && (record.items.len() > 1 || has_whole()) {
+            self.repeated.insert(Bytes::copy_from_slice(key));
+        }
+    }
+
+    /// Looks at all records again if a peer sends a key for the whole group. Such a key does not
+    /// name its state.
+    pub(super) fn note_attempts_of_peer(&mut self, key: &Bytes, record: &Record) {
+        let is_whole = key.first() == Some(&ATTEMPT) && whole_key(key).is_none();
+        if is_whole && !record.items.is_empty() && self.progress.framework >= SCOPED_KEYS_FROM {
+            self.sweep.begin(true);
+        }
+    }
+
     /// Cancels the additions that have run twice. A key waits until the changes of its attempts
     /// have arrived, too.
     pub(super) fn cancel_repeats(&mut self, out: &mut Vec<Effect>) {
@@ -47,25 +94,25 @@ impl Replica {
         }
         let mut states = BTreeMap::<Bytes, (Record, BTreeMap<Path, Vec<Repeat>>)>::new();
         for key in std::mem::take(&mut self.repeated) {
-            let all = Vec::from_iter(attempts(&self.store.record(&key)));
+            let mut all = Vec::from_iter(attempts(&self.store.record(&key)));
+            all.extend(attempts(
+                &whole_key(&key).map(|it| self.store.record(&it)).unwrap_or_default(),
+            ));
             for attempt in &all {
                 let Some((state, additions)) = &attempt.in_runs else { continue };
-                // An attempt whose additions are items of their own cannot be cancelled.
-                let same = all.iter().filter(|it| it.tag == attempt.tag && it.dot.is_some());
-                let first = same.min_by_key(|it| (it.in_runs.is_some(), it.dot));
-                let Some(first) = first.filter(|it| it.dot != attempt.dot) else { continue };
+                let earlier =
+                    all.iter().filter(|it| it.tag == attempt.tag && it.rank() < attempt.rank());
                 let new = || (self.store.record(state), BTreeMap::new());
                 let (record, repeats) = states.entry(state.clone()).or_insert_with(new);
-                if [first.dot, attempt.dot]
-                    .into_iter()
-                    .flatten()
-                    .all(|it| self.has_seen(record, it))
-                {
-                    for (path, repeat) in additions {
+                let mut dots = earlier.clone().chain([attempt]).filter_map(|it| it.dot);
+                if !dots.all(|dot| self.has_seen(record, dot)) {
+                    self.repeated.insert(key.clone());
+                    continue;
+                }
+                for (path, repeat) in additions {
+                    if earlier.clone().any(|it| it.counts(record, path)) {
                         repeats.entry(path.clone()).or_default().push(*repeat);
                     }
-                } else {
-                    self.repeated.insert(key.clone());
                 }
             }
         }

@@ -18,7 +18,7 @@ use super::{
     reading::Reads,
     record::Record,
     rounds::{Peer, Round},
-    store::{ATTEMPT, STATE, Store, key_of},
+    store::{STATE, Store, key_of},
     sweep::Sweep,
     view::View,
     writing::Writes,
@@ -306,6 +306,7 @@ impl Replica {
         let is_known = |it: &Record| it.context.folded <= self.progress.rounds.number;
         let Some(theirs) = Record::decode(bytes).ok().filter(is_known) else { return false };
         self.observe(&theirs);
+        self.note_attempts_of_peer(key, &theirs);
         let (mut record, Stability { stable, closed, bugs }) =
             (self.store.record(key), self.stability());
         if !bugs.has(Mutant::StableDotsForgotten) {
@@ -361,9 +362,7 @@ impl Replica {
         stored: (Bytes, Token),
         is_pending: bool,
     ) {
-        if key.first() == Some(&ATTEMPT) && record.items.len() > 1 {
-            self.repeated.insert(Bytes::copy_from_slice(key));
-        }
+        self.note_attempts(key, record);
         let stored = Some(stored).filter(|_| !self.is_obsolete(record));
         self.store.set(key, stored, is_pending);
     }

@@ -33,10 +33,10 @@ pub(super) struct Sweep {
 }
 
 impl Sweep {
-    /// Begins a scan. Any record may name a writer that was closed.
-    pub(super) fn begin(&mut self, is_writer_closed: bool) {
+    /// Begins a scan of the pending keys, or of all: any record may name a writer that was closed.
+    pub(super) fn begin(&mut self, is_of_all: bool) {
         self.pending.get_or_insert(None);
-        if is_writer_closed {
+        if is_of_all {
             self.all = Some(None);
         }
     }

@@ -212,6 +212,11 @@ pub(crate) fn scoped_to_state(state: &[u8], key: &[u8]) -> Vec<u8> {
     [&[0xfe], &twox_hash::XxHash3_64::oneshot(state).to_le_bytes()[..], key].concat()
 }
 
+/// Returns the caller's key in a result of [`scoped_to_state`]; `None` for another key.
+pub(crate) fn without_scope(key: &[u8]) -> Option<&[u8]> {
+    key.strip_prefix(&[0xfe])?.get(size_of::<u64>()..)
+}
+
 /// Returns the content of a key that is written as a quoted string of an HTTP header (RFC 9651,
 /// section 3.3.3), and any other key unchanged.
 pub(crate) fn unquoted(key: &[u8]) -> Cow<'_, [u8]> {

@@ -44,7 +44,7 @@ pub use keys::{
     KEY_BYTES_MAX, KEY_LIFETIME, KEYS_MAX, LONG_REPLIES_BYTES_MAX, SCOPED_KEYS_FROM,
     SHORT_REPLY_BYTES,
 };
-pub(crate) use keys::{scoped_to_state, unquoted};
+pub(crate) use keys::{scoped_to_state, unquoted, without_scope};
 #[cfg(feature = "mutants")]
 pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]

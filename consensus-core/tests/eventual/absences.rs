@@ -4,6 +4,7 @@ use consensus_core::{
     Time,
     codec::Encode,
     eventual::{Action, Answered, Failure, Level, Machine, Request},
+    replica::FRAMEWORK_VERSION,
 };
 
 use crate::{
@@ -91,6 +92,34 @@ fn repeats_count_once_among_cuts_restarts_and_resets() {
         cluster.run(ALL_ROUNDS / 2);
         assert_eq!(visits(&mut cluster), found, "seed {seed}");
         assert_eq!(cluster.replicas[&1].status().pending_keys, 0, "seed {seed}");
+    }
+}
+
+// Goal: repeats count once although one side of the cut has missed the raise of the framework.
+#[test]
+fn repeats_count_once_across_the_raise() {
+    let mut cluster = Cluster::new();
+    cluster.isolated = [3].into();
+    let mut effects = Vec::new();
+    cluster.replicas.get_mut(&1).unwrap().raise(FRAMEWORK_VERSION, &mut effects);
+    cluster.carry_out(1, effects);
+    for (key, node) in (0..100).flat_map(|key| [(key, 1), (key, 3)]) {
+        visit(&mut cluster, node, key, 1).unwrap();
+    }
+    assert_eq!(visits(&mut cluster), 100);
+}
+
+// Goal: a repeat survives a reset that has only seen the other attempt, whichever side resets.
+#[test]
+fn repeat_survives_a_concurrent_reset() {
+    for resets in [1, 3] {
+        let mut cluster = Cluster::with_rounds(None);
+        cluster.isolated = [3].into();
+        for (key, node) in (0..80).flat_map(|key| [(key, 1), (key, 3)]) {
+            visit(&mut cluster, node, key, 1).unwrap();
+        }
+        cluster.write(resets, ResetVisits);
+        assert_eq!(visits(&mut cluster), 80);
     }
 }
 

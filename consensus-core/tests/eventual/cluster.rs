@@ -171,7 +171,7 @@ impl Cluster {
         (Time::after_start(self.elapsed), WallTime(1 << 40) + self.elapsed + ahead)
     }
 
-    fn carry_out(&mut self, node: u64, effects: Vec<Effect>) {
+    pub(crate) fn carry_out(&mut self, node: u64, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
                 Effect::Persist { token, record } => {
