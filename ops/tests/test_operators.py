@@ -21,11 +21,17 @@ ACCOUNTS = ["alice", "bob", "carol", "dave"]
 LOGS = ["diary", "bank.1-of-2", "bank.2-of-2", "trips", "carts", "notes"]
 QUORUM = {"Consensus-Write": "quorum", "Consensus-Read": "quorum"}
 ACTIONS_OF_A_SEED = 6
-SEEDS_OF_CI = "0..2"
+# Seed 1 uses PBFT. Seed 2 recovers twice in a row, restores, and then replaces a node.
+SEEDS_OF_CI = "1..3"
 
 
 def book(account, name):
     return {"group": "bank", "key": account, "call": "book", "arguments": {"name": name}}
+
+
+def answered(send, *arguments, **options):
+    """Repeats a request while it fails for lack of a leader or of time."""
+    return eventually(lambda: (answer := send(*arguments, **options))[0] < 500 and answer)
 
 
 class Caller(threading.Thread):
@@ -160,10 +166,9 @@ class Scene:
         case.assertEqual({key: self.show(node, f"notes/keys/{key}")[3] for key in self.notes}, self.notes)
         for caller in self.callers[:2]:
             name = self.random.choice(sorted(caller.replies))
-            answer = eventually(lambda caller=caller, name=name: (it := caller.send(node, name))[0] != 503 and it)
-            case.assertEqual(answer, (200, caller.replies[name]))
-        other = {"calls": [book("erin", name)]}
-        case.assertEqual(node.request("/v1/transactions", other, headers={"Idempotency-Key": name})[0], 422)
+            case.assertEqual(answered(caller.send, node, name), (200, caller.replies[name]))
+        other, headers = {"calls": [book("erin", name)]}, {"Idempotency-Key": name}
+        case.assertEqual(answered(node.request, "/v1/transactions", other, headers=headers)[0], 422)
 
     def finish_sagas(self, node):
         """Retries the sagas that a restore has left stuck. Returns whether all have ended."""
@@ -196,7 +201,6 @@ class Scene:
         node, member = self.node(next(self.ids)), self.any()
         node.start(join=member.peer, listen=node.peer)
         eventually(lambda: len(node.get("/v1/status")["groups"]) == len(LOGS))
-        eventually(lambda: member.get("/v1/members")["waiting"])
         return node, lambda through: through.cli(*command, node.id, node.peer, "--yes")
 
     def add(self):

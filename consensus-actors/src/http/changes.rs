@@ -11,7 +11,7 @@ use super::{deadline, members};
 use crate::{
     error::{Code, Error, Result},
     node::{Effect, Group, MemberRole, MembershipRequest, Shared},
-    transport::{NodeInfo, Standing, query_address},
+    transport::{NodeInfo, PeerRejection, Standing, query_address},
 };
 
 /// How long a request waits for a change. After that, the answer says that the change continues.
@@ -295,7 +295,7 @@ fn warn_of_loss(change_request: &MembershipRequest, affected: &[AffectedGroup]) 
 async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
     let number = id.number();
     let refused = |reason: String| Err(Error::new(Code::CannotJoin, reason));
-    let info = match query_address(&node.network, &node.identity, address).await {
+    let info = match query_new_node(node, address).await {
         Ok(NodeInfo { node, .. }) if node != id => {
             return refused(format!(
                 "{node} listens at {address}, not {id}; use the id {node}, or the address of {id}"
@@ -350,4 +350,20 @@ pub(super) fn member_roles(group: &dyn Group) -> Vec<Value> {
         json!({ "id": member.number(), "role": role, "leads": status.leader == Some(member) })
     };
     status.membership.members().map(part).collect()
+}
+
+/// Asks which node listens on `address`. A node that has just started refuses a restored cluster,
+/// until it has asked the member that it joins.
+async fn query_new_node(node: &Shared, address: &str) -> std::io::Result<NodeInfo> {
+    const ATTEMPTS: u32 = 30;
+    let query = || query_address(&node.network, &node.identity, address);
+    let attempts = if node.identity.seed_id.get().is_some() { ATTEMPTS } else { 1 };
+    for _ in 1..attempts {
+        match query().await {
+            Err(error) if PeerRejection::find(&error).is_some() => {}
+            answer => return answer,
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    query().await
 }
