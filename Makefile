@@ -9,8 +9,9 @@ TARGET := $(or $(CARGO_TARGET_DIR),target)
 EVERYTHING := --workspace --features examples/postgres
 
 # The quick tests for use during a change: the core's unit tests and golden scripts.
+# They compute little, so they are built without optimization.
 check:
-	cargo nextest run -p consensus-core --lib --test it -E 'kind(lib) | test(scripts::)'
+	cargo nextest run --cargo-profile dev -p consensus-core --lib --test it -E 'kind(lib) | test(scripts::)'
 
 # What CI runs. The tests in `ops` mostly wait, so the work that only computes runs beside them.
 verify:
