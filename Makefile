@@ -15,13 +15,14 @@ check:
 
 # What CI runs. The tests in `ops` mostly wait, so the work that only computes runs beside them.
 verify:
-	$(MAKE) format deny build-tests test test-docs sample-tests
+	$(MAKE) format deny build-tests test test-docs
 	$(MAKE) --jobs=3 verify-ops verify-simulations verify-lints
 
 verify-ops:
 	ops/tests/run
 
 verify-simulations:
+	nice $(MAKE) --jobs=1 sample-tests
 	nice .ci/soak $(TARGET)/debug/consensus $(SAMPLE)
 
 verify-lints:

@@ -197,14 +197,14 @@ class Scene:
         node.await_ready()
         eventually(lambda: len(node.get("/v1/status")["groups"]) == len(LOGS))
 
-    def join(self, *command):
-        node, member = self.node(next(self.ids)), self.any()
+    def join(self, member, *command):
+        node = self.node(next(self.ids))
         node.start(join=member.peer, listen=node.peer)
         eventually(lambda: len(node.get("/v1/status")["groups"]) == len(LOGS))
         return node, lambda through: through.cli(*command, node.id, node.peer, "--yes")
 
     def add(self):
-        node, change = self.join("add")
+        node, change = self.join(self.any(), "add")
         change(self.any())
         node.await_ready()
         self.nodes = [*self.nodes, node]
@@ -217,8 +217,8 @@ class Scene:
 
     def replace(self):
         old = self.any()
-        node, change = self.join("replace", old.id)
         self.nodes = [node for node in self.nodes if node is not old]
+        node, change = self.join(self.any(), "replace", old.id)
         if len(self.nodes) > 1 and self.random.random() < 0.5:
             self.stop([old])
         change(self.any())

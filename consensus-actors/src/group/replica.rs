@@ -38,7 +38,7 @@ use consensus_core::{
     codec::Encode,
     pbft::Replies,
     releases::{Release, Releases},
-    replica::{self, Versions},
+    replica::{self, GroupCommand, Versions},
     sorted::SortedMap,
     table::Table,
 };
@@ -80,9 +80,25 @@ pub(crate) use messages::{Decisions, FollowerProgress, Requests, Responses, Tick
 /// only if it repeats requests too often, or ignores its own window, which is smaller.
 const REQUESTS_MAX: usize = 1 << 15;
 
-/// The maximum size of a request, from any node: the largest calls, and what an envelope and a
-/// transaction add to them. A larger entry might not fit into a frame, and would stop the group.
-const REQUEST_BYTES_MAX: usize = crate::client::encoding::COMMAND_BYTES_MAX + (48 << 10);
+/// The maximum size of a request, from any node: the largest command and its envelope. A larger
+/// entry might not fit into a frame, and would stop the group.
+const REQUEST_BYTES_MAX: usize = crate::client::encoding::COMMAND_BYTES_MAX + 1_024;
+
+/// What the request of a transaction may have beyond that: the lengths of its calls, and the names
+/// of its participants.
+const TRANSACTION_BYTES_MAX: usize = 48 << 10;
+
+/// Returns whether a request that is longer than [`REQUEST_BYTES_MAX`] is allowed to be.
+fn is_large_transaction(request: &Request) -> bool {
+    request.size() <= REQUEST_BYTES_MAX + TRANSACTION_BYTES_MAX
+        && match request {
+            Request::Propose(entry) => {
+                matches!(GroupCommand::in_entry(entry), Some(GroupCommand::Transaction(_)))
+            }
+            Request::Query { query, .. } => GroupCommand::is_encoded_in(query),
+            Request::Admin(_) => false,
+        }
+}
 
 /// The actor that holds a group's state on this node.
 ///
@@ -271,7 +287,7 @@ impl<S: StateMachine> Replica<S> {
     /// Passes a request to the protocol, under its ticket.
     fn send_to_protocol(&mut self, ticket: Ticket, request: Request) {
         match request {
-            request if request.size() > REQUEST_BYTES_MAX => {
+            request if request.size() > REQUEST_BYTES_MAX && !is_large_transaction(&request) => {
                 let malformed = Failure::Rejected(replica::Rejection::Malformed);
                 self.answer(self.context.clock.now(), ticket, Err(malformed));
             }
