@@ -76,7 +76,7 @@ mod tests {
 
     use super::*;
 
-    // Goal: a message arrives whole or not at all, whichever fragments are lost.
+    // Goal: a message arrives whole, or not at all if one of its fragments is lost.
     #[test]
     fn messages_arrive_whole_or_not_at_all() {
         let messages = [1, 2].map(|byte| Bytes::from(vec![byte; (4 << 20) + 1]));

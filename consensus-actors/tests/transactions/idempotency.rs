@@ -70,7 +70,7 @@ async fn callers_with_one_key_commit_once() {
     assert_eq!((bank.balance("alice").await, bank.balance("bob").await), (99, 1));
 }
 
-// Goal: after a commit, a key is refused for other states, whichever groups have them. Before, it
+// Goal: after a commit, a key is refused for other states, also in other groups. Before, it
 // is free for other calls.
 #[tokio::test]
 async fn key_is_bound_by_its_commit_only() {
@@ -92,7 +92,7 @@ async fn key_is_bound_by_its_commit_only() {
     }
 }
 
-// Goal: the key of a command counts for its state, whichever group has it.
+// Goal: the key of a command counts for its state, also if two states share a group.
 #[tokio::test]
 async fn key_of_a_command_counts_for_its_state() {
     let bank = Bank::open(2).await;

@@ -1,7 +1,8 @@
 //! Reads that merge other replicas first, and read repair.
 //!
-//! Commands that remove something do the same before they run. A read sends the digests of its records, so a peer that agrees sends no data. A peer that turns
-//! out to lack something is sent the merged record, with its original dots (ABD-P05).
+//! A read sends the digests of its records, so a peer that agrees sends no data. A peer that turns
+//! out to lack something is sent the merged record, with its original dots (ABD-P05). A command
+//! that removes something makes such a read before it runs.
 
 use std::collections::BTreeMap;
 

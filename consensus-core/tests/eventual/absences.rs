@@ -109,7 +109,7 @@ fn repeats_count_once_across_the_raise() {
     assert_eq!(visits(&mut cluster), 100);
 }
 
-// Goal: a repeat survives a reset that has only seen the other attempt, whichever side resets.
+// Goal: a repeat survives a reset that has only seen the other attempt, on either side of a cut.
 #[test]
 fn repeat_survives_a_concurrent_reset() {
     for resets in [1, 3] {
