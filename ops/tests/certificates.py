@@ -12,9 +12,9 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 PEM = serialization.Encoding.PEM
 
 
-def make(name, issuer=None, hosts=(), seconds=86400):
+def make(name, issuer=None, hosts=(), seconds=86400, key=None):
     """Returns a key and its certificate. Without hosts, it is an authority."""
-    key, now = rsa.generate_private_key(65537, 2048), datetime.now(timezone.utc)
+    key, now = key or rsa.generate_private_key(65537, 2048), datetime.now(timezone.utc)
     subject = x509.Name.from_rfc4514_string(f"CN={name}")
     builder = x509.CertificateBuilder(
         issuer[1].subject if issuer else subject,

@@ -4,10 +4,12 @@ import re
 import shutil
 import socket
 import ssl
+from http.client import HTTPSConnection
 from pathlib import Path
 
 import certificates
 from cluster import Case, Writer, cli, credentials, eventually, run, start
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 
 def connect(address):
@@ -135,6 +137,50 @@ class Tls(Case):
             (node.home / "ca.crt").write_bytes(saved_on_windows)
         self.assertEqual(start(nodes)[0].call("add", by=1), 1)
         self.assertIn("certificate expires in 1.0 days", nodes[0].log())
+
+    def test_only_needed_certificates_expire(self):
+        cli("tls", "init")
+        root = certificates.make("root", seconds=2 * 86400)
+        spare = certificates.make("root", certificates.make("former"), seconds=-60, key=root[0])
+        certificates.store("tls/node-1", certificates.make("n", root, ["node-1"], 99 * 86400), spare)
+        for file in map(Path, ["tls/ca.crt", "tls/node-1/ca.crt"]):
+            file.write_bytes(file.read_bytes() + root[1].public_bytes(certificates.PEM))
+        node = self.node(1)
+        node.secure()
+        node.tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        start([node])
+        self.assertIn("expires in 2.0 days", node.log())
+
+        # One open connection needs the certificate that expires, and the other does not.
+        brief = certificates.make("brief", root, seconds=3, key=root[0])
+        connections = []
+        for issuer in brief, root:
+            certificates.store("caller", certificates.make("admin", issuer, ["admin"], key=root[0]), brief)
+            context = credentials("caller")
+            context.verify_flags = node.tls.verify_flags
+            connections.append(HTTPSConnection(node.http, context=context))
+            connections[-1].connect()
+            self.addCleanup(connections[-1].close)
+
+        def status(connection):
+            connection.request("GET", "/v1/status")
+            response = connection.getresponse()
+            response.read()
+            return response.status
+
+        eventually(lambda: list(map(status, connections)) == [401, 200])
+
+    def test_an_unsupported_key_is_named(self):
+        cli("tls", "init")
+        issuer, command = certificates.authority_in("tls"), self.node(1, tls_dir="tls/node-1").command()
+        p521 = ec.generate_private_key(ec.SECP521R1())
+        for key in p521, rsa.generate_private_key(65537, 1024):
+            certificates.store("tls/node-1", certificates.make("n", issuer, ["node-1"], key=key))
+            self.assertIn("tls.key: this kind of key is not supported", run(*command, code=2))
+        issuer = certificates.make("root", key=p521)
+        Path("tls/node-1/ca.crt").write_bytes(issuer[1].public_bytes(certificates.PEM))
+        certificates.store("tls/node-1", certificates.make("n", issuer, ["node-1"]))
+        self.assertIn("issuer's kind of key", run(*command, code=2))
 
     def test_a_node_does_not_start_exposed_or_with_wrong_files(self):
         cli("tls", "init")

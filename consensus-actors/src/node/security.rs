@@ -69,7 +69,8 @@ impl Security {
                 warned = None;
             } else if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 tracing::warn!(
-                    "this node's certificate expires in {days:.1} days; run `tls renew`"
+                    "this node's certificate expires in {days:.1} days, or an issuer of it does; \
+                     run `tls renew`, or replace the issuer"
                 );
                 warned = Some(Instant::now());
             }

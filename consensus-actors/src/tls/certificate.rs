@@ -1,4 +1,4 @@
-//! The names and the lifetime of a certificate.
+//! The names in a certificate.
 
 use std::sync::{Arc, Mutex};
 
@@ -53,8 +53,6 @@ pub(super) struct Summary {
     /// The common name, or else the first DNS name.
     name: String,
     pub(super) dns_names: Vec<String>,
-    /// When the first certificate of the chain expires, in seconds since 1970.
-    pub(super) expires: i64,
 }
 
 impl Summary {
@@ -74,8 +72,7 @@ impl Summary {
         let common = own.subject().iter_common_name().find_map(|it| it.as_str().ok());
         let name =
             common.map(str::to_owned).or_else(|| dns_names.first().cloned()).unwrap_or_default();
-        let expires = parsed.iter().map(|it| it.validity().not_after.timestamp()).min()?;
-        Some(Self { name, dns_names, expires })
+        Some(Self { name, dns_names })
     }
 }
 
@@ -87,8 +84,9 @@ pub(crate) struct PeerCertificate {
     pub(super) summary: Summary,
     pub(super) chain: Vec<CertificateDer<'static>>,
     pub(super) side: Side,
-    /// The fingerprint of the credentials with which it was last verified.
-    pub(super) verified_with: Arc<Mutex<Option<u64>>>,
+    /// The fingerprint of the credentials with which it was last verified, and the time until
+    /// which that result holds.
+    pub(super) verified_with: Arc<Mutex<Option<(u64, i64)>>>,
 }
 
 impl PeerCertificate {

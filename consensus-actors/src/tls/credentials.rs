@@ -3,7 +3,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use rustls::{
-    RootCertStore, Side,
+    CertificateError, RootCertStore, Side,
     client::verify_server_cert_signed_by_trust_anchor,
     crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
@@ -12,7 +12,10 @@ use rustls::{
 };
 use twox_hash::XxHash3_64;
 
-use super::certificate::{Summary, unix_time};
+use super::{
+    certificate::{Summary, unix_time},
+    expiry,
+};
 use crate::{
     durable_file::read_text,
     error::{Error, Result},
@@ -26,6 +29,8 @@ pub(crate) const KEY_FILE: &str = "tls.key";
 const ADVICE: &str =
     "name a directory with ca.crt, tls.crt and tls.key, such as one from `tls init`";
 
+const KEY_KINDS: &str = "ECDSA P-256 or P-384, Ed25519, or RSA with 2048, 3072 or 4096 bits";
+
 #[allow(deprecated, reason = "ring has no post-quantum algorithms, but builds in seconds")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
@@ -35,6 +40,8 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 pub(super) struct Credentials {
     pub(super) key: Arc<CertifiedKey>,
     pub(super) summary: Summary,
+    /// When the chain expires, in seconds since 1970.
+    pub(super) expires: i64,
     pub(super) fingerprint: u64,
     roots: Arc<RootCertStore>,
     pub(super) client_verifier: Arc<dyn ClientCertVerifier>,
@@ -55,33 +62,33 @@ pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'stati
     })
 }
 
+fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<CertifiedKey> {
+    let unsupported =
+        || Error::of_file(path, format_args!("this kind of key is not supported; use {KEY_KINDS}"));
+    let text = read_text(path, ADVICE)?;
+    if text.contains("BEGIN DSA PRIVATE KEY") {
+        return Err(unsupported());
+    }
+    let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
+        Error::of_file(path, "it must be a private key in PEM format, without a password")
+    })?;
+    let key = provider().key_provider.load_private_key(key).map_err(|_| unsupported())?;
+    let key = CertifiedKey::new(chain, key);
+    key.keys_match().map_err(|error| {
+        Error::of_file(path, format_args!("{error}; copy the key together with its certificate"))
+    })?;
+    Ok(key)
+}
+
 impl Credentials {
     pub(super) fn read(directory: &Path) -> Result<Self> {
         let fingerprint = fingerprint(directory);
         let [ca_path, path, key_path] =
             [CA_FILE, CERTIFICATE_FILE, KEY_FILE].map(|it| directory.join(it));
         let (authorities, chain) = (read_certificates(&ca_path)?, read_certificates(&path)?);
-        let mut summary = Summary::of(&chain).expect("the chain was parsed before");
-        if summary.expires < unix_time() {
-            return Err(Error::of_file(
-                &path,
-                "it has expired; run `tls renew`, and copy the new files here",
-            ));
-        }
-        let latest_authority =
-            authorities.chunks(1).filter_map(Summary::of).map(|it| it.expires).max();
-        summary.expires = summary.expires.min(latest_authority.unwrap_or(i64::MAX));
-
-        let key = PrivateKeyDer::from_pem_slice(read_text(&key_path, ADVICE)?.as_bytes());
-        let key = key.map_err(|_| {
-            Error::of_file(&key_path, "it must be a private key in PEM format, without a password")
-        })?;
-        let key = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| {
-            Error::of_file(
-                &key_path,
-                format_args!("{error}; copy the key together with its certificate"),
-            )
-        })?;
+        let summary = Summary::of(&chain).expect("the chain was parsed before");
+        let expires = expiry::of_chain(&chain, &authorities);
+        let key = Arc::new(read_key(&key_path, chain)?);
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities);
         let roots = Arc::new(roots);
@@ -89,14 +96,25 @@ impl Credentials {
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider()).build();
         let client_verifier = client_verifier.map_err(|error| Error::of_file(&ca_path, error))?;
 
-        let credentials = Self { key: Arc::new(key), summary, fingerprint, roots, client_verifier };
+        let credentials = Self { key, summary, expires, fingerprint, roots, client_verifier };
         credentials.verify(&credentials.key.cert, Side::Client).map_err(|error| {
-            Error::of_file(
-                &path,
-                format_args!(
+            let reason = match error {
+                _ if expires < unix_time() => {
+                    "it or its issuer has expired; run `tls renew`, and copy the new files here"
+                        .to_owned()
+                }
+                rustls::Error::InvalidCertificate(
+                    CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+                    | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+                ) => format!(
+                    "its issuer's kind of key or signature is not supported; use {KEY_KINDS}, and \
+                     SHA-256 or SHA-384"
+                ),
+                _ => format!(
                     "{error}; it must be valid for clients, and issued by an authority in {CA_FILE}"
                 ),
-            )
+            };
+            Error::of_file(&path, reason)
         })?;
         Ok(credentials)
     }

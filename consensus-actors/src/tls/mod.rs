@@ -7,6 +7,7 @@
 pub(crate) mod authority;
 mod certificate;
 mod credentials;
+mod expiry;
 mod verifier;
 
 use std::{
@@ -92,9 +93,9 @@ impl Tls {
         Ok(())
     }
 
-    /// Returns the days until the certificate or its authority expires.
+    /// Returns the days until the certificate or an issuer that it needs expires.
     pub(crate) fn days_left(&self) -> f64 {
-        (self.credentials().summary.expires - unix_time()) as f64 / 86_400.0
+        (self.credentials().expires - unix_time()) as f64 / 86_400.0
     }
 
     pub(crate) fn server_config(&self, needs_certificate: bool) -> ServerConfig {
@@ -146,11 +147,14 @@ impl Tls {
     pub(crate) fn trusts(&self, certificate: &PeerCertificate) -> bool {
         let (credentials, mut verified_with) =
             (self.credentials(), lock(&certificate.verified_with));
-        if *verified_with != Some(credentials.fingerprint) {
-            let verified = credentials.verify(&certificate.chain, certificate.side);
-            *verified_with = verified.is_ok().then_some(credentials.fingerprint);
+        let now = unix_time();
+        if verified_with.is_none_or(|(with, until)| with != credentials.fingerprint || until < now)
+        {
+            let verified = credentials.verify(&certificate.chain, certificate.side).ok();
+            let until = verified.and_then(|()| expiry::next(&certificate.chain, now));
+            *verified_with = until.map(|until| (credentials.fingerprint, until));
         }
-        verified_with.is_some() && unix_time() <= certificate.summary.expires
+        verified_with.is_some()
     }
 }
 

@@ -1,0 +1,136 @@
+//! When a chain expires. Nothing here decides whether a certificate is trusted: rustls does that.
+//!
+//! Times are seconds since 1970.
+
+use rustls::pki_types::CertificateDer;
+use x509_parser::{
+    certificate::X509Certificate, error::X509Error, extensions::ParsedExtension,
+    parse_x509_certificate,
+};
+
+/// Returns when the last path from the holder of `chain` to a trusted authority expires. Without
+/// such a path, returns when the holder's certificate does.
+///
+/// A path includes the authority, and the trusted authorities above it. rustls ignores their
+/// lifetimes, but other HTTPS clients do not.
+pub(super) fn of_chain(chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> i64 {
+    let files = Files { chain: parse(chain), authorities: parse(authorities) };
+    let holder = files.chain.first().expect("the chain was parsed before");
+    files.path_end(holder, &[]).unwrap_or_else(|| end(holder))
+}
+
+/// Returns when the next certificate expires that is still valid at `now`.
+pub(super) fn next(chain: &[CertificateDer<'_>], now: i64) -> Option<i64> {
+    parse(chain).iter().map(end).filter(|end| *end >= now).min()
+}
+
+struct Files<'a> {
+    chain: Vec<X509Certificate<'a>>,
+    authorities: Vec<X509Certificate<'a>>,
+}
+
+impl<'a> Files<'a> {
+    /// Returns the end of the longest-lived path from `certificate`. `below` is the path so far.
+    fn path_end(
+        &self,
+        certificate: &X509Certificate<'a>,
+        below: &[&X509Certificate<'a>],
+    ) -> Option<i64> {
+        let path = [below, &[certificate]].concat();
+        let is_trusted = self.authorities.contains(certificate);
+        let intermediates = self.chain.iter().filter(|_| !is_trusted);
+        let above = intermediates
+            .chain(&self.authorities)
+            .filter(|issuer| !path.iter().any(|it| has_same_holder(it, issuer)))
+            .filter(|issuer| has_issued(issuer, certificate))
+            .filter_map(|issuer| self.path_end(issuer, &path));
+        match above.max() {
+            Some(above) => Some(above.min(end(certificate))),
+            None => is_trusted.then(|| end(certificate)),
+        }
+    }
+}
+
+fn has_same_holder(one: &X509Certificate<'_>, other: &X509Certificate<'_>) -> bool {
+    one.subject().as_raw() == other.subject().as_raw()
+        && one.public_key().raw == other.public_key().raw
+}
+
+/// Two authorities may have one name, so the signature counts if it can be checked.
+fn has_issued(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+    issuer.subject().as_raw() == certificate.issuer().as_raw()
+        && match certificate.verify_signature(Some(issuer.public_key())) {
+            Ok(()) => true,
+            Err(X509Error::SignatureUnsupportedAlgorithm) => names_key(certificate, issuer),
+            Err(_) => false,
+        }
+}
+
+/// Returns whether `certificate` has the id of this issuer's key.
+fn names_key(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>) -> bool {
+    let named = certificate.iter_extensions().find_map(|it| match it.parsed_extension() {
+        ParsedExtension::AuthorityKeyIdentifier(id) => id.key_identifier.as_ref(),
+        _ => None,
+    });
+    issuer.iter_extensions().any(|it| match it.parsed_extension() {
+        ParsedExtension::SubjectKeyIdentifier(id) => named == Some(id),
+        _ => false,
+    })
+}
+
+fn parse<'a>(certificates: &'a [CertificateDer<'_>]) -> Vec<X509Certificate<'a>> {
+    certificates.iter().filter_map(|it| Some(parse_x509_certificate(it).ok()?.1)).collect()
+}
+
+fn end(certificate: &X509Certificate<'_>) -> i64 {
+    certificate.validity().not_after.timestamp()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
+
+    use super::*;
+
+    type Holder = (CertificateParams, KeyPair);
+
+    fn holder(name: &str) -> Holder {
+        let mut parameters = CertificateParams::default();
+        parameters.distinguished_name.push(DnType::CommonName, name);
+        (parameters, KeyPair::generate().unwrap())
+    }
+
+    fn issue((holder, issuer, end): &(&Holder, &Holder, u64)) -> CertificateDer<'static> {
+        let mut parameters = holder.0.clone();
+        parameters.not_after = (UNIX_EPOCH + Duration::from_secs(*end)).into();
+        parameters.signed_by(&holder.1, &Issuer::from_params(&issuer.0, &issuer.1)).unwrap().into()
+    }
+
+    // Goal: exactly the certificates on the path count. Method: files with needed and spare ones.
+    #[test]
+    fn the_path_in_use_counts() {
+        let [node, middle, root, namesake, former] =
+            &["node", "middle", "root", "root", "former"].map(holder);
+        let (issuer, top) = ((middle, root, 70), (root, root, 90));
+        for (intermediates, authorities, expected) in [
+            (vec![(middle, root, 85)], vec![top], 80),
+            (vec![issuer], vec![top], 70),
+            (vec![], vec![issuer], 70),
+            (vec![], vec![issuer, top], 70),
+            (vec![], vec![issuer, (root, root, 10)], 10),
+            (vec![issuer], vec![(root, root, 10), (namesake, namesake, 90)], 10),
+            (vec![issuer], vec![(root, root, 10), top], 70),
+            (vec![issuer, top], vec![(root, root, 10)], 10),
+            (vec![(middle, root, 10), issuer], vec![top], 70),
+            (vec![issuer, (root, former, 10)], vec![top, (former, former, 5)], 70),
+            (vec![issuer, (root, former, 10), (former, root, 5)], vec![(former, former, 90)], 10),
+        ] {
+            let chain: Vec<_> =
+                [(node, middle, 80)].iter().chain(&intermediates).map(issue).collect();
+            let authorities: Vec<_> = authorities.iter().map(issue).collect();
+            assert_eq!(of_chain(&chain, &authorities), expected);
+        }
+    }
+}
