@@ -1,11 +1,11 @@
 //! A directory of keys: `public.json` lists all public keys, and each secret key has a file of its
-//! own that only its owner can read.
+//! own that only its owner and a group of this process can read.
 
 use std::{
     collections::BTreeMap,
     fs::{self, OpenOptions},
     io::Write,
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
@@ -13,10 +13,11 @@ use consensus_core::{
     NodeId,
     pbft::{CLIENTS_MAX, Keyring, PublicKey, REPLICAS_MAX, SecretKey},
 };
+use rustix::process::{getegid, getgroups};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    durable_file::{create_durably, read_text, replace_file},
+    durable_file::{PUBLIC, create_durably, read_text, write_atomically},
     error::{Error, Result},
 };
 
@@ -66,16 +67,29 @@ pub(crate) fn read_keyring(directory: &Path) -> Result<Keyring> {
 /// Reads a secret key. No error shows the file's content.
 pub(crate) fn read_secret(path: &Path) -> Result<SecretKey> {
     let text = read_text(path, "copy the key from where `keys generate` has written it")?;
-    let mode = fs::metadata(path)?.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    let metadata = fs::metadata(path)?;
+    let mode = metadata.mode() & 0o777;
+    // Kubernetes gives a mounted secret to the pod's `fsGroup`, which is a supplementary group.
+    let mut groups = getgroups().unwrap_or_default().into_iter().chain([getegid()]);
+    if is_exposed(mode, groups.any(|group| group.as_raw() == metadata.gid())) {
         return Err(Error::of_file(
             path,
             format!("other users have access to this key (mode {mode:o}); run `chmod 600` on it"),
         ));
     }
+    if text.contains("-----BEGIN") {
+        return Err(Error::of_file(
+            path,
+            "this kind of key (PEM) is not supported for signing; use one from `keys generate`",
+        ));
+    }
     let bytes = key_bytes(&text)
         .ok_or_else(|| Error::of_file(path, "this is not a key from `keys generate`"))?;
     Ok(SecretKey::from_bytes(&bytes))
+}
+
+fn is_exposed(mode: u32, is_own_group: bool) -> bool {
+    mode & 0o007 != 0 || mode & 0o070 != 0 && !is_own_group
 }
 
 pub(super) fn node_file(directory: &Path, node: u64) -> PathBuf {
@@ -157,5 +171,25 @@ fn write_keys(
         writeln!(file, "{secret}")?;
         file.sync_all()?;
     }
-    replace_file(directory, PUBLIC_FILE, public)
+    let json = serde_json::to_vec_pretty(public)?;
+    write_atomically(&directory.join(PUBLIC_FILE), PUBLIC, |file| file.write_all(&json))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    // Goal: the group of this process may read a key, and no other group or user.
+    #[test]
+    fn only_the_own_group_may_read_a_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = generate_keys(&directory, [1], &[]).unwrap().remove(0);
+        for (mode, is_accepted) in [(0o400, true), (0o440, true), (0o444, false)] {
+            fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
+            assert_eq!(read_secret(&file).is_ok(), is_accepted, "{mode:o}");
+        }
+        assert!(is_exposed(0o440, false) && !is_exposed(0o600, false));
+    }
 }
