@@ -5,14 +5,17 @@ use std::{
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
+    sync::Mutex,
 };
 
+use rustix::fs::{AtFlags, CWD, linkat};
 use serde::Serialize;
 
 use crate::{
     descriptors,
     error::{Error, Result},
     journal::sync_directory,
+    sync::lock,
 };
 
 /// Makes a directory and those above it that are missing, each durable in the one above.
@@ -63,20 +66,96 @@ pub(crate) fn write_file(path: &Path, text: &str, mode: u32) -> Result {
     written.map_err(|error| Error::new(crate::Code::Disk, format!("{}: {error}", path.display())))
 }
 
-/// Replaces a file with what `write` writes. After an error, the old file is unchanged.
+/// The most symbolic links that are followed in a row, as in Linux.
+const LINKS_MAX: usize = 40;
+
+/// Returns `path`, and each path to which its symbolic links lead. The last one need not exist.
+pub(crate) fn follow_links(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let next = |link: &PathBuf| Some(parent_of(link).join(link.read_link().ok()?));
+    std::iter::successors(Some(path.to_owned()), next).take(LINKS_MAX + 1)
+}
+
+/// The temporary names of the files that [`write_atomically`] is writing.
+static DRAFTS: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+/// Removes unfinished files, and ends the process.
+pub(crate) fn exit_without_drafts(code: i32) -> ! {
+    let drafts = lock(&DRAFTS);
+    drafts.iter().for_each(|draft| drop(fs::remove_file(draft)));
+    std::process::exit(code)
+}
+
+/// Replaces a regular file with what `write` writes. After an error, the old file is unchanged. A
+/// symbolic link stays, and its target is replaced.
 pub(crate) fn write_atomically<T>(
     path: &Path,
     mode: u32,
     write: impl FnOnce(&mut File) -> io::Result<T>,
 ) -> io::Result<T> {
-    create_durably(parent_of(path))?;
-    let draft: PathBuf = path.with_added_extension(format!("{:08x}.part", getrandom::u32()?));
-    let mut file =
-        File::options().read(true).write(true).create_new(true).mode(mode).open(&draft)?;
-    let written = write(&mut file).and_then(|value| {
-        file.sync_all()?;
-        fs::rename(&draft, path)?;
-        sync_directory(parent_of(path)).map(|()| value)
-    });
-    written.inspect_err(|_| drop(fs::remove_file(&draft)))
+    let mut draft = Draft::create(path, mode)?;
+    let value = write(&mut draft.file)?;
+    draft.finish().map(|()| value)
+}
+
+/// An unfinished file. Where the file system allows it, it has no name, so that not even a killed
+/// process leaves it behind.
+struct Draft {
+    file: File,
+    /// The path of its descriptor, if it has no name.
+    descriptor: Option<PathBuf>,
+    name: PathBuf,
+    target: PathBuf,
+}
+
+impl Draft {
+    fn create(path: &Path, mode: u32) -> io::Result<Self> {
+        if path.try_exists()? && !path.is_file() {
+            return Err(io::Error::other("it is not a regular file; name another one"));
+        }
+        create_durably(parent_of(path))?;
+        let target = follow_links(path).last().expect("it begins with the path");
+        let name = target.with_added_extension(format!("{:08x}.part", getrandom::u32()?));
+        let mut options = File::options();
+        options.read(true).write(true).mode(mode);
+        let mut drafts = lock(&DRAFTS);
+        let (file, descriptor) = match open_unnamed(parent_of(&target), options.clone()) {
+            Some((file, descriptor)) => (file, Some(descriptor)),
+            None => (options.create_new(true).open(&name)?, None),
+        };
+        drafts.push(name.clone());
+        Ok(Self { file, descriptor, name, target })
+    }
+
+    fn finish(self) -> io::Result<()> {
+        self.file.sync_all()?;
+        if let Some(descriptor) = &self.descriptor {
+            linkat(CWD, descriptor, CWD, &self.name, AtFlags::SYMLINK_FOLLOW)?;
+            // The number of links has changed.
+            self.file.sync_all()?;
+        }
+        fs::rename(&self.name, &self.target)?;
+        sync_directory(parent_of(&self.target))
+    }
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        fs::remove_file(&self.name).ok();
+        lock(&DRAFTS).retain(|name| *name != self.name);
+    }
+}
+
+/// Opens a file without a name. Returns it with the path of its descriptor.
+#[cfg(target_os = "linux")]
+fn open_unnamed(directory: &Path, mut options: fs::OpenOptions) -> Option<(File, PathBuf)> {
+    use std::os::fd::AsRawFd;
+    let flags = rustix::fs::OFlags::TMPFILE.bits().cast_signed();
+    let file = options.custom_flags(flags).open(directory).ok()?;
+    let descriptor = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
+    descriptor.exists().then_some((file, descriptor))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn open_unnamed(_: &Path, _: fs::OpenOptions) -> Option<(File, PathBuf)> {
+    None
 }

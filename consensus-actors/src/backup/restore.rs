@@ -1,6 +1,7 @@
 //! Reads a backup: to check it, or to make a seed of it.
 
 use std::{
+    fs,
     io::{self, Read},
     path::Path,
 };
@@ -10,7 +11,7 @@ use serde::Serialize;
 
 use super::{
     format::{Header, Part, Reader, damaged},
-    seed::{Seed, read_parts},
+    seed::Seed,
 };
 
 /// What a backup contains, as far as it was read.
@@ -31,47 +32,74 @@ pub(crate) struct StateInfo {
     pub(crate) bytes: u64,
 }
 
+impl Contents {
+    fn begin(parts: &mut Reader<impl Read>) -> io::Result<Self> {
+        let Part::Header(header) = parts.peek()? else { return Err(damaged("it has no header")) };
+        Ok(Self { header: header.clone(), ..Self::default() })
+    }
+
+    fn count(&mut self, part: &Part) -> io::Result<()> {
+        match part {
+            Part::Header(_) => {}
+            Part::Group { name, index, bytes } => {
+                self.states.push(StateInfo { group: name.clone(), index: *index, bytes: *bytes });
+            }
+            Part::State(chunk) => self.bytes += chunk.len() as u64,
+            Part::Decision(..) => self.decisions += 1,
+            Part::Entry(_) | Part::NewCluster(_) | Part::Failed(_) | Part::End => {
+                return Err(damaged("a part is out of place"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_complete(&self) -> io::Result<()> {
+        let announced = self.states.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
+        if (self.states.len(), self.bytes) != (self.header.groups, announced) {
+            return Err(damaged("a group is incomplete"));
+        }
+        Ok(())
+    }
+}
+
 /// Reads a whole backup, and calls `on_part` after each part.
 pub(crate) fn check(
     mut parts: Reader<impl Read>,
     mut on_part: impl FnMut(&Part, &Contents) -> io::Result<()>,
 ) -> io::Result<Contents> {
-    if !matches!(parts.peek()?, Part::Header(_)) {
-        return Err(damaged("it has no header"));
-    }
-    let mut contents = Contents::default();
+    let mut contents = Contents::begin(&mut parts)?;
     while let Some(part) = parts.next_part()? {
-        match part.clone() {
-            Part::Header(header) => contents.header = header,
-            Part::Group { name, index, bytes } => {
-                contents.states.push(StateInfo { group: name, index, bytes })
-            }
-            Part::State(chunk) => contents.bytes += chunk.len() as u64,
-            Part::Decision(..) => contents.decisions += 1,
-            Part::Entry(_) | Part::NewCluster(_) | Part::Failed(_) | Part::End => {
-                return Err(damaged("a part is out of place"));
-            }
-        }
+        contents.count(&part)?;
         on_part(&part, &contents)?;
     }
-    let announced = contents.states.iter().map(|it| it.bytes).fold(0, u64::saturating_add);
-    if (contents.states.len(), contents.bytes) != (contents.header.groups, announced) {
-        return Err(damaged("a group is incomplete"));
-    }
-    Ok(contents)
+    contents.check_complete().map(|()| contents)
 }
 
-/// Makes a seed in `data` from a backup that was checked.
-pub(crate) fn restore(file: &Path, header: &Header, data: &Path) -> io::Result<()> {
-    let mut parts = read_parts(file)?;
-    Seed::create(data, header, |seed| {
+/// Checks a backup and makes a seed of it in `data`. It is read once, since it may be a pipe.
+pub(crate) fn restore(
+    mut parts: Reader<impl Read>,
+    cluster: Option<String>,
+    data: &Path,
+) -> io::Result<Contents> {
+    let mut contents = Contents::begin(&mut parts)?;
+    let mut header = contents.header.clone();
+    header.cluster = cluster.unwrap_or(header.cluster);
+    let is_new = !data.exists();
+    let created = Seed::create(data, &header, |seed| {
         while let Some(part) = parts.next_part()? {
+            contents.count(&part)?;
             if let Part::Group { name, .. } = part {
-                seed.add_group(GroupId::named(&name), |out| out.put_state(&mut parts).map(drop))?;
+                seed.add_group(GroupId::named(&name), |out| {
+                    out.put_state(&mut parts).map(|bytes| contents.bytes += bytes)
+                })?;
             } else if let Part::Decision(name, value) = part {
                 seed.decisions.insert(name, value);
             }
         }
-        Ok(())
-    })
+        contents.check_complete()
+    });
+    if created.is_err() && is_new {
+        fs::remove_dir(data).ok();
+    }
+    created.map(|()| contents)
 }

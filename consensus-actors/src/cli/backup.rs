@@ -1,7 +1,10 @@
 //! `backup save`, `backup check` and `backup restore`.
 
+mod streams;
+
 use std::{
-    io,
+    fs::File,
+    io::{self, BufWriter},
     path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant, SystemTime},
@@ -9,7 +12,9 @@ use std::{
 
 use clap::Subcommand;
 use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
 
+use self::streams::{Download, is_standard_output, open_input, open_output};
 use super::{
     call::print_error,
     http,
@@ -20,10 +25,11 @@ use super::{
 };
 use crate::{
     backup::{
-        format::{Part, Reader},
+        format::{Part, Reader, Writer},
         restore::{Contents, check, restore},
-        seed::{read_parts, write_parts},
+        seed::{FileWriter, write_parts},
     },
+    durable_file::exit_without_drafts,
     error::{Code, Error, Result},
 };
 
@@ -34,7 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(6 * 3_600);
 pub(super) enum BackupVerb {
     /// Copies all groups of a running cluster, as they were at one moment.
     Save {
-        /// The file. An earlier backup in it is replaced once the new one is complete.
+        /// The file, or - for standard output. An earlier backup in a file is replaced once the new
+        /// one is complete.
         file: PathBuf,
         /// For how long the cluster may delay writes at a time. Default: 2s.
         #[arg(long, value_name = "TIME")]
@@ -44,7 +51,7 @@ pub(super) enum BackupVerb {
     },
     /// Reads a whole backup, and shows what it contains.
     Check {
-        /// The backup.
+        /// The backup, or - for standard input.
         file: PathBuf,
         /// The output format.
         #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
@@ -52,7 +59,7 @@ pub(super) enum BackupVerb {
     },
     /// Makes the data directory of a new cluster. Each founder starts on a copy of it.
     Restore {
-        /// The backup.
+        /// The backup, or - for standard input.
         file: PathBuf,
         /// A new or empty directory.
         dir: PathBuf,
@@ -67,30 +74,26 @@ pub(super) fn failure(path: &Path) -> impl Fn(io::Error) -> Error {
 }
 
 pub(super) fn backup(verb: BackupVerb) -> Result<ExitCode> {
-    let read = |file: &Path| {
-        read_parts(file).and_then(|parts| check(parts, |_, _| Ok(()))).map_err(failure(file))
-    };
     match verb {
         BackupVerb::Save { file, pause_max, target } => return save(&file, pause_max, &target),
-        BackupVerb::Check { file, output } => print_contents(&read(&file)?, output),
+        BackupVerb::Check { file, output } => {
+            let checked = open_input(&file).and_then(|parts| check(parts, |_, _| Ok(())));
+            print_contents(&checked.map_err(failure(&file))?, output, say);
+        }
         BackupVerb::Restore { file, dir, cluster } => {
-            let contents = read(&file)?;
-            let mut header = contents.header.clone();
-            header.cluster = cluster.unwrap_or(header.cluster);
-            restore(&file, &header, &dir).map_err(failure(&file))?;
-            print_contents(&contents, Output::Table);
-            print_next_steps(&dir, &header.cluster);
+            let restored =
+                open_input(&file).and_then(|parts| restore(parts, cluster.clone(), &dir));
+            let contents = restored.map_err(failure(&file))?;
+            print_contents(&contents, Output::Table, say);
+            print_next_steps(&dir, &cluster.unwrap_or(contents.header.cluster));
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
 fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitCode> {
-    if file.metadata().is_ok_and(|it| !it.is_file() || it.len() > 0 && read_parts(file).is_err()) {
-        return Err(failure(file)(io::Error::other(
-            "it exists and is no backup; name another file",
-        )));
-    }
+    let stream = open_output(file).map_err(failure(file))?;
+    let uses_stdout = is_standard_output(file);
     let node = target.address()?;
     let unreachable = |error| Error::new(Code::Unreachable, http::no_node_message(&node, &error));
     // A node that hangs is noticed here, long before the limit for the whole backup.
@@ -101,51 +104,90 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
         .send_empty()
         .map_err(unreachable)?;
     if response.status() != 200 {
-        return Ok(print_error(
-            &response.body_mut().read_json().map_err(unreachable)?,
-            target.output,
-        ));
+        // An error in JSON would go to standard output.
+        let output = if uses_stdout { Output::Table } else { target.output };
+        return Ok(print_error(&response.body_mut().read_json().map_err(unreachable)?, output));
     }
-    let mut shown = Instant::now();
-    let saved = write_parts(file, |out| {
-        check(
-            Reader::new(response.body_mut().as_reader())?,
-            |part, Contents { header, states, bytes, .. }| {
-                if let Some(state) = states.last()
-                    && (matches!(part, Part::Group { .. }) || shown.elapsed().as_secs() > 0)
-                {
-                    shown = Instant::now();
-                    warn(format_args!(
-                        "group {} of {}: {}, {} MiB so far",
-                        states.len(),
-                        header.groups,
-                        state.group,
-                        bytes >> 20
-                    ));
-                }
-                out.put(part)
-            },
-        )
-    });
-    print_contents(
-        &saved.map_err(|error| failure(file)(error).with_prefix("nothing was saved to "))?,
-        target.output,
-    );
+    let mut download = Download { body: response.body_mut().as_reader(), ended: None };
+    let write = |out: &mut FileWriter<'_>| {
+        copy(&mut download, out).map_err(|error| match download.ended {
+            Some(reason) => io::Error::other(format!(
+                "the node at {node} has stopped, or the connection was lost ({reason}); see its \
+                 log, and save again from any node"
+            )),
+            None => error,
+        })
+    };
+    let (saved, prefix) = match stream {
+        Some(stream) => (write_stream(stream, write), "no whole backup was written to "),
+        None => {
+            (clean_up_on_signal().and_then(|()| write_parts(file, write)), "nothing was saved to ")
+        }
+    };
+    let contents = saved.map_err(|error| failure(file)(error).with_prefix(prefix))?;
+    print_contents(&contents, target.output, if uses_stdout { warn } else { say });
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_contents(contents: &Contents, output: Output) {
+/// Checks and copies all parts, and shows the progress.
+fn copy(download: &mut Download<'_>, out: &mut FileWriter<'_>) -> io::Result<Contents> {
+    let mut shown = Instant::now();
+    check(Reader::new(download)?, |part, Contents { header, states, bytes, .. }| {
+        if let Some(state) = states.last()
+            && (matches!(part, Part::Group { .. }) || shown.elapsed().as_secs() > 0)
+        {
+            shown = Instant::now();
+            warn(format_args!(
+                "group {} of {}: {}, {} MiB so far",
+                states.len(),
+                header.groups,
+                state.group,
+                bytes >> 20
+            ));
+        }
+        out.put(part)
+    })
+}
+
+/// Writes a backup in place. After an error its end is missing, so no reader accepts it.
+fn write_stream(
+    mut stream: File,
+    write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<Contents>,
+) -> io::Result<Contents> {
+    let mut out = Writer::new(BufWriter::new(&mut stream))?;
+    let contents = write(&mut out)?;
+    out.finish()?;
+    if stream.metadata()?.is_file() {
+        stream.sync_all()?;
+    }
+    Ok(contents)
+}
+
+/// Makes SIGINT and SIGTERM remove the unfinished file. SIGHUP is left alone, for `nohup`.
+fn clean_up_on_signal() -> io::Result<()> {
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+        let mut signals = runtime.block_on(async { signal(kind) })?;
+        std::thread::spawn(move || {
+            runtime.block_on(signals.recv());
+            exit_without_drafts(128 + kind.as_raw_value())
+        });
+    }
+    Ok(())
+}
+
+fn print_contents(contents: &Contents, output: Output, print: fn(String)) {
     let Contents { header, states, decisions, .. } = contents;
     header.warnings.iter().for_each(|warning| warn(format_args!("warning: {warning}")));
     if output == Output::Json {
-        return say(json!(contents));
+        return print(json!(contents).to_string());
     }
     let mut table = table(&["GROUP", "INDEX", "BYTES"]);
     table.add_rows(
         states.iter().map(|it| [it.group.clone(), it.index.to_string(), it.bytes.to_string()]),
     );
     let taken = age(Some(header.time), SystemTime::now());
-    say(format_args!(
+    print(format!(
         "intact backup of cluster {}, taken {taken}\n{table}\ndecisions: {decisions}",
         header.cluster
     ));
