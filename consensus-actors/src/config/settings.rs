@@ -8,6 +8,7 @@ use std::{
 };
 
 use consensus_core::NodeId;
+use rustls::pki_types::DnsName;
 
 use super::{
     key::Setting,
@@ -53,7 +54,8 @@ impl Settings {
     /// Checks the values and creates the settings.
     ///
     /// # Errors
-    /// [`Code::Config`] with the rule that values break, and [`Code::NotLoopback`].
+    /// [`Code::Config`] with the rule that values break, [`Code::NotLoopback`], and
+    /// [`Code::AddressInUse`] if the name of an address to listen on cannot be looked up.
     pub(crate) fn new(layers: Layers) -> Result<Self> {
         let number = require(&layers, &ID, Selector::default())?.value;
         let id = node_id(number)?;
@@ -344,13 +346,26 @@ fn node_id(number: u64) -> Result<NodeId> {
     NodeId::new(number).ok_or_else(|| config_error("0 is not a node id; ids start at 1"))
 }
 
+/// Resolves an address to listen on. A failed lookup is no error of the configuration: the name may
+/// exist a moment later, so a supervisor must start the node again.
 fn resolve(text: &str, origin: &Origin, what: &str) -> Result<SocketAddr> {
-    let mut addresses = text.to_socket_addrs().map_err(|error| {
-        config_error(format!(
-            "{text:?} ({origin}) is not a valid {what} address ({error}); write HOST:PORT, such as \
-             127.0.0.1:4801"
-        ))
-    })?;
-    let unresolved = || format!("{text:?} ({origin}) resolves to no address; write HOST:PORT");
-    addresses.next().ok_or_else(|| config_error(unresolved()))
+    let reason = match text.to_socket_addrs().map(|mut all| all.next()) {
+        Ok(Some(address)) => return Ok(address),
+        Ok(None) => "it has no address".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let is_well_formed = text
+        .rsplit_once(':')
+        .is_some_and(|(host, port)| DnsName::try_from(host).is_ok() && port.parse::<u16>().is_ok());
+    if is_well_formed {
+        let message = format!(
+            "cannot look up the {what} address {text:?} ({origin}): {reason}; check the name, or \
+             start the node again once it resolves"
+        );
+        return Err(Error::new(Code::AddressInUse, message));
+    }
+    Err(config_error(format!(
+        "{text:?} ({origin}) is not a valid {what} address ({reason}); write HOST:PORT, such as \
+         127.0.0.1:4801"
+    )))
 }
