@@ -1,5 +1,7 @@
 //! Durations as arguments of public functions.
 
+mod text;
+
 use std::time::Duration;
 
 use crate::error::{Code, Error, Result};
@@ -10,7 +12,7 @@ pub(crate) fn bounded(duration: Duration) -> Duration {
     duration.min(THIRTY_YEARS)
 }
 
-/// A length of time: a `Duration`, or text with a unit, such as `"250ms"`, `"2s"` or `"1m"`.
+/// A length of time: a `Duration`, or text with units, such as `"250ms"`, `"1.5s"` or `"1h30m"`.
 pub trait IntoDuration {
     /// Returns the duration.
     ///
@@ -27,19 +29,40 @@ impl IntoDuration for Duration {
 
 impl IntoDuration for &str {
     fn into_duration(self) -> Result<Duration> {
-        let digits = self.find(|c: char| !c.is_ascii_digit()).unwrap_or(self.len());
-        let (number, unit) = self.split_at(digits);
-        let number: Option<u64> = number.parse().ok();
-        let duration = match (number, unit) {
-            (Some(number), "ms") => Some(Duration::from_millis(number)),
-            (Some(number), "s") => Some(Duration::from_secs(number)),
-            (Some(number), "m") => number.checked_mul(60).map(Duration::from_secs),
-            _ => None,
-        };
-        duration.ok_or_else(|| {
+        text::parse(self).ok_or_else(|| {
             let message =
                 format!("{self:?} is not a duration; write it as \"250ms\", \"2s\" or \"1m\"");
             Error::new(Code::InvalidArgument, message)
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: durations are read as people type them. Unclear and overlong ones are refused.
+    #[test]
+    fn durations_are_read_as_typed() {
+        for (text, milliseconds) in [
+            ("1h", 3_600_000),
+            ("1d", 86_400_000),
+            ("1m30s", 90_000),
+            ("1m 30.5s", 90_500),
+            ("1.5s", 1_500),
+            ("2 s", 2_000),
+            ("5min", 300_000),
+            ("007m", 420_000),
+            ("0s", 0),
+            ("18446744073709551615ms", u64::MAX),
+        ] {
+            assert_eq!(text.into_duration(), Ok(Duration::from_millis(milliseconds)), "{text}");
+        }
+        assert_eq!("18446744073709551615s".into_duration(), Ok(Duration::from_secs(u64::MAX)));
+        for text in
+            ["", "5", "s", "-1s", "1,5s", "5M", "1 5s", "1m30", "18446744073709551615s1000ms"]
+        {
+            assert!(text.into_duration().is_err(), "{text}");
+        }
     }
 }

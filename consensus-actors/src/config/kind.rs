@@ -67,8 +67,8 @@ impl Kind {
     /// Parses a text from an option or a variable.
     pub(super) fn parse(self, text: &str) -> Option<Value> {
         match self {
-            Self::Duration => text.into_duration().ok().map(Value::Duration),
-            Self::Size => parse_size(text).map(Value::Size),
+            Self::Duration => text.into_duration().ok().map(round_up).map(Value::Duration),
+            Self::Size => parse_size::parse_size(text).ok().map(Value::Size),
             Self::Count => text.parse().ok().map(Value::Count),
             Self::Switch => text.parse().ok().map(Value::Switch),
             Self::Text | Self::Path | Self::Address | Self::Addresses => {
@@ -120,17 +120,13 @@ impl fmt::Display for Value {
     }
 }
 
-/// The units of sizes, largest first.
+/// The units in which sizes are shown, largest first.
 const UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-fn parse_size(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let bytes = match unit {
-        "" => 1,
-        unit => UNITS.iter().find(|(name, _)| *name == unit)?.1,
-    };
-    number.parse::<u64>().ok()?.checked_mul(bytes)
+/// Rounds up to whole milliseconds, so that a short time does not become zero where it is stored.
+fn round_up(duration: Duration) -> Duration {
+    let nanos = duration.subsec_nanos().next_multiple_of(1_000_000);
+    Duration::from_secs(duration.as_secs()).saturating_add(Duration::from_nanos(nanos.into()))
 }
 
 /// Returns a text as a TOML string.
@@ -298,5 +294,27 @@ impl Typed for Peers {
 
     fn into_value(self) -> Value {
         match self {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: values are read as people type them. Method: each is compared with its plain form.
+    #[test]
+    fn values_are_read_as_typed() {
+        for (kind, typed, plain) in [
+            (Kind::Size, "64 MiB", "64MiB"),
+            (Kind::Size, "64Mi", "64MiB"),
+            (Kind::Size, "64mib", "64MiB"),
+            (Kind::Size, "0.5GiB", "512MiB"),
+            (Kind::Size, "64MB", "62500KiB"),
+            (Kind::Size, "18446744073709551615", "18446744073709551615B"),
+            (Kind::Duration, "1m30s", "90s"),
+            (Kind::Duration, "1us", "1ms"),
+        ] {
+            assert_eq!(kind.parse(typed).unwrap().to_string(), plain);
+        }
     }
 }

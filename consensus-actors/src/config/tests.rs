@@ -484,7 +484,7 @@ fn shown_values_can_be_read() {
     }
     for (kind, text) in [
         (Kind::Duration, "250"),
-        (Kind::Size, "64MB"),
+        (Kind::Size, "64XB"),
         (Kind::Size, "MiB"),
         (Kind::Size, "99999999999999GiB"),
         (Kind::Count, "1e3"),

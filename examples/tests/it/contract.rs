@@ -248,11 +248,11 @@ fn an_invalid_deadline_is_refused() {
         let answer = http.add(node, 1, &[("Consensus-Deadline", deadline)]);
         answer.expect("the node answers")
     };
-    for deadline in ["soon", "5", "-1s", "1h", "", "99999999999999999999s", "ß"] {
+    for deadline in ["soon", "5", "-1s", "1x", "", "99999999999999999999s", "ß"] {
         let detail = add(deadline).refused(400, "CX150");
         assert!(detail.contains("250ms") || detail.contains("ASCII"), "{detail}");
     }
-    assert_eq!(add("10s").number(), 1);
+    assert_eq!(add("1h 1.5s").number(), 1);
     assert_eq!(add("500ms").number(), 2);
     // A value beyond the range of the clock means no deadline, and is not an error.
     assert_eq!(add("18446744073709551615s").number(), 3);
