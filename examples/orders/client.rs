@@ -20,7 +20,8 @@ pub(crate) type Answer = (u16, Vec<u8>);
 /// Creates a client that keeps its connections open.
 pub(crate) fn agent(timeout: Duration) -> ureq::Agent {
     let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
-    config.timeout_global(Some(timeout)).build().into()
+    // A redirect would turn a POST into a GET, whose 200 would count as a step that is done.
+    config.max_redirects(0).timeout_global(Some(timeout)).build().into()
 }
 
 /// Posts JSON and returns the response with any status. Blocks the thread.
@@ -109,5 +110,30 @@ impl Services {
             }
             Err(error) => Outcome::unknown(format_args!("{}: {error}", service.name())),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        io::{self, BufRead, BufReader, Write},
+        net::TcpListener,
+        thread,
+    };
+
+    use super::*;
+
+    // Goal: a step sees a redirect, and not the page that it leads to. Method: a server that
+    // redirects one request.
+    #[test]
+    fn no_redirect_is_followed() {
+        let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/refund", server.local_addr().unwrap());
+        thread::spawn(move || -> io::Result<()> {
+            let (mut stream, _) = server.accept()?;
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            stream.write_all(b"HTTP/1.1 302 Found\r\nLocation: /login\r\nContent-Length: 0\r\n\r\n")
+        });
+        assert_eq!(post(&agent(Duration::from_secs(20)), &url, &[], b"").unwrap().0, 302);
     }
 }
