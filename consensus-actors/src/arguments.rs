@@ -39,8 +39,18 @@ pub(crate) fn from_text<T: DeserializeOwned>(
     name: OperationName<'_>,
     arguments: Vec<(String, String)>,
 ) -> Result<T, String> {
+    check_names(arguments.iter().map(|(name, _)| name.as_str()).collect())?;
     let arguments = arguments.into_iter();
     build_variant(name, arguments.map(|(name, text)| (name, RawValue::Text(Text(text)))))
+}
+
+/// Refuses an argument that is named twice.
+pub(crate) fn check_names(mut names: Vec<&str>) -> Result<(), String> {
+    names.sort_unstable();
+    match names.windows(2).find(|pair| pair[0] == pair[1]) {
+        Some(pair) => Err(format!("`{}` is named twice; give each argument once", pair[0])),
+        None => Ok(()),
+    }
 }
 
 fn build_variant<T: DeserializeOwned>(
@@ -287,7 +297,7 @@ struct Text(String);
 
 impl Text {
     fn json(&self) -> Result<Value, Reason> {
-        serde_json::from_str(&self.0).map_err(serde::de::Error::custom)
+        crate::json::read(self.0.as_bytes()).map_err(serde::de::Error::custom)
     }
 }
 
@@ -419,6 +429,7 @@ mod tests {
     #[test]
     fn invalid_text_is_refused() {
         assert!(text("add", &[("by", "seven")]).unwrap_err().contains("expected i64"));
+        assert!(text("add", &[("by", "1"), ("by", "2")]).unwrap_err().contains("named twice"));
         assert!(text("add", &[]).unwrap_err().contains("missing field `by`"));
         assert!(text("clear", &[("by", "1")]).unwrap_err().contains("unknown field `by`"));
         assert!(text("nested", &[("flog", "true")]).unwrap_err().contains("unknown field `flog`"));

@@ -1,14 +1,36 @@
-//! Conversion of replies from MessagePack to JSON, for tools.
+//! Reads the JSON that users give, and converts replies from MessagePack to JSON for tools.
 //!
 //! JSON has fewer types. Map keys become strings. Bytes become lists of numbers, and so do 128-bit
 //! integers, which MessagePack writes as bytes. NaN and infinite floats become null.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
-use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    Deserialize, DeserializeOwned, Deserializer, Error, MapAccess, SeqAccess, Visitor,
+};
 use serde_json::{Map, Value};
 
-/// A value read from MessagePack.
+/// Reads JSON from a user. It may have a byte order mark, but no name twice in one object.
+pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
+    let json = without_mark(json);
+    serde_json::from_slice::<Json>(&json)?;
+    serde_json::from_slice(&json)
+}
+
+/// Removes a byte order mark. Converts UTF-16, which Windows PowerShell writes, to UTF-8.
+pub(crate) fn without_mark(text: &[u8]) -> Cow<'_, [u8]> {
+    let (rest, unit): (_, fn([u8; 2]) -> u16) = match text {
+        [0xef, 0xbb, 0xbf, rest @ ..] => return rest.into(),
+        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
+        _ => return text.into(),
+    };
+    let (pairs, []) = rest.as_chunks() else { return text.into() };
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    String::from_utf16(&units).map_or(Cow::Borrowed(text), |it| it.into_bytes().into())
+}
+
+/// A value in which no map has a key twice.
 pub(crate) struct Json(pub(crate) Value);
 
 impl<'de> Deserialize<'de> for Json {
@@ -81,9 +103,10 @@ impl<'de> Visitor<'de> for JsonVisitor {
                 Value::String(text) => text,
                 other => other.to_string(),
             };
-            if map.insert(key, value).is_some() {
-                return Err(A::Error::custom("two map keys have the same text"));
+            if map.contains_key(&key) {
+                return Err(A::Error::custom(format_args!("`{key}` is named twice")));
             }
+            map.insert(key, value);
         }
         Ok(map.into())
     }
@@ -102,6 +125,20 @@ mod tests {
         let bytes = rmp_serde::to_vec_named(value).expect("it encodes");
         let Json(json) = rmp_serde::from_slice(&bytes).expect("it is shown");
         json
+    }
+
+    // Goal: JSON is read with each byte order mark, and a repeated name is refused at any depth.
+    #[test]
+    fn marks_are_read_and_repeated_names_refused() {
+        let text = "\u{feff}{\"a\":\"é\"}\r\n";
+        let wide = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        for saved in [Vec::from(text), wide(u16::to_le_bytes), wide(u16::to_be_bytes)] {
+            assert_eq!(read::<Value>(&saved).unwrap(), json!({"a": "é"}));
+        }
+        for twice in [r#"{"a":1,"\u0061":1}"#, r#"[{"b":{"a":1,"a":2}}]"#] {
+            let error = read::<Value>(twice.as_bytes()).unwrap_err();
+            assert!(error.to_string().starts_with("`a` is named twice"));
+        }
     }
 
     // Goal: every reply that a deterministic state can return is converted.

@@ -155,9 +155,13 @@ pub(crate) async fn host(node: &Node, layout: Layout) -> consensus_actors::Resul
 async fn place(
     sagas: Data<Sagas>,
     id: Path<String>,
-    purchase: Result<Json<Purchase>, actix_web::Error>,
+    body: Result<web::Bytes, actix_web::Error>,
 ) -> Result<HttpResponse, Refusal> {
-    let purchase = purchase.map(Json::into_inner).map_err(|error| {
+    let purchase = body.and_then(|body| {
+        // Some editors save JSON with a byte order mark.
+        Ok(serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body))?)
+    });
+    let purchase: Purchase = purchase.map_err(|error| {
         let message = format!("the order cannot be read: {error}; send {EXAMPLE}");
         Refusal::new(StatusCode::BAD_REQUEST, message)
     })?;

@@ -111,6 +111,7 @@ async fn serve(options: Serve) -> Result {
         App::new()
             // `curl -d` sends another content type by default.
             .app_data(json.content_type(|_| true).content_type_required(false))
+            .app_data(web::PayloadConfig::new(BODY_BYTES_MAX))
             .configure(move |app| routes(app))
             .default_service(web::to(not_found))
     });

@@ -163,6 +163,10 @@ fn parse(words: &[String]) -> Result<Value> {
             let message = format!("{argument:?} is not an argument; {advice}");
             Error::new(Code::InvalidArgument, message)
         })?;
+        if named.contains_key(&name) {
+            let message = format!("`{name}` is named twice; give each argument once");
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
         named.insert(name, value.into());
     }
     let mut call = json!({ "group": group, "call": call, "texts": named });

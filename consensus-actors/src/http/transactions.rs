@@ -56,11 +56,10 @@ pub(super) async fn run(
     body: Body,
 ) -> Result<HttpResponse> {
     node.check_membership()?;
-    let Transaction { calls, timeout } =
-        serde_json::from_slice(&read_body(body)?).map_err(|error| {
-            let message = format!("the body is not a transaction: {error}; write {FORM}");
-            Error::new(Code::MalformedBody, message)
-        })?;
+    let Transaction { calls, timeout } = crate::json::read(&read_body(body)?).map_err(|error| {
+        let message = format!("the body is not a transaction: {error}; write {FORM}");
+        Error::new(Code::MalformedBody, message)
+    })?;
     if calls.is_empty() || calls.len() > CALLS_MAX {
         let message = format!("a transaction has 1 to {CALLS_MAX} calls, not {}", calls.len());
         return Err(Error::new(Code::InvalidArgument, message));
@@ -68,6 +67,10 @@ pub(super) async fn run(
     let mut planned = Vec::with_capacity(calls.len());
     for (position, it) in calls.into_iter().enumerate() {
         let state = it.key.as_deref();
+        let names = it.arguments.keys().chain(it.texts.keys()).map(String::as_str);
+        arguments::check_names(names.collect()).map_err(|reason| {
+            Error::new(Code::InvalidArgument, format!("call {}: {reason}", position + 1))
+        })?;
         let arguments = match it.texts.is_empty() {
             true => Arguments::Json(it.arguments),
             false => Arguments::Text(it.texts.into_iter().collect()),

@@ -242,6 +242,7 @@ fn bad_orders_are_refused_with_a_reason() {
         ("1", body("ada", "tea", -1, 5), "cannot be read"),
         ("1", body("ada", "tea", 0, 5), "order 1 to 1000 units"),
         ("1", body("ada", "tea", 1_001, 5), "order 1 to 1000 units"),
+        ("1", format!("\u{feff}{}", body("ada", "tea", 1, 0)), "0 cents"),
         ("1", body("ada", "tea", 1, 0), "0 cents"),
         ("1", body("ada", "tea", 1, 100_000_001), "100000001 cents"),
         ("1", body("", "tea", 1, 5), "the customer must have"),

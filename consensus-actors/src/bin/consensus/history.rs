@@ -90,8 +90,9 @@ pub(super) fn read(model: Model, file: &Path) -> Result<History> {
     let mut events = Vec::new();
     for (number, text) in (1..).zip(BufReader::new(opened).lines()) {
         let text = text.map_err(|error| line_error(number, error.to_string()))?;
+        let text = text.trim_start_matches('\u{feff}');
         if !text.trim().is_empty() {
-            let line: Line = serde_json::from_str(&text).map_err(|error| {
+            let line: Line = serde_json::from_str(text).map_err(|error| {
                 line_error(number, format!("{error}; see docs/histories.md for the format"))
             })?;
             events.push((number, line));

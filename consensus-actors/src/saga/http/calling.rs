@@ -36,6 +36,9 @@ impl<T: DeserializeOwned> Outcome<T> {
     /// that is starting or from an older service, after the effect has happened. The outcome is
     /// also unknown if the body is not a `T`. An external service has its own rules; convert its
     /// responses by those rules.
+    ///
+    /// The HTTP client must follow no redirects. Most clients repeat a redirected POST as a GET,
+    /// whose 200 would count as done.
     pub fn from_response(status: u16, body: &[u8]) -> Self {
         Self::from_service("the service", status, body)
     }
@@ -45,9 +48,7 @@ impl<T: DeserializeOwned> Outcome<T> {
     pub fn from_service(service: &str, status: u16, body: &[u8]) -> Self {
         let judged = match status {
             200..=299 => read_answer(body).map(Self::Done),
-            REJECTED => {
-                serde_json::from_slice(body).map(|Rejected { rejected }| Self::Rejected(rejected))
-            }
+            REJECTED => read_answer(body).map(|Rejected { rejected }| Self::Rejected(rejected)),
             _ => return Self::unknown(format_args!("{service} answered {status}{}", quote(body))),
         };
         judged.unwrap_or_else(|error| {

@@ -175,7 +175,7 @@ async fn classify<B: MessageBody + 'static>(
     };
     let body = body.map_err(|error| ErrorInternalServerError(error.into().to_string()))?;
     let kept = encode(&StoredAnswer { status: status.as_u16(), content_type, body: body.clone() })?;
-    let refusal = serde_json::from_slice::<Rejected>(&body).is_ok();
+    let refusal = super::read_answer::<Rejected>(&body).is_ok();
     let response = ServiceResponse::new(request, head.set_body(body)).map_into_boxed_body();
     Ok(match (status.is_success(), refusal) {
         (true, _) => HandlerResult::Final(Answer::Done(kept), response),

@@ -72,6 +72,7 @@ pub use serving::FromSaga;
 
 /// Parses the answer of a service. An answer without a body, as with 204, is read as `null`.
 fn read_answer<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
+    let body = &*crate::json::without_mark(body);
     let body = if body.trim_ascii().is_empty() { b"null" } else { body };
     serde_json::from_slice(body)
 }
