@@ -2,17 +2,16 @@
 
 use std::process::ExitCode;
 
-use serde_json::Value;
-
 use super::{
     call::print_error,
     http,
+    json::by_group,
     options::{Output, PassOver, TransferLeader},
     say,
 };
 use crate::error::Result;
 
-/// Transfers the leadership of a group, and prints the new leader.
+/// Transfers the leadership of a group or a family, and prints the new leaders.
 pub(super) fn transfer_leader(options: &TransferLeader) -> Result<ExitCode> {
     let path = http::path(&["v1", "groups", &options.group, "transfer"]);
     let to: Vec<_> = options.to.iter().map(|to| ("to".to_owned(), to.to_string())).collect();
@@ -20,11 +19,14 @@ pub(super) fn transfer_leader(options: &TransferLeader) -> Result<ExitCode> {
     if status != 200 {
         return Ok(print_error(&body, options.target.output));
     }
-    match (options.target.output, body.get("leader").and_then(Value::as_u64)) {
-        (Output::Json, _) => say(&body),
-        (Output::Table, Some(leader)) => say(format_args!("n{leader} leads {}", options.group)),
-        (Output::Table, None) => {
-            say(format_args!("{} has transferred its leadership", options.group));
+    if options.target.output == Output::Json {
+        say(&body);
+        return Ok(ExitCode::SUCCESS);
+    }
+    for (group, body) in by_group(&body, &options.group) {
+        match body["leader"].as_u64() {
+            Some(leader) => say(format_args!("n{leader} leads {group}")),
+            None => say(format_args!("{group} has transferred its leadership")),
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -129,7 +129,17 @@ pub(super) fn delete(
 
 /// Sends an operator's POST request to the node at `addr`, with the arguments in the URL.
 pub(super) fn post(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Result<Answer> {
-    let request = addr.agent(PATIENCE).post(addr.url(path));
+    post_within(addr, path, query, PATIENCE)
+}
+
+/// Sends a request like [`post`], with another time limit.
+pub(super) fn post_within(
+    addr: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+    patience: Duration,
+) -> Result<Answer> {
+    let request = addr.agent(patience).post(addr.url(path));
     let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
     let answer = request.send_empty().and_then(read_answer);
     answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))

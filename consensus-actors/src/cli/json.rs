@@ -14,3 +14,11 @@ pub(super) fn plain_text(value: &Value) -> String {
         other => other.to_string(),
     }
 }
+
+/// Returns the answer for each group, from the answer for the group or family `name`.
+pub(super) fn by_group<'a>(body: &'a Value, name: &'a str) -> Vec<(&'a str, &'a Value)> {
+    match body["groups"].as_object() {
+        Some(groups) => groups.iter().map(|(name, body)| (name.as_str(), body)).collect(),
+        None => vec![(name, body)],
+    }
+}

@@ -202,7 +202,7 @@ pub(super) struct Decide {
 
 #[derive(Debug, Args)]
 pub(super) struct TransferLeader {
-    /// The group.
+    /// The group, or a family for all of its groups.
     pub(super) group: String,
     /// The id of the new leader. Default: the most suitable node.
     pub(super) to: Option<u64>,
@@ -225,7 +225,7 @@ pub(super) struct Snapshot {
     /// The action.
     #[arg(value_enum)]
     pub(super) action: SnapshotAction,
-    /// The group. Without a group, `list` shows the snapshots of all groups.
+    /// The group or family. Without one, `list` shows the snapshots of all groups.
     #[arg(required_if_eq("action", "save"))]
     pub(super) group: Option<String>,
     #[command(flatten)]

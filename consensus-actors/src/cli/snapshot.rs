@@ -1,4 +1,4 @@
-//! `snapshot`: takes a snapshot of a group on a node, or lists those that are there.
+//! `snapshot`: takes a snapshot of a group or a family on a node, or lists those that are there.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,7 @@ use super::{
     call::print_error,
     endpoint::Endpoint,
     http,
-    json::items,
+    json::{by_group, items},
     options::{Output, Snapshot, SnapshotAction},
     say,
 };
@@ -24,17 +24,24 @@ pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
     let (addr, output) = (options.target.address()?, options.target.output);
     let Some(group) = &options.group else { return list_all(&addr, output) };
     let path = path_of(group);
-    let (status, body) = match options.action {
-        SnapshotAction::Save => http::post(&addr, &path, &[])?,
-        SnapshotAction::List => http::get(&addr, &path, &[])?,
-    };
+    let (mut status, mut body) = http::get(&addr, &path, &[])?;
+    if status == 200 && options.action == SnapshotAction::Save {
+        // The node takes the snapshots of a family one after the other.
+        let patience = http::PATIENCE * by_group(&body, group).len() as u32;
+        (status, body) = http::post_within(&addr, &path, &[], patience)?;
+    }
     if status != 200 {
         return Ok(print_error(&body, output));
     }
     match (output, options.action) {
         (Output::Json, _) => say(&body),
         (Output::Table, SnapshotAction::Save) => {
-            say(format_args!("snapshot of {group} up to {}", number(&body, "index")));
+            for (group, body) in by_group(&body, group) {
+                say(format_args!("snapshot of {group} up to {}", number(body, "index")));
+            }
+        }
+        (Output::Table, SnapshotAction::List) if body.get("groups").is_some() => {
+            print_groups(by_group(&body, group))
         }
         (Output::Table, SnapshotAction::List) => {
             let mut table = table(&COLUMNS);
@@ -66,14 +73,18 @@ fn list_all(addr: &Endpoint, output: Output) -> Result<ExitCode> {
         say(json!({ "groups": groups }));
         return Ok(ExitCode::SUCCESS);
     }
+    print_groups(groups.iter().map(|(name, body)| (*name, body)).collect());
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_groups(groups: Vec<(&str, &Value)>) {
     let mut table = table(&["GROUP"].iter().chain(&COLUMNS).copied().collect::<Vec<_>>());
-    for (name, body) in &groups {
+    for (name, body) in groups {
         for snapshot in items(body, "snapshots") {
-            table.add_row(std::iter::once((*name).to_owned()).chain(row(snapshot)));
+            table.add_row(std::iter::once(name.to_owned()).chain(row(snapshot)));
         }
     }
     say(table);
-    Ok(ExitCode::SUCCESS)
 }
 
 fn path_of(group: &str) -> String {

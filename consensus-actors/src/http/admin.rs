@@ -1,13 +1,14 @@
 //! Operators' requests to a group.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use consensus_core::{Index, NodeId, client::Admin};
+use consensus_core::{Index, NodeId, Outcome, client::Admin};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::deadline;
 use crate::{
     error::{Code, Error, Result},
+    group::sharding::group_name,
     node::Shared,
 };
 
@@ -18,17 +19,57 @@ struct Transfer {
     to: Option<NodeId>,
 }
 
-/// Transfers the leadership of a group, and answers with the new leader.
+/// Transfers the leadership of a group or a family, and answers with the new leaders.
 pub(super) async fn transfer(
     node: web::Data<Shared>,
     group: web::Path<String>,
     request: HttpRequest,
     body: web::Bytes,
 ) -> Result<HttpResponse> {
-    let group = node.group(&group)?;
     let Transfer { to } = if body.is_empty() { read_url(&request)? } else { read_body(&body)? };
-    let leader = group.admin(Admin::Transfer { to }, deadline(&request)?).await?.reply;
-    Ok(HttpResponse::Ok().json(json!({ "leader": leader })))
+    if !body.is_empty() && to.is_some() && read_url(&request).is_ok_and(|url| url.to.is_some()) {
+        let message = "`to` is named twice; give it in the URL or in the body";
+        return Err(Error::new(Code::InvalidArgument, message));
+    }
+    let deadline = deadline(&request)?;
+    let names = group_names(&node, &group);
+    let groups: Vec<_> = names.iter().map(|name| node.group(name)).collect::<Result<_>>()?;
+    // All transfers run at once, so that one deadline holds for the request.
+    let tasks: Vec<_> = groups
+        .iter()
+        .map(|it| actix_rt::spawn(it.admin(Admin::Transfer { to }, deadline)))
+        .collect();
+    let mut results = Vec::new();
+    for (name, task) in names.into_iter().zip(tasks) {
+        let replied = task.await.map_err(|_| Error::stopping(Outcome::Unknown)).flatten();
+        results.push((name, replied.map(|it| json!({ "leader": it.reply }))));
+    }
+    answer_for_groups(&group, results)
+}
+
+/// Returns the groups of a family. Any other name stands for itself.
+pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
+    let groups = node.transactions.groups_of_family(name).unwrap_or(0);
+    (0..groups.max(1)).map(|number| group_name(name, number, groups)).collect()
+}
+
+/// Answers with the result of a group, or with those of a family under `groups`.
+pub(super) fn answer_for_groups(
+    name: &str,
+    results: Vec<(String, Result<Value>)>,
+) -> Result<HttpResponse> {
+    let (all, failed) = (results.len(), results.iter().filter(|(_, it)| it.is_err()).count());
+    let mut groups = serde_json::Map::new();
+    for (group, result) in results {
+        if group == name {
+            return Ok(HttpResponse::Ok().json(result?));
+        }
+        let value = result.map_err(|error| {
+            error.with_prefix(&format!("failed for {failed} of {all} groups, first for {group}: "))
+        })?;
+        groups.insert(group, value);
+    }
+    Ok(HttpResponse::Ok().json(json!({ "groups": groups })))
 }
 
 /// The entry to skip.
@@ -69,7 +110,7 @@ fn read_url(request: &HttpRequest) -> Result<Transfer> {
 }
 
 fn read_body(body: &[u8]) -> Result<Transfer> {
-    serde_json::from_slice(body).map_err(|error| {
+    crate::json::read(body).map_err(|error| {
         let message = format!(
             "the body does not name a valid new leader: {error}; send {{\"to\":2}}, or no body to \
              let the leader choose"

@@ -1,9 +1,10 @@
-//! The snapshots of a group on this node.
+//! The snapshots of a group or a family on this node.
 
 use actix_web::{HttpResponse, web};
 use consensus_core::snapshot::Manifest;
 use serde_json::{Value, json};
 
+use super::admin::{answer_for_groups, group_names};
 use crate::{error::Result, node::Shared};
 
 /// Takes a snapshot of the state that this node has applied. Answers when it is durable.
@@ -11,9 +12,15 @@ pub(super) async fn take(
     node: web::Data<Shared>,
     group: web::Path<String>,
 ) -> Result<HttpResponse> {
-    let taken = node.group(&group)?.take_snapshot().await?;
-    let (index, term) = (taken.id.index.0, taken.id.term);
-    Ok(HttpResponse::Ok().json(json!({ "group": *group, "index": index, "term": term })))
+    let mut results = Vec::new();
+    // One at a time, since each may need memory for a copy of its state.
+    for name in group_names(&node, &group) {
+        let taken = async { node.group(&name)?.take_snapshot().await }.await;
+        let taken =
+            taken.map(|it| json!({ "group": name, "index": it.id.index.0, "term": it.id.term }));
+        results.push((name, taken));
+    }
+    answer_for_groups(&group, results)
 }
 
 /// Lists the snapshots on this node, oldest first.
@@ -21,9 +28,11 @@ pub(super) async fn list(
     node: web::Data<Shared>,
     group: web::Path<String>,
 ) -> Result<HttpResponse> {
-    let snapshots = node.group(&group)?.snapshots();
-    let snapshots: Vec<Value> = snapshots.iter().map(describe).collect();
-    Ok(HttpResponse::Ok().json(json!({ "snapshots": snapshots })))
+    let results = group_names(&node, &group).into_iter().map(|name| {
+        let snapshots = node.group(&name).map(|it| it.snapshots().iter().map(describe).collect());
+        (name, snapshots.map(|all: Vec<Value>| json!({ "snapshots": all })))
+    });
+    answer_for_groups(&group, results.collect())
 }
 
 fn describe(snapshot: &Manifest) -> Value {
