@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::{
     descriptors,
     error::{Error, Result},
-    journal::sync_directory,
+    journal::{sync_directory, with_room},
     sync::lock,
 };
 
@@ -38,9 +38,11 @@ pub(crate) fn replace_file(
     content: &impl Serialize,
 ) -> io::Result<()> {
     let draft = directory.join(format!("{name}.new"));
-    let mut written = descriptors::open(|| File::create(&draft))?;
-    written.write_all(&serde_json::to_vec_pretty(content)?)?;
-    written.sync_all()?;
+    with_room(|| {
+        let mut written = descriptors::open(|| File::create(&draft))?;
+        written.write_all(&serde_json::to_vec_pretty(content)?)?;
+        written.sync_all()
+    })?;
     fs::rename(&draft, directory.join(name))?;
     sync_directory(directory)
 }

@@ -40,6 +40,7 @@ use consensus_core::{
 };
 pub(crate) use files::{FileDisk, disk_error, list_files, sync_directory};
 pub(crate) use records::Records;
+pub(crate) use released::with_room;
 use writer::SharedJournal;
 
 use crate::abort::AbortOnPanic;

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, Seek, Write},
+    io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
@@ -14,7 +14,7 @@ use consensus_core::{
 };
 
 use super::{
-    released,
+    released::{self, free_space_if_full, with_room},
     sequential::SequentialWriter,
     spare::{self, Spare},
 };
@@ -170,10 +170,11 @@ pub(crate) fn list_files(directory: &Path) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+/// Converts an error. If the disk is full, it also frees space for the next attempt.
 pub(crate) fn disk_error(operation: Operation, file: &str) -> impl FnOnce(io::Error) -> DiskError {
-    move |error| match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskError::Full,
-        _ => DiskError::Failed { operation, file: file.to_owned(), reason: error.to_string() },
+    move |error| match free_space_if_full(&error) {
+        true => DiskError::Full,
+        false => DiskError::Failed { operation, file: file.to_owned(), reason: error.to_string() },
     }
 }
 
@@ -202,7 +203,7 @@ impl Disk for FileDisk {
 
     fn create(&mut self, name: &str, length: u64) -> Result<(), DiskError> {
         self.close(name);
-        self.create_zeroed(name, length).map_err(|error| {
+        with_room(|| self.create_zeroed(name, length)).map_err(|error| {
             // An incomplete file would use the space that the next attempt needs.
             self.close(name);
             fs::remove_file(self.directory.join(name)).ok();
@@ -239,9 +240,9 @@ impl Disk for FileDisk {
     fn append(&mut self, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
         self.drop_tail(name);
         let append = |disk: &mut Self| {
-            let mut file = disk.file(name)?;
-            file.seek(io::SeekFrom::End(0))?;
-            file.write_all(bytes)
+            let file = disk.file(name)?;
+            let end = file.metadata()?.len();
+            with_room(|| file.write_all_at(bytes, end))
         };
         append(self).map_err(disk_error(Operation::Write, name))
     }

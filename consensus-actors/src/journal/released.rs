@@ -5,14 +5,18 @@
 //!
 //! A released file still has its old records. [`Spare`](super::spare::Spare) replaces them with
 //! zeros before the journal gets the file.
+//!
+//! When a write of this process finds a disk full, all released files are deleted.
 
 use std::{
-    fs,
+    fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
+    sync::Mutex,
 };
 
 use super::SEGMENTS_MAX;
+use crate::sync::lock;
 
 /// The start of the name of a released file. A number follows.
 pub(super) const PREFIX: &str = "released-";
@@ -20,7 +24,32 @@ pub(super) const PREFIX: &str = "released-";
 /// The maximum number of files that are kept. One snapshot can release all complete segments.
 const FILES_MAX: usize = SEGMENTS_MAX;
 
-/// The released files of a directory. Their numbers are those below `count`.
+/// The directories of the open journals. The nodes of one process usually share a disk.
+static DIRECTORIES: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+/// Runs a write that can be repeated. If the disk is full, it deletes the released files and tries
+/// once more.
+pub(crate) fn with_room<T>(mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    write().or_else(|error| if free_space_if_full(&error) { write() } else { Err(error) })
+}
+
+/// Returns whether the error means a full disk, and then deletes the released files.
+pub(super) fn free_space_if_full(error: &io::Error) -> bool {
+    let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+    if is_full {
+        lock(&DIRECTORIES).iter().for_each(|directory| delete_in(directory));
+    }
+    is_full
+}
+
+/// Any thread may call this: the journal renames a file before it uses it.
+fn delete_in(directory: &Path) {
+    for number in 0..FILES_MAX {
+        fs::remove_file(directory.join(format!("{PREFIX}{number}"))).ok();
+    }
+}
+
+/// The released files of a directory. Their numbers are those below `count`. Some may be deleted.
 #[derive(Debug)]
 pub(super) struct ReleasedFiles {
     directory: PathBuf,
@@ -32,9 +61,9 @@ pub(super) struct ReleasedFiles {
 impl ReleasedFiles {
     /// Starts without files. Those that an earlier process left are deleted.
     pub(super) fn new(directory: &Path, length: u64) -> Self {
-        let mut released = Self { directory: directory.to_owned(), length, count: FILES_MAX };
-        released.delete_all();
-        released
+        delete_in(directory);
+        lock(&DIRECTORIES).push(directory.to_owned());
+        Self { directory: directory.to_owned(), length, count: 0 }
     }
 
     /// Renames a file to keep it. Returns false if it is unchanged, and must be deleted.
@@ -54,20 +83,28 @@ impl ReleasedFiles {
 
     /// Renames one of the files to `path`. Returns false if there is none.
     pub(super) fn move_to(&mut self, path: &Path) -> bool {
-        let Some(last) = self.count.checked_sub(1) else { return false };
-        self.count = last;
-        fs::rename(self.path(last), path).is_ok()
+        let moved = (0..self.count).rev().find(|it| fs::rename(self.path(*it), path).is_ok());
+        self.count = moved.unwrap_or(0);
+        moved.is_some()
     }
 
     /// Deletes the files, so that other files can have their space.
     pub(super) fn delete_all(&mut self) {
-        for number in 0..std::mem::take(&mut self.count) {
-            fs::remove_file(self.path(number)).ok();
-        }
+        self.count = 0;
+        delete_in(&self.directory);
     }
 
     fn path(&self, number: usize) -> PathBuf {
         self.directory.join(format!("{PREFIX}{number}"))
+    }
+}
+
+impl Drop for ReleasedFiles {
+    fn drop(&mut self) {
+        let mut directories = lock(&DIRECTORIES);
+        if let Some(own) = directories.iter().position(|it| *it == self.directory) {
+            directories.swap_remove(own);
+        }
     }
 }
 
