@@ -1,8 +1,5 @@
 //! Authenticates each request, checks the role that its route needs, and logs what operators do.
 
-use std::any::Any;
-
-use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::{
     Error as WebError, HttpMessage, HttpRequest,
     body::MessageBody,
@@ -11,8 +8,7 @@ use actix_web::{
     middleware::Next,
     web,
 };
-use rustls::Side;
-use tokio::net::TcpStream;
+use rustls::{ServerConnection, Side};
 
 use super::routes::ROUTES;
 use crate::{
@@ -28,14 +24,12 @@ const LOGGED_BYTES_MAX: usize = 1_024;
 
 /// Stores the client's certificate with its connection.
 pub(super) fn note_certificate(
-    tls: Option<&Tls>,
-    connection: &dyn Any,
+    tls: &Tls,
+    connection: &ServerConnection,
     extensions: &mut Extensions,
 ) {
-    let chain = connection
-        .downcast_ref::<TlsStream<TcpStream>>()
-        .and_then(|it| it.get_ref().1.peer_certificates());
-    if let Some(certificate) = chain.and_then(|chain| tls?.identify(chain, Side::Client)) {
+    let chain = connection.peer_certificates();
+    if let Some(certificate) = chain.and_then(|chain| tls.identify(chain, Side::Client)) {
         extensions.insert(certificate);
     }
 }
@@ -58,7 +52,7 @@ fn needed_role(request: &ServiceRequest) -> Option<Role> {
 }
 
 fn authenticate(node: &Shared, request: &ServiceRequest) -> Result<Principal> {
-    if !request.app_config().secure() {
+    if !super::server::is_secure(request) {
         return Ok(Principal::LOCAL);
     }
     let refusal =

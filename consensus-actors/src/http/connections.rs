@@ -28,9 +28,12 @@ impl HttpConnections {
         Self { permits: Arc::new(Semaphore::new(limit)), limit }
     }
 
-    /// Gives a connection a permit, as long as there are any.
-    pub(super) fn assign(&self, extensions: &mut Extensions) {
-        extensions.insert(ConnectionPermit(Arc::clone(&self.permits).try_acquire_owned().ok()));
+    /// Gives a connection a permit, as long as there are any. Returns whether it got one.
+    pub(super) fn assign(&self, extensions: &mut Extensions) -> bool {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
+        let has_permit = permit.is_some();
+        extensions.insert(ConnectionPermit(permit));
+        has_permit
     }
 
     pub(super) fn count(&self) -> usize {

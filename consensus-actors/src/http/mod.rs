@@ -21,6 +21,7 @@ mod backup;
 mod changes;
 mod connections;
 mod cut;
+mod deadline;
 mod decisions;
 mod encoding;
 mod levels;
@@ -33,21 +34,20 @@ mod reading;
 mod request_gate;
 pub(crate) mod routes;
 mod sagas;
+mod server;
 mod snapshots;
 mod status;
 mod transactions;
 
-use std::{net::TcpListener, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use actix_web::{
-    App, HttpRequest, HttpResponse, HttpServer, Resource, ResponseError, Route,
-    dev::Server,
-    guard,
+    HttpRequest, HttpResponse, Resource, ResponseError, Route, guard,
     http::header::{ALLOW, HeaderValue},
-    middleware::from_fn,
     web,
 };
 use serde_json::{Value, json};
+pub(crate) use server::serve;
 
 use crate::{
     duration::IntoDuration,
@@ -58,46 +58,6 @@ use crate::{
 /// The maximum size of a command's body. The encoded command must fit into
 /// [`COMMAND_BYTES_MAX`](crate::COMMAND_BYTES_MAX).
 const BODY_BYTES_MAX: usize = 4 << 20;
-
-/// Serves HTTP for a node on `listener`, with up to `connections` connections at once.
-pub(crate) fn serve(
-    listener: TcpListener,
-    connections: usize,
-    node: Arc<Shared>,
-) -> std::io::Result<Server> {
-    let tls = node.security.tls.clone().filter(|_| node.settings().serves_https());
-    let hosts = Arc::new(origin::Hosts(node.http_hosts()));
-    let permits = web::Data::new(connections::HttpConnections::new(connections));
-    let counted = permits.clone();
-    let app = move || {
-        App::new()
-            .app_data(Arc::clone(&hosts))
-            .app_data(counted.clone())
-            .app_data(web::Data::from(Arc::clone(&node)))
-            .app_data(web::PayloadConfig::new(BODY_BYTES_MAX))
-            .wrap(from_fn(crate::trace::trace_request))
-            .wrap(from_fn(encoding::refuse_invalid_utf8))
-            .wrap(from_fn(request_gate::count_requests))
-            .wrap(from_fn(auth::check_role))
-            .wrap(from_fn(origin::refuse_foreign))
-            .wrap(from_fn(connections::refuse_without_permit))
-            .configure(add_routes)
-            .default_service(web::to(unknown_path))
-    };
-    let server = HttpServer::new(app).workers(1).disable_signals().shutdown_timeout(2);
-    // Some more connections are accepted, so that their requests can be refused with a message.
-    let server = server.max_connections(connections + connections / 8 + 1);
-    let config = tls.as_ref().map(|tls| tls.server_config(false));
-
-    let server = server.on_connect(move |connection, extensions| {
-        permits.assign(extensions);
-        auth::note_certificate(tls.as_ref(), connection, extensions);
-    });
-    Ok(match config {
-        Some(config) => server.listen_rustls_0_23(listener, config)?.run(),
-        None => server.listen(listener)?.run(),
-    })
-}
 
 fn add_routes(config: &mut web::ServiceConfig) {
     let promote = changes::change_member(|node| MembershipRequest::Promote { node });

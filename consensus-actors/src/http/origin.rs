@@ -26,7 +26,7 @@ pub(super) async fn refuse_foreign<B: MessageBody>(
 ) -> Result<ServiceResponse<B>, WebError> {
     for header in [ORIGIN, HOST] {
         // With TLS, a browser has checked the host. It may still send a certificate for any page.
-        let is_checked = header == HOST && request.app_config().secure();
+        let is_checked = header == HOST && super::server::is_secure(&request);
         if !is_checked && !is_local(&request, &header) {
             let message = format!(
                 "the header {header} names another machine; a node answers programs on its own \

@@ -38,16 +38,18 @@ pub(super) async fn count_requests<B: MessageBody + 'static>(
         return Ok(refused);
     };
     let response = next.call(request).await?.map_into_boxed_body();
-    Ok(response.map_body(|_, body| BoxBody::new(CountedBody { body, _request: running_request })))
+    Ok(response.map_body(|_, body| {
+        BoxBody::new(GuardedBody::<RunningRequest> { body, _guard: running_request })
+    }))
 }
 
-/// The body of an answer. The call ends when the body is written.
-struct CountedBody {
-    body: BoxBody,
-    _request: RunningRequest,
+/// The body of an answer, with a value that is dropped when the body is written.
+pub(super) struct GuardedBody<G> {
+    pub(super) body: BoxBody,
+    pub(super) _guard: G,
 }
 
-impl MessageBody for CountedBody {
+impl<G: Unpin> MessageBody for GuardedBody<G> {
     type Error = <BoxBody as MessageBody>::Error;
 
     fn size(&self) -> BodySize {
