@@ -23,7 +23,7 @@ use consensus_core::{
     sorted::SortedMap,
 };
 
-use crate::abort::AbortOnPanic;
+use crate::{abort::AbortOnPanic, group::replica::StateView};
 
 /// The directory with a group's snapshots.
 pub(crate) type SnapshotDisk = Box<dyn Disk + Send>;
@@ -189,11 +189,11 @@ pub(crate) struct Skip(pub(crate) GroupId);
 /// another node must replace it.
 pub(crate) struct Discard(pub(crate) GroupId);
 
-/// Writes a snapshot from a copy of a replica.
+/// Writes a snapshot of a replica.
 pub(crate) struct Save<S: StateMachine> {
     pub(crate) group: GroupId,
     pub(crate) cut: Cut,
-    pub(crate) replica: replica::Replica<S>,
+    pub(crate) replica: StateView<S>,
     /// Called when the work has ended. The argument is `None` if it failed.
     pub(crate) done: Box<dyn FnOnce(Option<Saved>) + Send>,
 }
@@ -393,9 +393,7 @@ impl<S: StateMachine> Handler<Save<S>> for Archive {
             let write = move || -> Result<Manifest, String> {
                 let disk = disks(group).map_err(|error| error.to_string())?;
                 let draft = Draft::begin(disk, group, cut, CHUNK_BYTES_MAX);
-                draft
-                    .and_then(|draft| draft.save_and_drop(replica))
-                    .map_err(|error| error.to_string())
+                draft.and_then(|draft| replica.save(draft)).map_err(|error| error.to_string())
             };
             archive.do_send(Written { group, written: write(), done });
         }));

@@ -15,7 +15,9 @@ mod decoded_commands;
 mod digests;
 mod handlers;
 mod inbox;
+mod lending;
 mod locks;
+mod memory_limit;
 mod reads;
 mod releases;
 mod requester;
@@ -46,8 +48,11 @@ use decoded_commands::DecodedCommands;
 use digests::Digests;
 pub(crate) use digests::{DigestFn, PeerDigest};
 pub(crate) use inbox::Inbox;
+use lending::Deferred;
+pub(crate) use lending::StateView;
 use locks::Transactions;
 pub(crate) use locks::{ReportTransactions, TransactionReport};
+pub(crate) use memory_limit::Memory;
 pub(crate) use releases::{PeerReachable, PeerRelease};
 pub(crate) use requester::Origin;
 use requester::{FIRST_OTHER_TICKET, Requester, own_attempt};
@@ -135,13 +140,15 @@ pub struct Replica<S: StateMachine> {
     /// Callers that wait for a durable snapshot.
     snapshot_waiters: Vec<SnapshotWaiter>,
     standby: Option<Standby<S>>,
+    /// `Some` while a worker has the state: the work that waits for it.
+    loan: Option<Vec<Deferred<S>>>,
     /// Whether a warning about slow work was logged.
     has_warned: bool,
     caught_up: CaughtUp,
     stamps: Stamps,
     digests: Digests<S>,
     spans: Spans,
-    /// The commands that wait until the pause for a backup has ended.
+    /// The commands that wait until the pause for a backup has ended, or the state is back.
     paused: Vec<(Ticket, Bytes)>,
     signed_replies: SignedReplies,
     outbox: Outbox,
@@ -201,6 +208,7 @@ impl<S: StateMachine> Replica<S> {
             shown: Versions::FIRST,
             snapshot_waiters: Vec::new(),
             standby: None,
+            loan: None,
             has_warned: false,
             caught_up: CaughtUp::default(),
             stamps: Stamps::new(node),

@@ -9,7 +9,7 @@ use std::{
     fs,
     io::{self, Write},
     path::PathBuf,
-    sync::Arc,
+    sync::{Arc, mpsc},
     time::{Duration, SystemTime},
 };
 
@@ -19,7 +19,7 @@ use consensus_core::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Group, Shared, read_families};
+use super::{Group, Shared, launch::run_on_new_thread, read_families};
 use crate::{
     backup::{
         format::{Header, Part, Writer},
@@ -28,7 +28,7 @@ use crate::{
     },
     error::{Code, Error, Result},
     eventual::seed_commands,
-    group::replica::StateCopy,
+    group::replica::{Memory, StateCopy},
     journal::FileDisk,
 };
 
@@ -44,14 +44,28 @@ const PULL_PATIENCE: Duration = Duration::from_secs(30);
 /// How many decisions are read at once.
 const DECISIONS_AT_ONCE: usize = 256;
 
+/// The backup of an eventual group needs up to this many times the size of its records in memory.
+const RECORD_COPIES: usize = 2;
+
+/// Returns a state as a snapshot in a directory of its own. It blocks until that is written.
+type PendingState = Box<dyn FnOnce() -> io::Result<(Scratch, snapshot::Manifest)> + Send>;
+
+/// A directory that is removed when this is dropped.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.0).ok();
+    }
+}
+
 type Groups = SortedMap<String, Arc<dyn Group>>;
 
-/// The copies of all groups, in memory.
+/// The states of all groups.
 pub(crate) struct Backup {
     header: Header,
-    states: Vec<(String, Index, StateCopy)>,
+    states: Vec<(String, Index, PendingState)>,
     decisions: BTreeMap<String, Bytes>,
-    scratch: PathBuf,
 }
 
 /// Ends the pause, also if the caller of the backup goes away.
@@ -87,7 +101,12 @@ impl Shared {
         let groups = self.groups().clone();
         groups.iter().try_for_each(|(name, group)| self.check_group(name, &**group))?;
         pull_eventual_data(&groups).await?;
-        let states = self.find_cut(&groups, pause_max).await?;
+        check_room_for_records(&groups).await?;
+        let (data, mut states) = (self.settings().data, Vec::new());
+        for (name, index, state) in self.find_cut(&groups, pause_max).await? {
+            let number = getrandom::u64().map_err(Error::application)?;
+            states.push((name, index, prepare(state, data.join(SCRATCH).join(number.to_string()))));
+        }
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
 
         // Decisions never change. They are read after the cut, so no state knows a missing one.
@@ -106,7 +125,6 @@ impl Shared {
         {
             warnings.push(format!("decisions are missing: {error}"));
         }
-        let data = self.settings().data;
         let header = Header {
             cluster: self.cluster.to_string(),
             time,
@@ -116,9 +134,7 @@ impl Shared {
             key_epoch: self.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
             warnings,
         };
-        let scratch =
-            data.join(SCRATCH).join(getrandom::u64().map_err(Error::application)?.to_string());
-        Ok(Backup { header, states, decisions, scratch })
+        Ok(Backup { header, states, decisions })
     }
 
     fn check_group(&self, name: &str, group: &dyn Group) -> Result {
@@ -221,6 +237,41 @@ async fn pull_eventual_data(groups: &Groups) -> Result {
     Ok(())
 }
 
+/// Refuses the backup if the records of the eventual groups cannot be copied.
+async fn check_room_for_records(groups: &Groups) -> Result {
+    let mut bytes = 0;
+    for data in groups.values().filter_map(|group| group.eventual()) {
+        let records = data.records().await.unwrap_or_default();
+        bytes += records.iter().map(|(key, record)| key.len() + record.len()).sum::<usize>();
+    }
+    let missing = ((bytes * RECORD_COPIES) as u64).saturating_sub(Memory::read().free());
+    if missing > 0 {
+        return Err(refusal(format!(
+            "this node lacks {} MiB of memory to copy its eventual groups; raise its memory \
+             limit, or ask another node",
+            missing.div_ceil(1 << 20)
+        )));
+    }
+    Ok(())
+}
+
+/// A lent state is written at once, so that its group does not wait for the caller of the backup.
+/// A copy is written when its turn comes, so that the disk needs room for only one.
+fn prepare(StateCopy { is_lent, save }: StateCopy, directory: PathBuf) -> PendingState {
+    let write = move || {
+        let scratch = Scratch(directory);
+        fs::create_dir_all(&scratch.0)?;
+        let manifest = save(&mut FileDisk::new(scratch.0.clone())).map_err(io::Error::other)?;
+        Ok((scratch, manifest))
+    };
+    if !is_lent {
+        return Box::new(write);
+    }
+    let (sender, written) = mpsc::channel();
+    run_on_new_thread(Box::new(move || drop(sender.send(write()))));
+    Box::new(move || written.recv().map_err(io::Error::other)?)
+}
+
 /// Returns `None` if a transaction is in doubt, or a group has gone on.
 async fn copy_states(
     groups: &Groups,
@@ -249,13 +300,11 @@ impl Backup {
         let mut out = Writer::new(out)?;
         out.put(&Part::Header(self.header))?;
         for (name, Index(index), save) in self.states {
-            let written = fs::create_dir_all(&self.scratch).and_then(|()| {
-                let mut disk = FileDisk::new(self.scratch.clone());
-                let manifest = save(&mut disk).map_err(io::Error::other)?;
+            let written = save().and_then(|(scratch, manifest)| {
+                let disk = FileDisk::new(scratch.0.clone());
                 out.put(&Part::Group { name: name.clone(), index, bytes: manifest.length })?;
                 out.put_state(snapshot::Reader::new(disk, manifest))
             });
-            fs::remove_dir_all(&self.scratch).ok();
             if let Err(error) = written {
                 out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}")))?;
                 return out.finish().and(Err(error));

@@ -39,6 +39,11 @@ impl Nils {
         }
     }
 
+    /// Returns the error for the first recorded place, if there is one.
+    pub(crate) fn first_error(&self) -> Option<EncodeError> {
+        self.places().some.first().map(|(_, reason)| EncodeError::new(reason()))
+    }
+
     /// Handles a nil. If it `is_some`, it stands for a `Some`, and `reason` returns why that is a
     /// problem.
     #[inline]

@@ -88,6 +88,32 @@ impl<S: StateMachine> Replica<S> {
         Ok(nils)
     }
 
+    /// Returns whether a snapshot of the replica has at most this many bytes.
+    #[doc(hidden)]
+    pub fn fits_in(&self, bytes: usize) -> bool {
+        self.write(&mut vec![0; bytes].as_mut_slice(), Nils::Ignored).is_ok()
+    }
+
+    /// Moves the user's state, the sessions and the keys into a replica that equals this one. Until
+    /// [`take_back`](Self::take_back), this one must get no entry to apply or check, and no query.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lend(&mut self) -> Self {
+        let machine = std::mem::take(&mut self.machine);
+        let (sessions, keys) = (std::mem::take(&mut self.sessions), std::mem::take(&mut self.keys));
+        Self { machine, sessions, keys, ..self.clone() }
+    }
+
+    /// Takes back what [`lend`](Self::lend) has moved out.
+    ///
+    /// # Panics
+    /// If an entry was applied in between.
+    #[doc(hidden)]
+    pub fn take_back(&mut self, lent: Self) {
+        assert!(self.applied == lent.applied, "nothing is applied while the state is lent");
+        (self.machine, self.sessions, self.keys) = (lent.machine, lent.sessions, lent.keys);
+    }
+
     /// Returns the tables before the state, preceded by their length.
     fn tables(&self) -> io::Result<Vec<u8>> {
         let mut tables = vec![0; LENGTH_BYTES];

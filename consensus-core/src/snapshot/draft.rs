@@ -1,19 +1,22 @@
 //! Writing a snapshot.
 
 use std::{
+    borrow::Borrow,
     fmt::Display,
-    io,
+    io::{self, BufReader, Read},
+    ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
 use super::{
     Cut, Manifest, Mutant, Reader, SnapshotError,
     manifest::{CHUNK_BYTES_MAX, is_too_long, sum},
+    parts::{Outline, skip},
     store,
 };
 use crate::{
     codec::Encode,
-    encoding::{EncodeError, Nils},
+    encoding::{EncodeError, Nils, compare, is_reordered, locate},
     journal::{Disk, DiskError},
     mutation::Bugs,
     process::GroupId,
@@ -25,6 +28,12 @@ use crate::{
 /// The number of chunks after which the file is synced. A single sync of the whole file would block
 /// the journal on the same disk for a long time.
 const SYNC_CHUNKS: usize = 16;
+
+/// A snapshot of up to this length is always read back at once.
+const WHOLE_BYTES: u64 = 1 << 20;
+
+const IN_PARTS: &str = "it was read in parts for lack of memory, which not every type allows; a \
+                        higher memory limit may help";
 
 /// A snapshot that is being written. Its body is written through [`io::Write`].
 ///
@@ -83,12 +92,8 @@ impl<D: Disk> Draft<D> {
     /// # Errors
     /// [`SnapshotError`], also when the state that is read back differs from the written one. The
     /// file is then removed, if the disk allows it.
-    pub fn save<S: StateMachine>(
-        mut self,
-        replica: &Replica<S>,
-    ) -> Result<Manifest, SnapshotError> {
-        let written = self.write_replica(replica);
-        self.finish_if_read_back::<S>(written, (replica.program(), replica.now()))
+    pub fn save<S: StateMachine>(self, replica: &Replica<S>) -> Result<Manifest, SnapshotError> {
+        self.save_within::<S>(replica, || u64::MAX)
     }
 
     /// Writes `replica` as [`save`](Self::save) does, and frees it before the snapshot is read
@@ -97,13 +102,26 @@ impl<D: Disk> Draft<D> {
     /// # Errors
     /// As [`save`](Self::save).
     pub fn save_and_drop<S: StateMachine>(
-        mut self,
+        self,
         replica: Replica<S>,
     ) -> Result<Manifest, SnapshotError> {
-        let written = self.write_replica(&replica);
-        let of = (replica.program(), replica.now());
+        self.save_within::<S>(replica, || u64::MAX)
+    }
+
+    /// Writes `replica` as [`save_and_drop`](Self::save_and_drop) does. It then calls `bytes_max`,
+    /// and reads a longer snapshot back in parts of at most that length.
+    ///
+    /// # Errors
+    /// As [`save`](Self::save), also if the state cannot be divided into such parts.
+    pub fn save_within<S: StateMachine>(
+        mut self,
+        replica: impl Borrow<Replica<S>>,
+        bytes_max: fn() -> u64,
+    ) -> Result<Manifest, SnapshotError> {
+        let written = self.write_replica(replica.borrow());
+        let of = (replica.borrow().program(), replica.borrow().now());
         drop(replica);
-        self.finish_if_read_back::<S>(written, of)
+        self.finish_if_read_back::<S>(written, of, bytes_max)
     }
 
     /// Writes a replica; returns the data that is needed to compare it later.
@@ -125,12 +143,22 @@ impl<D: Disk> Draft<D> {
         mut self,
         written: Result<Nils, SnapshotError>,
         (program, at): (Program, WallTime),
+        bytes_max: fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let saved = written.and_then(|nils| {
             let manifest = self.complete(at)?;
             if !self.bugs.has(Mutant::SnapshotNotReadBack) {
                 let read = catch_unwind(AssertUnwindSafe(|| {
-                    self.read_back::<S>(program, &manifest, &nils)
+                    let bytes_max =
+                        if manifest.length <= WHOLE_BYTES { u64::MAX } else { bytes_max() };
+                    if manifest.length <= bytes_max {
+                        return self.read_back::<S>(program, &manifest, &nils);
+                    }
+                    let read = match nils.first_error() {
+                        Some(error) => Err(io::Error::other(error)),
+                        None => self.read_back_parts(&manifest, bytes_max, check_part::<S>),
+                    };
+                    read.map_err(|error| unreadable(format_args!("{error} ({IN_PARTS})")))
                 }));
                 read.unwrap_or_else(|_| Err(unreadable("reading it panics")))?;
             }
@@ -159,6 +187,34 @@ impl<D: Disk> Draft<D> {
             other => unreadable(other),
         })?;
         reader.compare(&replica, nils).map_err(unreadable)
+    }
+
+    /// Verifies the checksums, and calls `check` with each part of the state.
+    fn read_back_parts(
+        &mut self,
+        manifest: &Manifest,
+        bytes_max: u64,
+        check: fn(&[u8]) -> Result<(), EncodeError>,
+    ) -> io::Result<()> {
+        let file = store::draft_name(&self.cut);
+        let mut body =
+            BufReader::new(Reader::of_file(&mut self.disk, manifest.clone(), file.clone()));
+        // The tables come first, after their length. They have no type of the user.
+        let mut length = [0; 4];
+        body.read_exact(&mut length)?;
+        let start = length.len() as u64 + skip(&mut body, u32::from_le_bytes(length).into())?;
+        let outline = Outline::read(&mut body, start)?;
+        for range in outline.ranges() {
+            let (mut part, mut left) = (Vec::new(), bytes_max);
+            let mut source = |Range { start, end }: Range<u64>| {
+                let rest = left.checked_sub(end - start);
+                left = rest.ok_or_else(|| io::Error::other("a part is too large"))?;
+                self.disk.read_at(&file, start, (end - start) as usize).map_err(io::Error::other)
+            };
+            outline.put_part(&range, &mut source, &mut part)?;
+            check(&part).map_err(io::Error::other)?;
+        }
+        Ok(())
     }
 
     /// Makes the snapshot durable and returns its manifest. `at` is the time in the log at that
@@ -241,6 +297,16 @@ impl<D: Disk> io::Write for Draft<D> {
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// Checks that a part decodes to a state with the same encoding.
+fn check_part<S: StateMachine>(part: &[u8]) -> Result<(), EncodeError> {
+    let state = S::restore(S::FORM, &mut &*part)
+        .map_err(|error| EncodeError::unreadable(&locate::<S>(&mut &*part, error)))?;
+    match compare(&state, &mut &*part, &Nils::noted()) {
+        Err(_) if is_reordered(&state, &mut &*part, &Nils::noted()) => Ok(()),
+        compared => compared,
     }
 }
 

@@ -31,7 +31,8 @@
 //! order with the entries that it applies. It copies its state, and a worker thread encodes the
 //! copy (state, sessions, keys, time) and writes it while the replica applies further commands. The
 //! worker then frees the copy, reads the snapshot back, and compares. If it reads back another
-//! state, the snapshot is discarded and the log is kept.
+//! state, the snapshot is discarded and the log is kept. Without the memory for a copy, the replica
+//! lends its state to the worker, and the snapshot is read back in parts (`parts.rs`).
 //!
 //! When body and manifest are durable, a record in the journal says that the log starts at this
 //! snapshot. When that record is durable, older records and snapshots are removed. In memory, some
@@ -62,6 +63,7 @@
 mod draft;
 mod manifest;
 mod mutant;
+mod parts;
 mod reader;
 mod schedule;
 mod store;

@@ -2,7 +2,7 @@
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use consensus_core::{
-    Decided, StateMachine,
+    Decided, NodeId, StateMachine,
     client::{Admin, Answered, Failure, Request},
     pbft::Replies,
     replica::{BatchReplies, Decoded, Rejection, Reply},
@@ -26,6 +26,14 @@ impl<S: StateMachine> Replica<S> {
                     if self.is_stopped() =>
                 {
                     self.held_decisions.push_back(decision);
+                }
+                decision @ (Decision::Apply(_)
+                | Decision::TakeSnapshot(_)
+                | Decision::RestoreSnapshot(_)
+                | Decision::Notice(_))
+                    if self.is_lent() =>
+                {
+                    self.held_decisions.push_back(decision)
                 }
                 Decision::Apply(mut decided) => {
                     let finished = self.apply(&mut decided, &mut slice, ctx);
@@ -58,18 +66,7 @@ impl<S: StateMachine> Replica<S> {
                     let now = self.context.clock.now();
                     self.answer(now, ticket, Ok(reply));
                 }
-                Decision::Route { leader } => {
-                    self.stamps.expire();
-                    if let Some(metrics) = &mut self.context.metrics {
-                        metrics.timed = None;
-                    }
-                    self.client.route(leader);
-                    if leader != Some(self.context.node) {
-                        self.decoded_commands.clear();
-                        self.refuse_waiting(leader);
-                    }
-                    self.review_at = Some(self.context.clock.now());
-                }
+                Decision::Route { leader } => self.on_route(leader),
                 Decision::TakeSnapshot(cut) => {
                     self.take_snapshot(cut, ctx);
                     slice.now = self.context.clock.now();
@@ -82,7 +79,24 @@ impl<S: StateMachine> Replica<S> {
         false
     }
 
-    /// Applies entries in order. Returns false if the slice ended first, or the replica stopped.
+    fn on_route(&mut self, leader: Option<NodeId>) {
+        self.stamps.expire();
+        if let Some(metrics) = &mut self.context.metrics {
+            metrics.timed = None;
+        }
+        self.client.route(leader);
+        if leader != Some(self.context.node) {
+            self.decoded_commands.clear();
+            self.refuse_waiting(leader);
+        }
+        self.review_at = Some(self.context.clock.now());
+        if self.is_lent() {
+            self.refer_to_leader();
+        }
+    }
+
+    /// Applies entries in order. Returns false if the slice ended first, or the replica stopped or
+    /// lent its state.
     fn apply(
         &mut self,
         decided: &mut std::vec::IntoIter<Decided>,
@@ -92,11 +106,12 @@ impl<S: StateMachine> Replica<S> {
         // The clock is read once for this number of entries.
         const ENTRIES: usize = 64;
         while !decided.as_slice().is_empty() {
-            if slice.is_over() {
+            if slice.is_over() || self.is_lent() {
                 return false;
             }
             let (began, mut applied, mut succeeded) = (slice.now, 0, 0);
-            while applied < ENTRIES {
+            let mut is_digest_due = false;
+            while applied < ENTRIES && !is_digest_due {
                 let Some(entry) = decided.as_slice().first() else { break };
                 let read = entry.ticket.and_then(|ticket| self.decoded_commands.take(ticket));
                 let (read, before) = (read.unwrap_or(Decoded::Nothing), self.replica.now());
@@ -108,7 +123,7 @@ impl<S: StateMachine> Replica<S> {
                 let batched = self.backlog.on_apply(&entry);
                 applied += batched.unwrap_or(1);
                 self.feed_standby(&entry, reply.as_ref());
-                self.digest_if_due(before, ctx);
+                is_digest_due = self.is_digest_due(before);
                 if entry.command.is_none() {
                     // The membership may have changed.
                     self.review_at = Some(began);
@@ -139,6 +154,9 @@ impl<S: StateMachine> Replica<S> {
             }
             self.release_waiting();
             self.warn_if_slow("commands take", slice.now.since(began), "to be applied");
+            if is_digest_due {
+                self.compute_digest(ctx);
+            }
         }
         true
     }
@@ -188,10 +206,15 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         if has_resumed {
-            while let Some(decision) = self.held_decisions.pop_back() {
-                self.backlog.put_back(decision);
-            }
+            self.release_held_decisions();
             self.report_stopped();
+        }
+    }
+
+    /// Puts the held decisions back at the start of the backlog.
+    pub(super) fn release_held_decisions(&mut self) {
+        while let Some(decision) = self.held_decisions.pop_back() {
+            self.backlog.put_back(decision);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use actix::{Context, Handler, Message, MessageResult};
+use actix::{Context, Handler, Message, ResponseFuture};
 use bytes::Bytes;
 use consensus_core::{
     Index, StateMachine, Ticket,
@@ -14,12 +14,18 @@ use consensus_core::{
 };
 use tokio::sync::oneshot;
 
-use super::Replica;
+use super::{Replica, StateView};
 use crate::abort::AbortOnPanic;
 
-/// A copy of a state. It writes itself as a snapshot, and checks that it can be read back.
-pub(crate) type StateCopy =
-    Box<dyn FnOnce(&mut dyn Disk) -> Result<Manifest, SnapshotError> + Send>;
+/// The state of a group for a backup.
+pub(crate) struct StateCopy {
+    /// Whether this is the state itself. Its owner then waits until it is saved or dropped.
+    pub(crate) is_lent: bool,
+    pub(crate) save: SaveState,
+}
+
+/// Writes a state as a snapshot, and checks that it can be read back.
+type SaveState = Box<dyn FnOnce(&mut dyn Disk) -> Result<Manifest, SnapshotError> + Send>;
 
 /// Requests a copy of the user's state.
 pub(crate) struct CopyState<S>(pub(crate) PhantomData<S>);
@@ -29,11 +35,17 @@ impl<S: StateMachine> Message for CopyState<S> {
 }
 
 impl<S: StateMachine> Handler<CopyState<S>> for Replica<S> {
-    type Result = MessageResult<CopyState<S>>;
+    type Result = ResponseFuture<S>;
 
-    fn handle(&mut self, _: CopyState<S>, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, _: CopyState<S>, ctx: &mut Context<Self>) -> Self::Result {
         let _guard = AbortOnPanic("replica");
-        MessageResult(self.replica.machine().clone())
+        let (answer, copy) = oneshot::channel();
+        self.with_state(Box::new(|it, _| drop(answer.send(it.replica.machine().clone()))), ctx);
+        Box::pin(async {
+            // The actor has ended, and this task ends with its thread.
+            let Ok(copy) = copy.await else { return std::future::pending().await };
+            copy
+        })
     }
 }
 
@@ -52,25 +64,43 @@ impl Message for CopyAt {
 impl<S: StateMachine> Handler<CopyAt> for Replica<S> {
     type Result = ();
 
-    fn handle(&mut self, CopyAt { index, additions, answer }: CopyAt, _: &mut Context<Self>) {
+    fn handle(&mut self, request: CopyAt, ctx: &mut Context<Self>) {
         let _guard = AbortOnPanic("replica");
-        if self.replica.applied() != index || self.is_stopped() || self.is_restoring {
-            return;
-        }
-        let (group, mut copy) = (self.context.group, self.replica.clone());
-        let cut = Cut { index, term: 1, membership: self.context.group_status.membership() };
-        answer
-            .send(Box::new(move |disk| {
-                additions.iter().for_each(|command| copy.apply_outside_log(command));
-                Draft::begin(disk, group, cut, CHUNK_BYTES_MAX)?.save_and_drop(copy)
-            }))
-            .ok();
+        self.with_state(Box::new(|replica, ctx| replica.copy_at(request, ctx)), ctx);
     }
 }
 
 impl<S: StateMachine> Replica<S> {
+    fn copy_at(&mut self, CopyAt { index, additions, answer }: CopyAt, ctx: &mut Context<Self>) {
+        if self.replica.applied() != index || self.is_stopped() || self.is_restoring {
+            return;
+        }
+        let group = self.context.group;
+        let cut = Cut { index, term: 1, membership: self.context.group_status.membership() };
+        let receive = move |mut view: StateView<S>| {
+            let is_lent = view.is_lent();
+            let save: SaveState = Box::new(move |disk| {
+                if !additions.is_empty() {
+                    let mut copy = view.replica().clone();
+                    additions.into_iter().for_each(|command| copy.apply_outside_log(&command));
+                    view = StateView::of_copy(copy);
+                }
+                view.save(Draft::begin(disk, group, cut, CHUNK_BYTES_MAX)?)
+            });
+            answer.send(StateCopy { is_lent, save }).ok();
+        };
+        // The standby copy may be busy, and all groups are paused until this is answered.
+        match self.has_room_for_copy() {
+            true => receive(StateView::of_copy(self.replica.clone())),
+            false => self.view_state(Box::new(receive), ctx),
+        }
+    }
+
     /// Returns whether an entry must wait. Transactions that have begun continue, so that they end.
     pub(super) fn must_pause(&self, entry: &Bytes) -> bool {
+        if self.is_lent() {
+            return true;
+        }
         (self.context.write_pause.is_on() || !self.paused.is_empty())
             && GroupCommand::in_entry(entry).is_none()
             && Envelope::decode_all(entry.clone()).is_ok_and(|it| it.body != Body::Open)
@@ -78,6 +108,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Proposes the entries that have waited, if the pause has ended.
     pub(super) fn resume_paused(&mut self) {
+        if self.is_lent() {
+            return self.refer_to_leader();
+        }
         if self.paused.is_empty() || self.context.write_pause.is_on() {
             return;
         }

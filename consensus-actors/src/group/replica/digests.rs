@@ -75,17 +75,15 @@ impl<S: StateMachine> Replica<S> {
         });
     }
 
-    /// Computes a digest if the last entry has moved the log's time into another interval.
-    pub(super) fn digest_if_due(&mut self, before: WallTime, ctx: &mut Context<Self>) {
+    /// Returns whether the last entry has moved the log's time into another interval.
+    pub(super) fn is_digest_due(&self, before: WallTime) -> bool {
         let interval =
             |time: WallTime| time.0.checked_div(self.context.digest_every.as_millis() as u64);
         let now = self.replica.now();
-        if now != before && before != WallTime::default() && interval(now) != interval(before) {
-            self.compute_digest(ctx);
-        }
+        now != before && before != WallTime::default() && interval(now) != interval(before)
     }
 
-    fn compute_digest(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn compute_digest(&mut self, ctx: &mut Context<Self>) {
         let (Some(compute), membership) =
             (self.digests.compute, self.context.group_status.membership())
         else {
@@ -93,6 +91,7 @@ impl<S: StateMachine> Replica<S> {
         };
         if self.digests.is_computing
             || self.is_restoring
+            || self.is_lent()
             || self.is_stopped()
             || membership.members().count() < 2
             || membership.is_witness(self.context.node)
@@ -111,6 +110,12 @@ impl<S: StateMachine> Replica<S> {
         };
         if let Some(standby) = &mut self.standby {
             return standby.with_copy(move |copy| report(copy.machine()));
+        }
+        if !self.has_room_for_copy() {
+            // A leader keeps its role, because all replicas compute their digests at this entry.
+            let view = self.lend(ctx);
+            let job = Box::new(move || report(view.replica().machine()));
+            return (self.context.snapshot_services.workers)(job);
         }
         let state = self.replica.machine().clone();
         (self.context.snapshot_services.workers)(Box::new(move || report(&state)));

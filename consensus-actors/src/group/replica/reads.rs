@@ -15,6 +15,9 @@ impl<S: StateMachine> Replica<S> {
         if self.digests.divergence.is_some() {
             return self.refuse_pending_reads();
         }
+        if self.is_lent() {
+            return self.refer_to_leader();
+        }
         let applied = self.replica.applied();
         while let Some((at, ticket)) = self.pending_reads.first().copied()
             && at <= applied

@@ -8,7 +8,7 @@ use crate::transport::external_client::ExternalClient;
 /// The source of a request that does not come from this node's callers.
 pub(super) enum Requester {
     Remote(Origin, Attempt),
-    /// The node, which is shutting down.
+    /// The node, which gives up its leadership.
     Node(oneshot::Sender<bool>),
     /// This replica, to check whether it has caught up.
     CatchUp,

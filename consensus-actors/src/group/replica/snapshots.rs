@@ -53,7 +53,7 @@ impl<S: StateMachine> Replica<S> {
         Box::new(move |restored| replica.do_send(Restored(restored)))
     }
 
-    /// Copies the state for a snapshot. Commands are applied while the copy is written.
+    /// Passes the state to the archive, which writes a snapshot.
     pub(super) fn take_snapshot(&mut self, cut: Cut, ctx: &mut Context<Self>) {
         assert!(self.replica.applied() == cut.index, "a snapshot is taken where it was asked for");
         if !self.replica.is_saveable() {
@@ -70,18 +70,16 @@ impl<S: StateMachine> Replica<S> {
         if self.standby.is_none() {
             self.renew_standby();
         }
-        match &mut self.standby {
-            Some(standby) => standby.with_copy(move |copy| save(copy.clone())),
-            None => save(self.replica.clone()),
-        }
+        self.view_state(Box::new(save), ctx);
         let took = self.context.clock.now().since(began);
         self.warn_if_slow("the state takes", took, "to be copied for a snapshot");
     }
 
-    /// Makes a new standby copy of the state, if the group is to have one.
+    /// Makes a new standby copy of the state, if the group is to have one and there is room.
     pub(super) fn renew_standby(&mut self) {
         let workers = &self.context.snapshot_services.workers;
-        let new = self.context.has_standby.then(|| Standby::new(&self.replica, workers));
+        let new = (self.context.has_standby && self.has_room_for_copy())
+            .then(|| Standby::new(&self.replica, workers));
         std::mem::replace(&mut self.standby, new).into_iter().for_each(Standby::discard);
     }
 

@@ -55,7 +55,7 @@ impl<S: StateMachine> Standby<S> {
     }
 
     /// Calls `read` on a worker thread, with the state after all entries so far.
-    pub(super) fn with_copy(&mut self, read: impl FnOnce(&Replica<S>) + Send + 'static) {
+    pub(super) fn with_copy(&mut self, read: impl FnOnce(&mut Replica<S>) + Send + 'static) {
         let entries = mem::take(&mut self.entries);
         self.bytes = 0;
         let mut queue = lock(&self.queue);

@@ -1,6 +1,7 @@
 //! Tests that a written value reads back equal. Other values are refused by the encoder, or cannot
 //! be read back.
 
+mod parts;
 mod shapes;
 
 use std::{collections::BTreeMap, marker::PhantomData};

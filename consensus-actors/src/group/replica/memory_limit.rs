@@ -1,0 +1,137 @@
+//! How much memory the process may still use, as Linux reports it.
+
+use std::{fs, path::Path};
+
+use consensus_core::encoding::STATE_STACK_BYTES;
+use rustix::process::{Resource, getrlimit};
+
+/// What resource limits count for the stacks and heaps of two workers, although little is used.
+const WORKER_BYTES: u64 = 3 * STATE_STACK_BYTES as u64;
+
+/// A state is assumed to need up to this many bytes of memory for each byte of its encoding.
+const EXPANSION: u64 = 16;
+
+/// An encoding of this length is decoded however little memory is free.
+const ENCODED_BYTES_MIN: u64 = 4 << 20;
+
+/// The memory of this process, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Memory {
+    used: u64,
+    /// What the tightest limit leaves.
+    free: u64,
+}
+
+impl Memory {
+    /// Reads the present figures. Without `/proc`, there is always room.
+    pub(crate) fn read() -> Self {
+        Self::read_below(Path::new("/"))
+    }
+
+    fn read_below(root: &Path) -> Self {
+        let (status, machine) = (text(root, "proc/self/status"), text(root, "proc/meminfo"));
+        let own = |name| field(&status, name).unwrap_or(0) << 10;
+        let left = |resource, name| {
+            getrlimit(resource).current.map(|limit| limit.saturating_sub(own(name) + WORKER_BYTES))
+        };
+        let free = [
+            left(Resource::As, "VmSize:"),
+            left(Resource::Data, "VmData:"),
+            field(&machine, "MemAvailable:").map(|kibibytes| kibibytes << 10),
+            text(root, "proc/self/cgroup").lines().filter_map(|it| free_in_cgroup(root, it)).min(),
+        ];
+        let free = free.into_iter().flatten().min().unwrap_or(u64::MAX);
+        Self { used: own("RssAnon:") + own("VmSwap:"), free }
+    }
+
+    /// Returns whether any state can be copied. The size of a state in memory is unknown, but all
+    /// states together are no larger than the process. A quarter is added for new commands.
+    pub(crate) fn has_room_for_copy(self) -> bool {
+        self.free >= self.used + self.used / 4
+    }
+
+    /// Returns the length of the longest encoding of a state that may be decoded at once.
+    pub(crate) fn encoded_bytes_max(self) -> u64 {
+        match self.has_room_for_copy() {
+            true => u64::MAX,
+            false => (self.free / EXPANSION).max(ENCODED_BYTES_MIN),
+        }
+    }
+
+    pub(crate) fn free(self) -> u64 {
+        self.free
+    }
+}
+
+/// Returns what the cgroup in a line of `/proc/self/cgroup` and those above it leave.
+fn free_in_cgroup(root: &Path, line: &str) -> Option<u64> {
+    let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+    let (limits, usage, prefix): (&[&str], _, _) = match controllers {
+        "" => (&["memory.max", "memory.high"], "memory.current", ""),
+        _ if controllers.split(',').any(|it| it == "memory") => {
+            (&["memory.limit_in_bytes"], "memory.usage_in_bytes", "total_")
+        }
+        _ => return None,
+    };
+    let free = |group: &Path| {
+        let directory = root.join("sys/fs/cgroup").join(controllers).join(group);
+        let number = |name: &str| text(&directory, name).trim().parse::<u64>().ok();
+        // Version 1 writes "no limit" as a number near 2^63.
+        let limit = limits.iter().filter_map(|it| number(it)).min().filter(|it| *it < 1 << 62)?;
+        // The kernel frees cached files before it ends a process.
+        let stat = text(&directory, "memory.stat");
+        let cached = |list| field(&stat, &format!("{prefix}{list}_file")).unwrap_or(0);
+        let used = number(usage)?.saturating_sub(cached("active") + cached("inactive"));
+        Some(limit.saturating_sub(used))
+    };
+    // In a container, the path may not exist: its own cgroup is then mounted as the root.
+    Path::new(path.trim_start_matches('/')).ancestors().filter_map(free).min()
+}
+
+fn text(directory: &Path, name: &str) -> String {
+    crate::descriptors::open(|| fs::read_to_string(directory.join(name))).unwrap_or_default()
+}
+
+/// Returns the number in the line that starts with `name`.
+fn field(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn free_with(cgroup: &str, files: &[(&str, &str)]) -> u64 {
+        let root = tempfile::tempdir().unwrap();
+        let write = |name: &str, content: &str| {
+            let path = root.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        };
+        write("proc/self/cgroup", cgroup);
+        write("proc/meminfo", "MemTotal:  9 kB\nMemAvailable:   4 kB\n");
+        files.iter().for_each(|(name, content)| write(&format!("sys/fs/cgroup/{name}"), content));
+        Memory::read_below(root.path()).free
+    }
+
+    // Goal: the tightest limit counts, in both versions of cgroups, and cached files are free.
+    #[test]
+    fn tightest_limit_counts() {
+        assert_eq!(free_with("0::/\n", &[("memory.max", "max\n")]), 4_096);
+        let second = [
+            ("pod/node/memory.max", "2000\n"),
+            ("pod/node/memory.current", "100\n"),
+            ("pod/memory.max", "1000\n"),
+            ("pod/memory.high", "max\n"),
+            ("pod/memory.current", "900\n"),
+            ("pod/memory.stat", "anon 600\ninactive_file 200\nactive_file 30\n"),
+        ];
+        assert_eq!(free_with("0::/pod/node\n", &second), 330);
+        let first = [
+            ("memory/memory.limit_in_bytes", "1000\n"),
+            ("memory/memory.usage_in_bytes", "900\n"),
+            ("memory/memory.stat", "inactive_file 1\ntotal_inactive_file 50\n"),
+        ];
+        assert_eq!(free_with("5:cpu:/\n4:memory:/container/17\n0::/\n", &first), 150);
+    }
+}

@@ -1,0 +1,106 @@
+"""Nodes that run out of disk space, memory or connections."""
+
+import http.client
+import re
+import resource
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from cluster import Case, cli, eventually, kill, run, start
+
+SNAPSHOTS = "/v1/groups/shelf/snapshots"
+
+
+def memory(node, field):
+    return int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) << 10
+
+
+class Disk(Case):
+    def setUp(self):
+        """Starts a node on a small file system, and lets its journal release files."""
+        self.alone = node = self.node(1, "large", journal_segment_bytes="5MiB")
+        node.data.mkdir()
+        run("mount", "-t", "tmpfs", "-o", "size=48m", "none", node.data)
+        self.addCleanup(run, "umount", "--lazy", node.data)
+        start([node])
+        for _ in range(12):
+            node.call("put", "shelf", at=0, text="x" * 1_000_000)
+        node.get(SNAPSHOTS, method="POST")
+        eventually(lambda: len(self.released()) >= 2)
+
+    def released(self):
+        return list(self.alone.data.glob("journal/released-*"))
+
+    def test_snapshot_gets_the_space_of_released_files(self):
+        self.alone.call("fill", "shelf", count=2000, **{"from": 0})
+        run("cp", "/dev/zero", self.alone.data / "other", code=1)
+        self.alone.get(SNAPSHOTS, method="POST")
+        self.assertEqual(self.released(), [])
+
+    def test_journal_gets_the_space_of_released_files(self):
+        (self.alone.home / "disk-is-full").touch()
+        self.alone.request("/v1/groups/shelf/commands/put", {"at": 1, "text": ""}, headers={"Consensus-Deadline": "200ms"})
+        eventually(lambda: not self.released())
+        (self.alone.home / "disk-is-full").unlink()
+        self.alone.await_ready()
+        self.alone.call("put", "shelf", at=2, text="")
+
+
+class Memory(Case):
+    def test_state_is_not_copied_without_room(self):
+        nodes = start(self.cluster(program="large", digest_every="1s"))
+        items = 60_000
+        for node in nodes:
+            # The state fits, and so do the stacks of the workers.
+            limit = memory(node, "VmData") + (280 << 20)
+            resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
+        for first in range(0, items, 20_000):
+            nodes[0].call("fill", "shelf", count=20_000, **{"from": first})
+        leader = nodes[nodes[0].status("shelf")["leader"] - 1]
+
+        with ThreadPoolExecutor() as pool:
+            for save in ["snapshot", "save", "shelf"], ["backup", "save", "backup"]:
+                saved = pool.submit(leader.cli, *save)
+                while not saved.done():
+                    leader.call("put", "shelf", at=items, text="")
+                    items += 1
+                    self.assertEqual(leader.query("count", "shelf"), items)
+                saved.result()
+                eventually(lambda: leader.status("shelf")["leader"] not in (None, leader.id))
+        cli("backup", "check", "backup")
+        last = leader.status("shelf")["applied"]
+        eventually(lambda: leader.status("shelf")["comparison"] == {"index": last, "result": "agrees", "fields": []})
+        for node in nodes:
+            self.assertLess(memory(node, "VmHWM") - memory(node, "RssFile"), 100 << 20)
+        kill([leader])
+        start([leader])
+        self.assertEqual(leader.query("count", "shelf"), items)
+
+
+class Connections(Case):
+    def test_stalled_requests_lose_their_connections(self):
+        cli("tls", "init", "tls", "1=127.0.0.1")
+        plain, secure = self.node(1, "counter"), self.node(1, "counter")
+        secure.secure()
+        head = b"POST /v1/groups/hits/commands/add HTTP/1.1\r\nHost: localhost\r\n"
+        halves = head, head + b"Content-Length: 8\r\n\r\n{", head + b"Transfer-Encoding: chunked\r\n\r\n8\r\n{"
+        stalled = [self.send(node, half, earlier) for node in start([plain, secure]) for half in halves for earlier in (0, 1)]
+        self.assertIn("keepalive", run("ss", "-tno", "src", plain.http))
+        stalled.append(self.enterContext(socket.create_connection(secure.http.split(":"), 30)))
+        for connection in stalled:
+            while connection.recv(4096):
+                pass
+        self.assertEqual([node.query("get", "hits") for node in (plain, secure)], [0, 0])
+
+    def send(self, node, half, earlier_requests):
+        if node.tls:
+            connection = http.client.HTTPSConnection(node.http, timeout=30, context=node.tls)
+        else:
+            connection = http.client.HTTPConnection(node.http, timeout=30)
+        self.addCleanup(connection.close)
+        for _ in range(earlier_requests):
+            connection.request("GET", "/livez")
+            connection.getresponse().read()
+        connection.send(half)
+        return connection.sock
