@@ -1,3 +1,4 @@
+# docs/kubernetes.md has the commands that set up, update and repair this cluster.
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,6 +18,8 @@ metadata:
   name: counter
 spec:
   maxUnavailable: 1
+  # A pod that is not ready does not block the drain of its machine.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: { app: counter }
 ---
@@ -28,7 +31,10 @@ spec:
   serviceName: counter
   replicas: 3
   ordinals: { start: 1 }
+  # No pod is ready before a majority runs.
   podManagementPolicy: Parallel
+  # A rolling update would delete a pod while another is down. Evict the pods to update them.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app: counter }
   template:
@@ -46,9 +52,19 @@ spec:
       containers:
         - name: counter
           image: counter # Name your own image here.
+          # With an empty volume, a node joins the others, unless its secret says to found a cluster.
+          command:
+            - sh
+            - -ec
+            - |
+              if [ ! -e "$CONSENSUS_DATA/identity.json" ] && ! grep -q ^peers "$CONSENSUS_CONFIG"; then
+                export CONSENSUS_JOIN=counter-1.counter:4801,counter-2.counter:4801,counter-3.counter:4801
+              fi
+              exec counter "$@"
+            - counter
           args: [serve]
           env:
-            - name: CONSENSUS_ID
+            - name: POD
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['apps.kubernetes.io/pod-index']
@@ -56,9 +72,10 @@ spec:
             - { name: CONSENSUS_DATA, value: /var/lib/counter/data }
             - { name: CONSENSUS_LISTEN, value: "0.0.0.0:4801" }
             - { name: CONSENSUS_HTTP, value: "0.0.0.0:4701" }
-            - { name: CONSENSUS_TLS__DIR, value: /etc/counter/node-$(CONSENSUS_ID) }
-            - name: CONSENSUS_PEERS
-              value: 1=counter-1.counter:4801,2=counter-2.counter:4801,3=counter-3.counter:4801
+            - { name: CONSENSUS_TLS__DIR, value: /etc/counter/node-$(POD) }
+            - { name: CONSENSUS_ADVERTISE, value: "counter-$(POD).counter:4801" }
+            # It has the node's id, which changes when the volume is replaced.
+            - { name: CONSENSUS_CONFIG, value: /etc/counter/node-$(POD)/consensus.toml }
           ports:
             - { name: https, containerPort: 4701 }
             - { name: peer, containerPort: 4801 }

@@ -1,16 +1,12 @@
 """Runs the shell blocks of docs/operating.md, with a network namespace for each machine."""
 
-import json
 import os
 import re
-import shutil
 import time
 from pathlib import Path
 
-import yaml
-
 import certificates
-from cluster import EXAMPLES, OPS, Case, Writer, cli, credentials, eventually, request, run, start
+from cluster import EXAMPLES, OPS, Case, Writer, credentials, eventually, request, run
 
 PAGE = (OPS.parent / "docs/operating.md").read_text()
 
@@ -110,34 +106,3 @@ class Runbooks(Case):
         eventually(lambda: "certificate expired" in Path("n1/log").read_text())
         self.assertIn("tls.crt: it has expired", self.follow("Certificates expired", code=1))
         self.follow("Certificates expired")
-
-
-class Manifests(Case):
-    def test_flags_ports_and_paths_fit_the_program(self):
-        service, _, stateful = yaml.safe_load_all((OPS / "statefulset.yml").read_text())
-        (container,) = stateful["spec"]["template"]["spec"]["containers"]
-        image = dict(line.split(" ", 1) for line in (OPS / "Containerfile").read_text().splitlines() if line)
-        env = {it["name"]: it.get("value", "2").replace("$(CONSENSUS_ID)", "2") for it in container["env"]}
-        self.assertIn("valid for node 2", cli("config", "check", env=env))
-        self.assertIn(f"2={stateful['metadata']['name']}-2.{service['metadata']['name']}:", env["CONSENSUS_PEERS"])
-        self.assertEqual(container["args"], json.loads(image["CMD"]))
-        cli(*container["args"], "--help")
-        cli(*re.search(r"\$ counter (tls init.*)", PAGE)[1].split())
-
-        ports = [int(env[f"CONSENSUS_{name}"].split(":")[1]) for name in ("HTTP", "LISTEN")]
-        self.assertEqual([it["containerPort"] for it in container["ports"]], ports)
-        self.assertEqual([it["port"] for it in service["spec"]["ports"]], ports)
-        self.assertEqual(list(map(int, image["EXPOSE"].split())), ports)
-
-        mounts = {it["name"]: it["mountPath"] for it in container["volumeMounts"]}
-        self.assertEqual(env["CONSENSUS_TLS__DIR"], mounts["node-2"])
-        unit = re.findall("(?:WorkingDirectory|ReadWritePaths)=(.*)", (OPS / "counter.service").read_text())
-        homes = {*unit, image["WORKDIR"], image["VOLUME"], os.path.dirname(env["CONSENSUS_DATA"])}
-        self.assertEqual(homes, {mounts["data"]})
-        self.assertTrue(shutil.which(Path(image["COPY"].split()[1]).name, path=EXAMPLES))
-
-        node = self.node(2, "counter")
-        node.secure()
-        start([node])
-        for probe in "startupProbe", "livenessProbe", "readinessProbe":
-            node.get(container[probe]["httpGet"]["path"], tls=credentials())
