@@ -34,6 +34,7 @@ class Disk(Case):
 
     def test_snapshot_gets_the_space_of_released_files(self):
         self.alone.call("fill", "shelf", count=2000, **{"from": 0})
+        eventually(lambda: (self.alone.data / "journal/spare").stat().st_blocks * 512 >= 5 << 20)
         run("cp", "/dev/zero", self.alone.data / "other", code=1)
         self.alone.get(SNAPSHOTS, method="POST")
         self.assertEqual(self.released(), [])

@@ -18,7 +18,7 @@ use std::{
 
 use super::{
     files::{create_filled, create_sparse, open_existing, reserve, write_zeros},
-    released::ReleasedFiles,
+    released::{ReleasedFiles, free_space_if_full},
     sequential::SequentialWriter,
 };
 
@@ -127,6 +127,7 @@ impl Spare {
             };
             let piece = batch_bytes.clamp(PIECE_BYTES_MIN, LARGE_BATCH_BYTES).next_power_of_two();
             if let Err(error) = write_zeros((&file, writer), length, (piece as usize, pause)) {
+                free_space_if_full(&error);
                 // An incomplete file would use space that other files need.
                 file.set_len(0).ok();
                 return Err(error);

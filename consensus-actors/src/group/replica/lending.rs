@@ -94,12 +94,14 @@ impl<S: StateMachine> Replica<S> {
         receive: Box<dyn FnOnce(StateView<S>) + Send>,
         ctx: &mut Context<Self>,
     ) {
+        let is_limited = self.context.data.is_some();
         match (self.has_room_for_copy(), &mut self.standby) {
             (true, None) => receive(StateView::of_copy(self.replica.clone())),
-            (true, Some(standby)) => {
-                standby.with_copy(move |copy| receive(StateView::of_copy(copy.clone())));
-            }
-            (false, Some(standby)) => standby.with_copy(move |copy| {
+            (_, Some(standby)) => standby.with_copy(move |copy| {
+                // The standby copy may have grown while it caught up.
+                if !is_limited || Memory::read().has_room_for_copy() {
+                    return receive(StateView::of_copy(copy.clone()));
+                }
                 let (sender, returned) = mpsc::channel();
                 let give_back = Box::new(move |lent| drop(sender.send(lent)));
                 receive(StateView { replica: Some(copy.lend()), give_back: Some(give_back) });
