@@ -13,7 +13,6 @@ import sys
 from pathlib import Path
 
 import yaml
-
 from cluster import OPS, credentials, eventually, request
 
 SERVICE, BUDGET, STATEFUL = yaml.safe_load_all((OPS / "statefulset.yml").read_text())

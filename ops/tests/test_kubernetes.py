@@ -13,7 +13,7 @@ from cluster import EXAMPLES, OPS, Case, Writer, credentials, eventually, reques
 from kubectl import CONTAINER, IMAGE, PODS, SERVICE
 
 DEFINITIONS, SET_UP, UPDATE, REPLACE = re.findall(
-    r"```sh\n(.*?)```", (OPS.parent / "docs/kubernetes.md").read_text(), re.S
+    r"```sh\n(.*?)```", (OPS.parent / "docs/kubernetes.md").read_text(), re.DOTALL
 )
 
 
@@ -87,5 +87,5 @@ class Kubernetes(Case):
         self.assertTrue(shutil.which(Path(IMAGE["COPY"].split()[1]).name, path=EXAMPLES))
 
     def test_images_have_full_names(self):
-        for name in re.findall(r"^FROM (\S+)", (OPS / "Containerfile").read_text(), re.M):
+        for name in re.findall(r"^FROM (\S+)", (OPS / "Containerfile").read_text(), re.MULTILINE):
             self.assertRegex(name, r"^\w+\.[\w.]+/")
