@@ -104,5 +104,5 @@ class Runbooks(Case):
             certificates.store(f"n{i}/tls", short)
             self.shell(f"ssh n{i} systemctl restart")
         eventually(lambda: "certificate expired" in Path("n1/log").read_text())
-        self.assertIn("tls.crt: it has expired", self.follow("Certificates expired", code=1))
+        self.assertIn("tls.crt: it or its issuer has expired", self.follow("Certificates expired", code=1))
         self.follow("Certificates expired")
