@@ -39,7 +39,7 @@ impl State {
     }
 
     /// Returns whether a correct primary may propose this batch now.
-    pub(super) fn is_valid_batch(&self, batch: &Batch) -> bool {
+    pub(super) fn is_valid_batch(&mut self, batch: &Batch) -> bool {
         let Batch { time, requests } = batch;
         let Some(own) = self.wall_time() else { return false };
         let error = Duration::from_millis(own.0.abs_diff(time.0));
@@ -50,6 +50,7 @@ impl State {
                 ?error,
                 "a proposal is late, or the primary's clock or this one is wrong"
             );
+            self.on_wrong_time();
             return false;
         }
         let ids: BTreeSet<_> = requests.iter().map(|it| (it.body.client, it.body.number)).collect();

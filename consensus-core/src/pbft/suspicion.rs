@@ -25,6 +25,8 @@ pub(super) struct Suspicion {
     absent: SortedMap<NodeId, Time>,
     /// Grows with each view change, and shrinks with each quick decision.
     pub(super) failed_views: u32,
+    /// The last view in which each primary proposed a time that is far from this replica's clock.
+    wrong_times: SortedMap<NodeId, View>,
 }
 
 impl Suspicion {
@@ -40,6 +42,19 @@ impl State {
     pub(super) fn view_timeout(&self) -> Duration {
         let doublings = self.suspicion.failed_views.saturating_sub(1).min(DOUBLINGS_MAX);
         self.config.request_timeout().saturating_mul(1 << doublings)
+    }
+
+    /// Notes that the time of a proposal was refused. If that happens with more than `f` primaries in
+    /// turn, the views fail because of clocks. A longer timeout would then only delay the first view
+    /// after the clocks are corrected.
+    pub(super) fn on_wrong_time(&mut self) {
+        let (primary, view, keyring) = (self.primary(), self.view, self.config.keyring());
+        let Suspicion { wrong_times, failed_views, .. } = &mut self.suspicion;
+        wrong_times.insert(primary, view);
+        wrong_times.retain(|_, at| view.0.saturating_sub(at.0) < keyring.replicas().len() as u64);
+        if wrong_times.len() > keyring.faulty_max() {
+            *failed_views = 0;
+        }
     }
 
     /// Halves the timeout if a decision took a small part of it.

@@ -9,7 +9,7 @@ use consensus_core::{
 
 use crate::{
     group::{
-        TIMEOUT, batch, command, config, prepared, primary, proposal, propose, request,
+        NOW, TIMEOUT, batch, command, config, prepared, primary, proposal, propose, request,
         view_change, watermark,
     },
     replica::Replica,
@@ -176,6 +176,30 @@ fn timers_wait_for_a_quorum_and_double() {
         assert!(!replica.has_suspected());
         replica.wait(Duration::from_millis(1));
         assert!(replica.has_suspected());
+    }
+}
+
+// Goal: views that fail because of clocks do not lengthen the timeout, but one primary with a wrong
+// time cannot shorten it.
+#[test]
+fn wrong_clocks_reset_the_timeout() {
+    for (wrong_views, is_reset) in [(&[1, 2, 3][..], true), (&[3], false)] {
+        let mut replica = Replica::new(1);
+        for view in 1..=3 {
+            replica.leave_for(view);
+            let view_changes = [2, 3, 4].map(|from| view_change(from, view, Vec::new())).into();
+            let new_view = NewView { view: View(view), view_changes, pre_prepares: Vec::new() };
+            let from = primary(View(view));
+            replica.receive(from, Message::NewView(config(from).sign(new_view)));
+            if wrong_views.contains(&view) {
+                let early = Batch { time: NOW + Duration::from_secs(60), ..batch("a") };
+                let proposed = propose(proposal(view, 1, early.digest()));
+                replica.receive(from, Message::PrePrepare(proposed, Some(early)));
+            }
+        }
+        replica.receive(2, Message::Request(request(2, "b")));
+        replica.wait(TIMEOUT);
+        assert_eq!(replica.has_suspected(), is_reset);
     }
 }
 
