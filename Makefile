@@ -50,6 +50,7 @@ test-ops: build-tests
 soak: build-tests
 	.ci/soak $(TARGET)/debug/consensus
 	cargo nextest run $(EVERYTHING) --profile soak
+	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
 	SEEDS=0..200 ops/tests/run test_operators
 
 # CI runs a sample of `soak`. The hash of the commit chooses which.

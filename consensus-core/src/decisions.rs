@@ -16,9 +16,11 @@ use bytes::Bytes;
 use crate::{
     codec::{Decode, DecodeError, Encode, put_bytes, take_bytes},
     colocated_roles::{Addressed, Colocated, ColocatedRoles, Entry, Roles},
+    directory::{DecisionVote, Mutant, Voting},
     error::{RecoverError, SubmitError},
     instances::Instances,
     log::{Decided, Index},
+    mutation::Bugs,
     paxos::{self, CHOSEN},
     process::{Effect, Effects, Input, Process, Status, Submission, Ticket, Token},
     role::{Next, Role, Seated, Step},
@@ -99,6 +101,8 @@ pub struct Decisions<R: Decides> {
     /// The decisions that get ticks, each with the time until which it gets them if no caller
     /// waits.
     active: BTreeMap<Name, Time>,
+    is_sealed: bool,
+    bugs: Bugs<Mutant>,
 }
 
 /// The result of a decision, and the callers that wait for it.
@@ -124,7 +128,28 @@ impl DecisionResult {
     }
 }
 
+impl<R: Voting> Decisions<R> {
+    /// Stops all roles for good, because other acceptors take over. Returns the last votes. Callers
+    /// get no more answers. The host must seal the process again after each restart.
+    pub fn seal(&mut self) -> Vec<DecisionVote> {
+        self.is_sealed = !self.bugs.has(Mutant::VotesAfterSeal);
+        self.active.clear();
+        let last_vote = |name: &Name| {
+            let (rank, value) = self.instances.records(name).filter_map(R::vote_in).max()?;
+            Some(DecisionVote { name: name.to_string(), rank, value })
+        };
+        self.instances.keys().filter_map(last_vote).collect()
+    }
+}
+
 impl<R: Decides> Decisions<R> {
+    /// Puts a known bug back, for tests that must find it.
+    #[cfg(feature = "mutants")]
+    #[must_use]
+    pub fn with_mutant(self, mutant: Mutant) -> Self {
+        Self { bugs: Bugs::only(mutant), ..self }
+    }
+
     /// Returns the chosen value, as far as this node knows.
     pub fn chosen(&self, name: &str) -> Option<&Bytes> {
         self.results.get(name)?.chosen.as_ref()
@@ -170,6 +195,9 @@ impl<R: Decides> Decisions<R> {
         input: Input<ColocatedRoles<R>>,
         out: &mut Effects<Self>,
     ) {
+        if self.is_sealed {
+            return;
+        }
         // Learners send requests to each other by themselves. Those alone must not keep a decision
         // active.
         let mut keeps_active = matches!(input, Input::Submit(_) | Input::Control(_));
@@ -265,7 +293,13 @@ impl<R: Decides> Process for Decisions<R> {
         let instances = Instances::recover(common, now, records)?;
         // A learner reports the chosen value on a tick.
         let active = instances.keys().map(|name| (Arc::clone(name), now + ACTIVE_TIME)).collect();
-        Ok(Self { instances, results: BTreeMap::new(), active })
+        Ok(Self {
+            instances,
+            results: BTreeMap::new(),
+            active,
+            is_sealed: false,
+            bugs: Bugs::default(),
+        })
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Effects<Self>) {

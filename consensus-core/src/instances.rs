@@ -151,6 +151,12 @@ impl<K: Ord + Clone + Debug, R: Roles> Instances<K, R> {
         self.instances.get(key).map(|instance| &instance.roles)
     }
 
+    /// Returns the records that an instance needs, durable or not.
+    pub(crate) fn records(&self, key: &K) -> impl Iterator<Item = &R::Record> {
+        let records = self.instances.get(key).into_iter().flat_map(|instance| &instance.records);
+        records.map(|(_, entry)| &entry.record)
+    }
+
     /// Creates an instance, unless it exists. Returns false if there would be more than `limit`.
     pub(crate) fn create(&mut self, key: &K, now: Time, limit: usize) -> bool {
         if !self.instances.contains_key(key) {

@@ -16,6 +16,8 @@ pub mod clocks;
 pub mod codec;
 pub mod colocated_roles;
 pub mod decisions;
+#[doc(hidden)]
+pub mod directory;
 pub mod divergence;
 pub mod encoding;
 pub mod eventual;

@@ -61,7 +61,8 @@ impl fmt::Debug for NodeId {
 }
 
 /// A set of voters. A majority of them decides.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Members {
     voters: BTreeSet<NodeId>,
 }

@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     codec::{
@@ -24,7 +25,7 @@ use crate::{
 /// The members of a group. Clones share memory, so they are cheap.
 ///
 /// It is empty on a node that will join and has received nothing from the group yet.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership(
     /// `None` if the membership is empty, so that a default status needs no allocation.
     Option<Arc<Parts>>,
@@ -38,7 +39,7 @@ impl Hash for Membership {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Parts {
     /// The voters; in a joint configuration, the new ones.
     pub(crate) voters: Members,
@@ -91,6 +92,14 @@ impl Membership {
             Arc::make_mut(parts).witnesses.insert(node);
         }
         self
+    }
+
+    /// Returns the same membership, in which the ids `removed` can never be used.
+    #[must_use]
+    pub fn with_retired(self, removed: impl IntoIterator<Item = NodeId>) -> Self {
+        let mut parts = self.parts().clone();
+        parts.retired.extend(removed.into_iter().filter(|node| !self.is_member(*node)));
+        Self::of(parts)
     }
 
     /// Returns the voters; in a joint configuration, the new ones.

@@ -6,8 +6,8 @@
 use std::{fmt, str::FromStr};
 
 use crate::{
-    atomic_commit, client, eventual, fast_paxos, identity, multi_paxos, paxos, pbft, raft, replica,
-    saga, snapshot, transaction,
+    atomic_commit, client, directory, eventual, fast_paxos, identity, multi_paxos, paxos, pbft,
+    raft, replica, saga, snapshot, transaction,
 };
 
 /// Creates [`Bug`] from the parts that have known bugs. Each part names the function that returns
@@ -94,6 +94,9 @@ known_bugs! {
     /// Of eventual groups.
     #[doc(hidden)]
     Eventual(eventual::Mutant), test;
+    /// Of the directory.
+    #[doc(hidden)]
+    Directory(directory::Mutant), test;
 }
 
 impl Bug {

@@ -14,10 +14,12 @@ use bytes::Bytes;
 use super::hosted_message::{IDS_MAX, Message, Record};
 use crate::{
     atomic_commit::{
-        Control as RoleControl, DECIDED, Decision, Transaction, TransactionId, VOTE_REQUESTED, Vote,
+        Control as RoleControl, DECIDED, Decision, Transaction, TransactionId, VOTE_REQUESTED,
+        Vote, paxos_commit,
     },
     codec::{Decode, Encode},
     colocated_roles::{Colocated, ColocatedRoles, Entry, Roles},
+    directory::{CommitVote, Rank},
     error::{RecoverError, SubmitError},
     instances::Instances,
     log::{Decided, Index},
@@ -146,6 +148,50 @@ pub struct Transactions<R: CommitRole> {
     ended: BTreeMap<TransactionId, BTreeSet<NodeId>>,
     /// When the other nodes are asked next.
     question_at: Time,
+    /// The callers of `Begin` that have no answer yet.
+    callers: BTreeMap<Ticket, TransactionId>,
+    stage: Stage,
+}
+
+/// Whether the acceptors are still in use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Stage {
+    Open,
+    /// The acceptors are being replaced, and the roles have stopped.
+    Sealed,
+    /// The directory has committed these transactions, and aborted all others.
+    Concluded(BTreeSet<TransactionId>),
+}
+
+impl Transactions<paxos_commit::Role> {
+    /// Stops all roles for good, because other acceptors take over. Returns the accepted votes. The
+    /// host must seal the process again after each restart.
+    pub fn seal(&mut self) -> Vec<CommitVote> {
+        if self.stage == Stage::Open {
+            self.stage = Stage::Sealed;
+        }
+        let mut votes = Vec::new();
+        for (&id, (transaction, _)) in &self.transactions {
+            let role = self.instances.roles(&id).and_then(|it| it.role(paxos_commit::ACCEPTOR));
+            let Some(paxos_commit::Role::Acceptor(acceptor)) = role else { continue };
+            let decision = self.decision(id).or_else(|| acceptor.decision());
+            for participant in transaction.participants().voters() {
+                let chosen = decision.map(|it| (Rank::CHOSEN, it == Decision::Commit));
+                let accepted = acceptor.accepted().and_then(|it| {
+                    let rank = it.ballot.map(Rank::from).unwrap_or_default();
+                    Some((rank, *it.votes.get(&participant)? == Vote::Prepared))
+                });
+                votes.push(CommitVote { id, participant, accepted: chosen.or(accepted) });
+            }
+        }
+        votes
+    }
+
+    /// Takes the transactions that the directory has committed when it replaced the acceptors. The
+    /// next tick reports the decisions.
+    pub fn conclude(&mut self, committed: &BTreeSet<TransactionId>) {
+        self.stage = Stage::Concluded(self.ids().filter(|id| committed.contains(id)).collect());
+    }
 }
 
 impl<R: CommitRole> Transactions<R> {
@@ -158,6 +204,16 @@ impl<R: CommitRole> Transactions<R> {
     pub fn standing(&self, id: TransactionId) -> Standing {
         let roles = self.instances.roles(&id).into_iter().flat_map(ColocatedRoles::roles);
         { roles }.find_map(CommitRole::standing).unwrap_or(Standing::NotVoted)
+    }
+
+    /// Returns the decision, if this node's participant or the directory has one.
+    fn decision(&self, id: TransactionId) -> Option<Decision> {
+        match (self.standing(id), &self.stage) {
+            (Standing::Decided(decision), _) => Some(decision),
+            (_, Stage::Concluded(committed)) if committed.contains(&id) => Some(Decision::Commit),
+            (_, Stage::Concluded(_)) => Some(Decision::Abort),
+            (_, Stage::Open | Stage::Sealed) => None,
+        }
     }
 
     fn has_ended(&self, id: &TransactionId) -> bool {
@@ -177,11 +233,15 @@ impl<R: CommitRole> Transactions<R> {
 
     fn on_control(&mut self, now: Time, control: Control, out: &mut Effects<Self>) {
         match control {
+            Control::Begin { ticket, .. } if self.stage != Stage::Open => {
+                out.push(Report::Answer(ticket, Some(Decision::Abort)).into_effect());
+            }
             Control::Begin { id, ticket, transaction } => {
                 if !self.create(id, &transaction, now) {
                     let error = SubmitError::Busy { limit: TRANSACTIONS_MAX };
                     return out.push(Effect::Answer { ticket, error });
                 }
+                self.callers.insert(ticket, id);
                 let begin = RoleControl::Begin { ticket, transaction };
                 self.step_roles(id, now, Input::Control(begin), out);
             }
@@ -196,13 +256,16 @@ impl<R: CommitRole> Transactions<R> {
             }
             Control::CarriedOut { id } => {
                 self.reported.remove(&id);
+                if matches!(self.stage, Stage::Concluded(_)) {
+                    self.answer_callers(out);
+                    self.delete(id, out);
+                }
                 self.update_ended(id);
             }
             Control::Resolve { id, ticket } => {
                 let decision = match self.standing(id) {
                     Standing::NotVoted => Some(Decision::Abort),
-                    Standing::InDoubt => None,
-                    Standing::Decided(decision) => Some(decision),
+                    Standing::InDoubt | Standing::Decided(_) => self.decision(id),
                 };
                 out.push(Report::Answer(ticket, decision).into_effect());
             }
@@ -222,6 +285,9 @@ impl<R: CommitRole> Transactions<R> {
         input: Input<ColocatedRoles<R>>,
         out: &mut Effects<Self>,
     ) {
+        if self.stage != Stage::Open {
+            return;
+        }
         for effect in self.instances.step(&id, now, input) {
             self.handle_effect(id, effect, out);
         }
@@ -249,12 +315,18 @@ impl<R: CommitRole> Transactions<R> {
                 out.push(Effect::Send { to, message, after });
             }
             Effect::Compact { before } => out.push(Effect::Compact { before }),
-            Effect::Answer { ticket, error } => out.push(Effect::Answer { ticket, error }),
+            Effect::Answer { ticket, error } => {
+                self.callers.remove(&ticket);
+                out.push(Effect::Answer { ticket, error });
+            }
             Effect::Apply(reports) => {
                 for Decided { index, command, ticket } in reports {
                     let decision = command.and_then(|it| Decision::decode_all(it).ok());
                     let report = match (ticket, decision) {
-                        (Some(ticket), decision) => Report::Answer(ticket, decision),
+                        (Some(ticket), decision) => {
+                            self.callers.remove(&ticket);
+                            Report::Answer(ticket, decision)
+                        }
                         (None, Some(decision)) if index == DECIDED => {
                             self.reported.insert(id);
                             let note = self.transactions.get(&id).map(|(_, note)| note.clone());
@@ -298,12 +370,7 @@ impl<R: CommitRole> Transactions<R> {
             }
             nodes.iter().for_each(|node| questions.entry(*node).or_default().push(*id));
         }
-        for id in deletable {
-            let token = self.instances.remove(&id);
-            self.transactions.remove(&id);
-            self.ended.remove(&id);
-            out.push(Effect::Persist { token, record: Record::Removed { id } });
-        }
+        deletable.into_iter().for_each(|id| self.delete(id, out));
         for (node, ids) in questions {
             for ids in ids.chunks(IDS_MAX) {
                 send(node, Message::HaveEnded(ids.to_vec()), out);
@@ -311,7 +378,46 @@ impl<R: CommitRole> Transactions<R> {
         }
     }
 
+    fn delete(&mut self, id: TransactionId, out: &mut Effects<Self>) {
+        let token = self.instances.remove(&id);
+        self.transactions.remove(&id);
+        self.open.remove(&id);
+        self.ended.remove(&id);
+        out.push(Effect::Persist { token, record: Record::Removed { id } });
+    }
+
+    fn answer_callers(&mut self, out: &mut Effects<Self>) {
+        for (ticket, id) in std::mem::take(&mut self.callers) {
+            out.push(Report::Answer(ticket, self.decision(id)).into_effect());
+        }
+    }
+
+    /// Reports the directory's decisions. A transaction is deleted once the host has carried it out.
+    fn report_conclusions(&mut self, out: &mut Effects<Self>) {
+        self.answer_callers(out);
+        for id in self.ids().filter(|id| !self.reported.contains(id)).collect::<Vec<_>>() {
+            let is_needed = match self.standing(id) {
+                // `Resolve` aborts a branch for which this node has not voted.
+                Standing::NotVoted => false,
+                Standing::InDoubt => true,
+                Standing::Decided(_) => !self.ended.contains_key(&id),
+            };
+            match self.decision(id).zip(self.transactions.get(&id)).filter(|_| is_needed) {
+                Some((decision, (_, note))) => {
+                    out.push(Report::Decided(id, decision, note.clone()).into_effect());
+                    self.reported.insert(id);
+                }
+                None => self.delete(id, out),
+            }
+        }
+    }
+
     fn on_tick(&mut self, now: Time, out: &mut Effects<Self>) {
+        match self.stage {
+            Stage::Open => {}
+            Stage::Sealed => return,
+            Stage::Concluded(_) => return self.report_conclusions(out),
+        }
         for id in self.open.clone() {
             self.step_roles(id, now, Input::Tick, out);
         }
@@ -328,6 +434,9 @@ impl<R: CommitRole> Transactions<R> {
         message: Message<R::Message>,
         out: &mut Effects<Self>,
     ) {
+        if self.stage != Stage::Open {
+            return;
+        }
         match message {
             Message::Role { id, transaction, message } => {
                 if self.create(id, &transaction, now) {
@@ -385,7 +494,18 @@ impl<R: CommitRole> Process for Transactions<R> {
         let instances = Instances::recover(common, now, records)?;
         let (open, question_at) = (transactions.keys().copied().collect(), now + QUESTION_PAUSE);
         let (reported, ended) = (BTreeSet::new(), BTreeMap::new());
-        Ok(Self { node, instances, transactions, open, reported, ended, question_at })
+        let (callers, stage) = (BTreeMap::new(), Stage::Open);
+        Ok(Self {
+            node,
+            instances,
+            transactions,
+            open,
+            reported,
+            ended,
+            question_at,
+            callers,
+            stage,
+        })
     }
 
     fn step(&mut self, now: Time, input: Input<Self>, out: &mut Effects<Self>) {

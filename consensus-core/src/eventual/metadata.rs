@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{
     interface::Interface,
+    members::NodeId,
     state_machine::{Cx, StateMachine},
 };
 
@@ -97,6 +98,13 @@ impl Rounds {
 }
 
 impl Metadata {
+    /// Returns a copy for the replica, which may have started before it knew the first voters.
+    #[must_use]
+    pub fn with_first_voters(mut self, voters: &BTreeSet<NodeId>) -> Self {
+        self.view.get_or_insert_with(|| View::first(voters));
+        self
+    }
+
     /// Applies a command.
     pub fn execute(&mut self, command: MetadataCommand) {
         let present = self.view.as_ref().map_or(0, |view| view.number);

@@ -62,6 +62,11 @@ impl Replica {
     ) {
         let Metadata { view, rounds, seed } = metadata;
         self.round.target = target;
+        // An earlier release may have stored the founders for a group that never began with them.
+        let own = &mut self.progress.view;
+        if own.number == 0 && view.as_ref().is_some_and(|it| it != own && !it.voters.is_empty()) {
+            own.voters.clear();
+        }
         view.into_iter().for_each(|view| self.adopt_view(view, out));
         if rounds.number <= self.progress.rounds.number {
             return;

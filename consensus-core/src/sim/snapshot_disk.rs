@@ -81,6 +81,7 @@ impl SnapshotDisk {
                 | Bug::FastPaxos(_)
                 | Bug::Saga(_)
                 | Bug::Transaction(_)
+                | Bug::Directory(_)
                 | Bug::PaxosCommit(_)
                 | Bug::ThreePhaseCommit(_)
                 | Bug::Pbft(_)

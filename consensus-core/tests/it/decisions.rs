@@ -21,7 +21,9 @@ use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
 type Message<R> = <Decisions<R> as Process>::Message;
 
 /// A protocol that makes decisions.
-trait Deciding: Decides<Message: Encode + Decode> {
+pub(crate) trait Deciding: Decides<Message: Encode + Decode> {
+    const IS_FAST: bool = false;
+
     fn common(id: NodeId, members: Members) -> <Self as Roles>::Common;
 }
 
@@ -33,6 +35,8 @@ impl Deciding for paxos::Role {
 }
 
 impl Deciding for fast_paxos::Role {
+    const IS_FAST: bool = true;
+
     fn common(id: NodeId, members: Members) -> fast_paxos::Config {
         let config = fast_paxos::Config::builder(id, GroupId(9), members).seed(id.number());
         config.build().expect("the values fit")

@@ -11,6 +11,8 @@ mod clocks;
 mod cluster;
 mod colocated_roles;
 mod decisions;
+#[cfg(feature = "mutants")]
+mod directory;
 mod disk;
 mod driver;
 mod elections;

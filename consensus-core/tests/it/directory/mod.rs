@@ -1,0 +1,142 @@
+//! Simulated clusters whose members change, around the directory. Its log is ideal here, since Raft
+//! has its own simulation. But commands arrive late and twice, and each node's replica lags.
+//!
+//! `DIRECTORY_SEEDS=10000` sets the number of runs.
+
+mod acceptors;
+mod origins;
+mod protocols;
+
+use consensus_core::{
+    Change, Members, Membership, NodeId,
+    atomic_commit::{Transactions, paxos_commit},
+    decisions::Decisions,
+    directory::{Command, DecisionVote, Directory, Mutant, Rank, Votes, members_of_groups},
+    fast_paxos, paxos,
+    sim::Random,
+};
+
+fn node(number: u64) -> NodeId {
+    NodeId::new(number).expect("tests use positive ids")
+}
+
+fn voters(numbers: impl IntoIterator<Item = u64>) -> Members {
+    numbers.into_iter().map(node).collect()
+}
+
+/// Adds the voter `new`, removes a voter, or does both. At most five are left.
+fn changed(members: &Membership, new: NodeId, random: &mut Random) -> Membership {
+    let mut voters: Vec<NodeId> = members.members().collect();
+    let removes = voters.len() == 5 || random.below(3) > 0;
+    let removed = removes.then(|| voters.remove(random.place(voters.len())));
+    if !removes || voters.is_empty() || random.below(2) > 0 {
+        voters.push(new);
+    }
+    Membership::from(Members::from_iter(voters)).with_retired(members.retired().chain(removed))
+}
+
+/// Checks that runs pass, and that each known bug of this test makes one fail.
+#[expect(clippy::disallowed_methods, reason = "the environment sets the number of runs")]
+fn search(test: &str, seeds: u64, run: fn(u64, Option<Mutant>)) {
+    let seeds = std::env::var("DIRECTORY_SEEDS").map_or(seeds, |it| it.parse().expect("a number"));
+    let fails = |seed, mutant| std::panic::catch_unwind(|| run(seed, mutant)).is_err();
+    assert_eq!((0..seeds).find(|seed| fails(*seed, None)), None, "this seed fails");
+    for mutant in Mutant::ALL.iter().filter(|mutant| mutant.test() == test) {
+        let seed = (0..20_000).find(|seed| fails(*seed, Some(*mutant)));
+        eprintln!("{mutant:?} is found by seed {seed:?}");
+        assert!(seed.is_some());
+    }
+}
+
+// Goal: all members start the directory, and each group, with the same first members.
+#[test]
+fn groups_have_one_origin() {
+    search("groups_have_one_origin", 500, origins::run);
+}
+
+// Goal: no value that Basic Paxos has chosen changes when acceptors are replaced.
+#[test]
+fn values_outlive_their_acceptors() {
+    search("values_outlive_their_acceptors", 100, acceptors::run::<Decisions<paxos::Role>>);
+}
+
+// Goal: the same under Fast Paxos.
+#[test]
+fn fast_values_outlive_their_acceptors() {
+    let run = acceptors::run::<Decisions<fast_paxos::Role>>;
+    search("fast_values_outlive_their_acceptors", 100, run);
+}
+
+// Goal: a transaction that is open when acceptors are replaced ends alike on all nodes.
+#[test]
+fn commits_outlive_their_acceptors() {
+    let run = acceptors::run::<Transactions<paxos_commit::Role>>;
+    search("commits_outlive_their_acceptors", 100, run);
+}
+
+/// Returns a directory in which all `members` have enrolled.
+fn enrolled(members: &Members, founders: &Members) -> Directory {
+    let mut directory = Directory::default();
+    for node in members.voters() {
+        let founders = if founders.is_voter(node) { founders.clone() } else { Members::default() };
+        let first = members.clone().into();
+        directory.execute(Command::Enroll { node, first, founders, groups: Vec::new() });
+    }
+    directory
+}
+
+// Goal: a loss is accepted only after the remaining acceptors have reported, and keeps their votes.
+// Method: one of three founders is left. Its report has several parts, and is interrupted once.
+#[test]
+fn accepted_loss_keeps_the_remaining_votes() {
+    let mut directory = enrolled(&voters([1, 4, 5]), &voters(1..=3));
+    directory.execute(Command::AcceptLoss(0));
+    assert!(!directory.lacks_acceptors() && directory.acceptors().number() == 0);
+    let [interrupted, whole] = [1, 2].map(|byte| {
+        let value = vec![byte; 1 << 20].into();
+        let decisions = vec![DecisionVote { name: "a".into(), rank: Rank::default(), value }];
+        directory.acceptors().report(node(1), &Votes { decisions, ..Votes::default() })
+    });
+    for part in interrupted[..2].iter().chain(&whole[..3]).chain(&whole) {
+        directory.execute(part.clone());
+    }
+    assert!(directory.lacks_acceptors() && directory.acceptors().values().is_empty());
+    directory.execute(Command::AcceptLoss(0));
+    assert!(directory.acceptors().values()["a"] == vec![2; 1 << 20]);
+    assert_eq!(*directory.acceptors().members(), voters([1, 4, 5]));
+
+    assert!(enrolled(&voters(4..=6), &voters(1..=3)).lacks_acceptors());
+}
+
+// Goal: the only acceptor stays in the directory's log until it has reported.
+#[test]
+fn replaced_acceptor_leaves_after_its_report() {
+    let mut directory = enrolled(&voters([1]), &voters([1]));
+    let mut log = directory.members().clone();
+    let mut settle = |directory: &Directory| {
+        while let Some(change) = directory.next_change(&log) {
+            log = change.apply(&log).unwrap();
+        }
+        log.describe()
+    };
+    let change = Change::Replace { old: node(1), new: node(2), contact: "b:1".into() };
+    directory.execute(directory.change(&change).unwrap().unwrap());
+    assert_eq!(directory.change(&change), Ok(None));
+    assert_eq!(settle(&directory), "2 +1");
+    directory.execute(directory.acceptors().report(node(1), &Votes::default()).remove(0));
+    assert_eq!(settle(&directory), "2");
+}
+
+// Goal: a replacement counts once all groups have made it, and an old view does not undo it.
+#[test]
+fn members_follow_the_slowest_group() {
+    let mut directory = enrolled(&voters(1..=3), &voters(1..=3));
+    let change = Change::Replace { old: node(3), new: node(4), contact: String::new() };
+    let begun = change.apply(directory.members()).unwrap();
+    let done = Change::Promote { node: node(4) }.apply(&begun).unwrap();
+    for (slowest, expected) in [(&begun, "1 2 3 +4"), (&done, "1 2 4"), (&begun, "1 2 4")] {
+        let view = members_of_groups(&[done.clone(), slowest.clone()]).unwrap();
+        directory.execute(Command::Follow(view));
+        assert_eq!(directory.members().describe(), expected);
+    }
+}
