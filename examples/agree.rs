@@ -14,7 +14,7 @@
 //! layout stays the same after a restart. A setting that differs between nodes therefore cannot
 //! split the data.
 
-use std::process;
+use std::{process, thread, time::Duration};
 
 use consensus_actors::{Code, prelude::*};
 
@@ -35,6 +35,8 @@ async fn main(node: Node) -> consensus_actors::Result {
         match node.decide("layout", &own).await {
             // Most of the other nodes are still starting. It is safe to propose again.
             Err(error) if error.code() == Code::Deadline => eprintln!("{error}"),
+            // The node waits to be added to its cluster.
+            Err(error) if error.code() == Code::NoPart => thread::sleep(Duration::from_millis(200)),
             decided => break decided?,
         }
     };

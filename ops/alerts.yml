@@ -22,6 +22,20 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader of {{ $labels.group }}"
           runbook: docs/operating.md#a-node-is-dead
+      - alert: NotReady
+        expr: consensus_ready == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot serve; /readyz says why"
+          runbook: docs/monitoring.md#doctor
+      - alert: ClocksApart
+        expr: abs(consensus_peer_clock_offset_seconds) > 5
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clocks of {{ $labels.instance }} and node {{ $labels.peer }} differ by more than 5 s"
+          runbook: docs/clocks.md
       - alert: PeerLags
         expr: consensus_peer_lag_entries > 1000
         for: 5m

@@ -5,7 +5,7 @@ use std::{
     str::FromStr,
     sync::{
         Arc, Mutex,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
     vec::Drain,
@@ -17,7 +17,8 @@ use consensus_core::{
     Token,
     codec::{Decode, DecodeError, Encode},
     colocated_roles::Colocated,
-    decisions::{Control, Decides, Decisions, Name, Named},
+    decisions::{Control, Decisions, Name, Named},
+    directory::{DecisionVote, Voting},
     fast_paxos, paxos,
     snapshot::Order,
 };
@@ -30,6 +31,7 @@ use crate::{
         role_slot::{InputSink, RoleSlot},
     },
     journal::{Durability, Records},
+    node::AcceptorSets,
     sync::lock,
     transport::{Arena, GroupReceiver, Item, Kind, Links, send_all},
 };
@@ -86,7 +88,7 @@ impl FromStr for DecisionProtocol {
 /// A protocol that this node can use for decisions. The node has a proposer, an acceptor and a
 /// learner of it.
 pub(crate) trait DecisionRole:
-    Decides<Message: Encode + Decode + Unpin, Record: Unpin, Common: Unpin> + Unpin
+    Voting<Message: Encode + Decode + Unpin, Record: Unpin, Common: Unpin> + Unpin
 {
     /// The protocol's public name.
     const PROTOCOL: DecisionProtocol;
@@ -95,7 +97,7 @@ pub(crate) trait DecisionRole:
     /// `retry`, and wait at most `pause_max` before another attempt.
     fn configure(
         id: NodeId,
-        founders: Members,
+        acceptors: Members,
         retry: Duration,
         pause_max: Duration,
     ) -> Self::Common;
@@ -106,11 +108,11 @@ impl DecisionRole for paxos::Role {
 
     fn configure(
         id: NodeId,
-        founders: Members,
+        acceptors: Members,
         retry: Duration,
         pause_max: Duration,
     ) -> paxos::Config {
-        let config = paxos::Config::builder(id, Self::PROTOCOL.group(), founders);
+        let config = paxos::Config::builder(id, Self::PROTOCOL.group(), acceptors);
         let config = config.retry(retry).pause_max(pause_max).build();
         config.expect("a heartbeat is well below the election timeout")
     }
@@ -121,11 +123,11 @@ impl DecisionRole for fast_paxos::Role {
 
     fn configure(
         id: NodeId,
-        founders: Members,
+        acceptors: Members,
         retry: Duration,
         pause_max: Duration,
     ) -> fast_paxos::Config {
-        let config = fast_paxos::Config::builder(id, Self::PROTOCOL.group(), founders);
+        let config = fast_paxos::Config::builder(id, Self::PROTOCOL.group(), acceptors);
         let config = config.retry(retry).pause_max(pause_max).build();
         config.expect("a heartbeat is well below the election timeout")
     }
@@ -140,16 +142,29 @@ impl<R: DecisionRole> Hosted for Decisions<R> {
     }
 }
 
-impl<R: DecisionRole> Durability for RoleSlot<Decisions<R>> {
+/// Receives the journal's notifications for the roles.
+pub(crate) struct DecisionJournal<R: DecisionRole> {
+    pub(crate) slot: Arc<RoleSlot<Decisions<R>>>,
+    /// The sum of the longest records of all decisions.
+    pub(crate) bytes: Arc<AtomicUsize>,
+    pub(crate) segment_bytes: usize,
+}
+
+impl<R: DecisionRole> Durability for DecisionJournal<R> {
     fn persisted(&self, upto: Token) {
-        self.send([Input::Persisted { upto }]);
+        self.slot.send([Input::Persisted { upto }]);
     }
 
     /// Does nothing: requests that wait for disk space continue when there is space.
     fn storage_full(&self, _: bool) {}
 
     fn make_room(&self) {
-        self.send([Input::Control(Control::MakeRoom)]);
+        self.slot.send([Input::Control(Control::MakeRoom)]);
+    }
+
+    fn segments_kept(&self) -> usize {
+        // The acceptor and the learner each keep the value.
+        2 * self.bytes.load(Ordering::Relaxed) / self.segment_bytes
     }
 }
 
@@ -158,6 +173,9 @@ pub(crate) trait DecisionRequests: Send + Sync {
     /// Sends a request to the roles.
     fn request(&self, control: Control);
 
+    /// Seals the roles, and returns their votes.
+    fn seal(&self) -> oneshot::Receiver<Vec<DecisionVote>>;
+
     /// Stops the roles.
     fn close(&self);
 }
@@ -165,6 +183,10 @@ pub(crate) trait DecisionRequests: Send + Sync {
 impl<R: DecisionRole> DecisionRequests for RoleSlot<Decisions<R>> {
     fn request(&self, control: Control) {
         self.send([Input::Control(control)]);
+    }
+
+    fn seal(&self) -> oneshot::Receiver<Vec<DecisionVote>> {
+        self.visit(Decisions::seal)
     }
 
     fn close(&self) {
@@ -176,10 +198,10 @@ impl<R: DecisionRole> DecisionRequests for RoleSlot<Decisions<R>> {
 pub(crate) struct DecisionWaiters {
     slot: Arc<dyn DecisionRequests>,
     protocol: DecisionProtocol,
+    /// The id that messages and the journal use for this set of acceptors.
+    group: GroupId,
     tickets: AtomicU64,
     waiting: Mutex<BTreeMap<Ticket, oneshot::Sender<Chosen>>>,
-    /// The decisions of which this node has records.
-    names: Mutex<BTreeSet<Name>>,
     /// Peers whose last message used the other decision protocol.
     mismatched_peers: Mutex<BTreeSet<NodeId>>,
 }
@@ -199,24 +221,21 @@ impl Drop for Waiter {
 
 impl DecisionWaiters {
     /// Creates the list of callers for a role slot.
-    pub(crate) fn new<R: DecisionRole>(slot: &Arc<RoleSlot<Decisions<R>>>) -> Self {
+    pub(crate) fn new<R: DecisionRole>(slot: &Arc<RoleSlot<Decisions<R>>>, group: GroupId) -> Self {
         let slot = Arc::clone(slot) as Arc<dyn DecisionRequests>;
         Self {
             slot,
             protocol: R::PROTOCOL,
             tickets: AtomicU64::new(1),
             waiting: Mutex::default(),
-            names: Mutex::default(),
+            group,
             mismatched_peers: Mutex::default(),
         }
     }
 
-    pub(crate) fn add_names<'a>(&self, names: impl Iterator<Item = &'a Name>) {
-        lock(&self.names).extend(names.cloned());
-    }
-
-    pub(crate) fn names(&self) -> Vec<Name> {
-        lock(&self.names).iter().cloned().collect()
+    /// Seals the roles, and returns their votes.
+    pub(crate) fn seal(&self) -> oneshot::Receiver<Vec<DecisionVote>> {
+        self.slot.seal()
     }
 
     /// Stops the node's roles for decisions.
@@ -320,7 +339,7 @@ impl GroupReceiver for OtherProtocolInput {
         self.waiters.record_protocol(from, false);
         // An empty item is such a notification itself, and is not answered.
         if items.iter().any(|item| !item.bytes.is_empty()) {
-            let group = self.waiters.protocol.group();
+            let group = self.waiters.group;
             let notice = Item { group, kind: Kind::Message, bytes: Bytes::new() };
             self.links.send(from, vec![notice]);
         }
@@ -335,6 +354,10 @@ pub(crate) struct DecisionEffectSink {
     pub(crate) records: Records,
     pub(crate) links: Links,
     pub(crate) waiters: Arc<DecisionWaiters>,
+    pub(crate) sets: Arc<AcceptorSets>,
+    /// The length of the longest record of each decision, and their sum.
+    pub(crate) sizes: BTreeMap<Name, usize>,
+    pub(crate) bytes: Arc<AtomicUsize>,
     pub(crate) arena: Arena,
 }
 
@@ -344,12 +367,18 @@ impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
         records: &[(Token, <Decisions<R> as Process>::Record)],
         awaited: bool,
     ) -> Option<Token> {
-        self.waiters.add_names(records.iter().map(|(_, record)| &record.name));
-        self.records.append(R::PROTOCOL.group(), records, awaited)
+        self.sets.add_names(records.iter().map(|(_, record)| Arc::clone(&record.name)));
+        for (_, record) in records {
+            let longest = self.sizes.entry(Arc::clone(&record.name)).or_default();
+            let more = record.size_hint().saturating_sub(*longest);
+            *longest += more;
+            self.bytes.fetch_add(more, Ordering::Relaxed);
+        }
+        self.records.append(self.waiters.group, records, awaited)
     }
 
     fn send(&mut self, messages: Drain<'_, (Address, <Decisions<R> as Process>::Message)>) {
-        send_all(&self.links, &mut self.arena, R::PROTOCOL.group(), messages);
+        send_all(&self.links, &mut self.arena, self.waiters.group, messages);
     }
 
     fn decide(&mut self, decisions: Vec<Decision>) {
@@ -377,7 +406,7 @@ impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
     fn order(&mut self, _: Order) {}
 
     fn compact(&mut self, before: Token) {
-        self.records.compact(R::PROTOCOL.group(), before);
+        self.records.compact(self.waiters.group, before);
     }
 
     fn publish(&mut self, _: Status) {}

@@ -15,6 +15,10 @@ use consensus_core::{
 };
 use membership::{describe_change_error, describe_transfer_error};
 
+/// What operators are told while too few acceptors are left.
+pub(crate) const ACCEPTORS_LOST: &str = "too many of the nodes that stored decisions and the votes \
+    of Paxos Commit have left the cluster, so a decided value may be lost";
+
 /// The result of an operation of this crate.
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
@@ -83,6 +87,12 @@ impl Error {
     pub(crate) fn without_leader(group: &str, cause: &str) -> Self {
         let message = format!("this node cannot reach a leader of {group:?}: {cause}");
         Self::new(Code::NoLeader, message)
+    }
+
+    /// Returns the error for a call that needs acceptors of which too few are left.
+    pub(crate) fn acceptors_lost() -> Self {
+        let message = format!("{ACCEPTORS_LOST}; read docs/decisions.md, then run `accept-loss`");
+        Self::new(Code::NoMajority, message)
     }
 
     /// Returns the error for a failed call to `group`.

@@ -54,6 +54,10 @@ pub(crate) trait Durability: Send + Sync {
     /// The journal cannot remove old files because the group needs records in them. The group must
     /// take a snapshot or write these records again.
     fn make_room(&self);
+    /// Returns how many segments the group fills when it writes its records again.
+    fn segments_kept(&self) -> usize {
+        0
+    }
 }
 
 /// Registers the receiver of notifications about a group's records.
@@ -194,6 +198,11 @@ impl JournalActor {
     fn make_room(&mut self) {
         let Some((segment, holders)) = self.shared.writer().holders(SEGMENTS_MAX) else { return };
         if self.segment_asked_for.is_some_and(|wanted| segment <= wanted) {
+            return;
+        }
+        // Otherwise such a group would be asked again as soon as it has written its records.
+        let kept: usize = self.groups.values().map(|group| group.segments_kept()).sum();
+        if self.shared.writer().holders(SEGMENTS_MAX + 2 * kept).is_none() {
             return;
         }
         self.segment_asked_for = Some(segment);

@@ -1,6 +1,6 @@
 //! Starting tasks, and whether an actor can start tasks and timers.
 
-use std::{future::poll_fn, pin::Pin};
+use std::{future::poll_fn, pin::Pin, task::Poll};
 
 use tokio::task::JoinHandle;
 
@@ -36,4 +36,21 @@ pub(crate) fn guarded<F: Future>(future: F) -> impl Future<Output = F::Output> {
 /// fails to start: its runtime has ended then, and a new task or timer would panic.
 pub(crate) fn is_running() -> bool {
     tokio::runtime::Handle::try_current().is_ok()
+}
+
+/// Runs futures at the same time, in the caller's task. Returns their results in order.
+pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
+    let mut all: Vec<_> = futures.map(|future| (Box::pin(future), None)).collect();
+    poll_fn(|cx| {
+        let mut poll = Poll::Ready(());
+        for (future, result) in all.iter_mut().filter(|(_, result)| result.is_none()) {
+            match future.as_mut().poll(cx) {
+                Poll::Ready(value) => *result = Some(value),
+                Poll::Pending => poll = Poll::Pending,
+            }
+        }
+        poll
+    })
+    .await;
+    all.into_iter().filter_map(|(_, result)| result).collect()
 }

@@ -1,6 +1,7 @@
-// Preloaded into a node. Its disk is slow or full while a file in its directory says so.
+// Preloaded into a node. Its disk is slow or full, or its clock is behind, while a file in its directory says so.
 #include <errno.h>
 #include <sys/syscall.h>
+#include <time.h>
 #include <unistd.h>
 
 int fdatasync(int file) {
@@ -12,4 +13,13 @@ int fdatasync(int file) {
         return -1;
     }
     return syscall(SYS_fdatasync, file);
+}
+
+int clock_gettime(clockid_t clock, struct timespec *time) {
+    int result = syscall(SYS_clock_gettime, clock, time), error = errno;
+    if (result == 0 && clock == CLOCK_REALTIME && access("clock-is-behind", F_OK) == 0) {
+        time->tv_sec -= 60;
+    }
+    errno = error;
+    return result;
 }

@@ -1,11 +1,12 @@
 //! The application for `test_operators.py`: a plain group, a family with transactions, eventual
 //! families and sagas in one program. Each effect has a name, so that the test can count it.
 //!
-//! It starts a saga for each name on its standard input, and prints one line for it.
+//! It takes orders on its standard input, and prints one line for each. A name starts a saga.
+//! `PROTOCOL NODE NODE` runs a transaction without a group, with the services of two nodes.
 
 use std::{
     io::{self, Write},
-    sync::OnceLock,
+    sync::{Mutex, OnceLock},
 };
 
 use consensus_actors::{
@@ -13,6 +14,9 @@ use consensus_actors::{
     eventual::{AddWinsSet, Counter, LastWrite},
     prelude::*,
     saga::{Guard, Guarded, Outcome, Request, SagaCx},
+    transaction::{
+        BranchInfo, Bytes, CommitProtocol, Participant, ParticipantFuture, TransactionId, Vote,
+    },
 };
 
 static DIARY: OnceLock<DiaryClient> = OnceLock::new();
@@ -25,11 +29,27 @@ async fn main(node: Node) -> consensus_actors::Result {
         node.family::<Cart>(name).each(|group| group.protocol(Protocol::Eventual)).await?;
     }
     let sagas = node.sagas("trips").register::<Trip>().await?;
+    for name in std::env::var("LATER_GROUPS").unwrap_or_default().split_whitespace() {
+        node.host::<Diary>(name).await?;
+        node.family::<Cart>(format!("{name}-carts"))
+            .each(|it| it.protocol(Protocol::Eventual))
+            .await?;
+    }
+    node.participant(format!("tally{}", node.id()), Tally::default())?;
+    let caller = node.clone();
     std::thread::spawn(move || {
         let system = actix_rt::System::new();
-        for name in io::stdin().lines().map_while(Result::ok) {
-            let started = system.block_on(sagas.start_once(&name, Trip { name: name.clone() }));
-            let answer = started.map_or_else(|error| error.to_string(), |_| "started".to_owned());
+        for line in io::stdin().lines().map_while(Result::ok) {
+            let answer = system.block_on(async {
+                match line.split(' ').collect::<Vec<_>>()[..] {
+                    [protocol, left, right] => tally(&caller, protocol, [left, right]).await,
+                    _ => sagas
+                        .start_once(&line, Trip { name: line.clone() })
+                        .await
+                        .map(|_| "started".into()),
+                }
+            });
+            let answer = answer.unwrap_or_else(|error| error.to_string());
             writeln!(io::stdout(), "{answer}").ok();
         }
     });
@@ -154,4 +174,56 @@ impl Trip {
 
 async fn write_step(cx: &SagaCx, name: String) -> Outcome<()> {
     DIARY.get().expect("it is hosted before the sagas").step(cx.request(), name).await.into()
+}
+
+/// Returns how many transactions each of the two services had committed before this one.
+async fn tally(node: &Node, protocol: &str, nodes: [&str; 2]) -> consensus_actors::Result<String> {
+    let protocol = match protocol {
+        "paxos_commit" => CommitProtocol::PaxosCommit,
+        _ => CommitProtocol::ThreePhaseCommit,
+    };
+    let [left, right] =
+        nodes.map(|id| node.remote_participant(format!("tally{id}")).call::<u64>(&()));
+    let (left, right) =
+        node.transaction().branch(left?).branch(right?).protocol(protocol).commit().await?;
+    Ok(format!("{left} {right}"))
+}
+
+/// A service that counts its commits in memory. It has one prepared branch at a time.
+#[derive(Default)]
+struct Tally(Mutex<(u64, Option<BranchInfo>)>);
+
+type Answer<'a, T> = ParticipantFuture<'a, consensus_actors::Result<T>>;
+
+impl Tally {
+    fn with<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut u64, &mut Option<BranchInfo>) -> T,
+    ) -> Answer<'_, T> {
+        let (count, prepared) = &mut *self.0.lock().expect("no holder panics");
+        Box::pin(std::future::ready(Ok(work(count, prepared))))
+    }
+}
+
+impl Participant for Tally {
+    fn prepare(&self, info: BranchInfo, _: Bytes) -> Answer<'_, Vote> {
+        self.with(|count, prepared| match *prepared.get_or_insert(info) == info {
+            true => Vote::yes(count).expect("a number can be encoded"),
+            false => Vote::Conflict,
+        })
+    }
+
+    fn commit(&self, id: TransactionId) -> Answer<'_, ()> {
+        self.with(|count, prepared| {
+            *count += u64::from(prepared.take_if(|it| it.id == id).is_some())
+        })
+    }
+
+    fn abort(&self, id: TransactionId) -> Answer<'_, ()> {
+        self.with(|_, prepared| *prepared = prepared.filter(|it| it.id != id))
+    }
+
+    fn in_doubt(&self) -> Answer<'_, Vec<BranchInfo>> {
+        self.with(|_, prepared| Vec::from_iter(*prepared))
+    }
 }

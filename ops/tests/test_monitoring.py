@@ -61,8 +61,13 @@ class Monitoring(Case):
         expect("SlowFsync")
         (second.home / "disk-is-slow").rename(second.home / "disk-is-full")
         expect("DiskFull", second, "is full")
+        expect("NotReady")
         (second.home / "disk-is-full").unlink()
         writer.finish()
+
+        (second.home / "clock-is-behind").touch()
+        expect("ClocksApart", first, "the clock of node 2")
+        (second.home / "clock-is-behind").unlink()
 
         cli("tls", "node", "tls", 2, "--days=9")
         expect("CertificateExpiring", second, "tls renew")

@@ -7,6 +7,7 @@ import collections
 import contextlib
 import http.client
 import itertools
+import json
 import os
 import random
 import re
@@ -20,6 +21,7 @@ from test_backup import raise_epoch
 ACCOUNTS = ["alice", "bob", "carol", "dave"]
 LOGS = ["diary", "bank.1-of-2", "bank.2-of-2", "trips", "carts", "notes"]
 QUORUM = {"Consensus-Write": "quorum", "Consensus-Read": "quorum"}
+FEW_VOTERS = "with fewer than three voters, one failure stops the cluster"
 ACTIONS_OF_A_SEED = 6
 # Seed 1 uses PBFT. Seed 2 recovers twice in a row, restores, and then replaces a node.
 SEEDS_OF_CI = "1..3"
@@ -76,6 +78,8 @@ class Caller(threading.Thread):
         if self.kind == "pay":
             calls = [book(account, name) for account in random.Random(name).sample(ACCOUNTS, 2)]
             return node.request("/v1/transactions", {"calls": calls}, headers=headers)
+        if self.kind == "decide":
+            return node.request(f"/v1/decisions/{name}", self.random.getrandbits(48), method="PUT", headers=headers)
         if self.kind == "write":
             return node.request("/v1/groups/diary/commands/write", {"name": name}, headers=headers)
         return node.request("/v1/groups/carts/keys/ann/commands/put", {"name": name}, headers=headers | QUORUM)
@@ -89,7 +93,8 @@ class Scene:
         # Other draws depend on timing, so the actions have a generator of their own.
         self.actions = random.Random(f"actions {seed}")
         self.is_writing, self.is_over = threading.Event(), False
-        self.callers = [Caller(self, kind) for kind in ("write", "pay", "put", "trip")]
+        self.callers = [Caller(self, kind) for kind in ("write", "pay", "put", "trip", "decide")]
+        self.later_groups = []
         self.may_be_taken, self.taken, self.notes, self.version = [], set(), {}, 1
         cli("keys", "generate", "keys")
         self.found("pbft" if seed % 4 == 1 else "raft")
@@ -99,6 +104,7 @@ class Scene:
 
     def node(self, number):
         node = self.case.node(number, "mixed", protocol=self.protocol, version_max=self.version)
+        node.env["LATER_GROUPS"] = " ".join(self.later_groups)
         if self.protocol == "pbft":
             node.settings["keys"] = Path("keys").resolve()
         return node
@@ -111,10 +117,15 @@ class Scene:
         nodes = self.case.cluster(count, seed, program="mixed", protocol=protocol, version_max=self.version, **settings)
         self.nodes = self.start(nodes)
 
+    def await_groups(self, node):
+        eventually(lambda: len(node.get("/v1/status")["groups"]) == len(LOGS) + 2 * len(self.later_groups))
+
     def start(self, nodes):
+        for node in nodes:
+            node.env["LATER_GROUPS"] = " ".join(self.later_groups)
         start(nodes)
         for node in nodes:
-            eventually(lambda node=node: len(node.get("/v1/status")["groups"]) == len(LOGS))
+            self.await_groups(node)
             node.await_ready()
         return nodes
 
@@ -146,12 +157,12 @@ class Scene:
             self.case.assertTrue(caller.busy.acquire(timeout=60), caller.last)
             caller.busy.release()
 
-    def check(self):
+    def check(self, node=None):
         """Each acknowledged call has taken effect once, and every other one at most once."""
         self.pause()
-        case, node = self.case, self.any()
-        write, pay, put, trip = (set(caller.replies) for caller in self.callers)
-        case.assertEqual([it.failure for it in self.callers], [None] * 4)
+        case, node = self.case, node or self.any()
+        write, pay, put, trip, _ = (set(caller.replies) for caller in self.callers)
+        case.assertEqual([it.failure for it in self.callers], [None] * 5)
         eventually(lambda: self.finish_sagas(node))
         diary = collections.Counter(node.query("names", "diary"))
         case.assertEqual(set(diary.values()), {1})
@@ -169,6 +180,36 @@ class Scene:
             case.assertEqual(answered(caller.send, node, name), (200, caller.replies[name]))
         other, headers = {"calls": [book("erin", name)]}, {"Idempotency-Key": name}
         case.assertEqual(answered(node.request, "/v1/transactions", other, headers=headers)[0], 422)
+        for name, reply in self.callers[4].replies.items():
+            case.assertEqual(answered(self.callers[4].send, node, name), (200, reply))
+        for group in self.later_groups:
+            case.assertEqual(node.query("names", group), [group])
+            case.assertEqual(self.show(node, f"{group}-carts/keys/ann")[0], [group])
+        if len(self.nodes) > 1:
+            self.check_atomic_commit(node)
+        self.check_doctor(node)
+
+    def check_atomic_commit(self, node):
+        ids = [it.id for it in self.random.sample(self.nodes, 2)]
+        answers = [node.tell(protocol, *ids) for protocol in ("paxos_commit", "three_phase", "paxos_commit")]
+        self.case.assertRegex(answers[0], r"^\d+ \d+$")
+        left, right = map(int, answers[0].split())
+        self.case.assertEqual(answers, [f"{left + it} {right + it}" for it in range(3)])
+
+    def check_doctor(self, node, *faults):
+        """`doctor` reports these faults and no others, once elections and transactions have ended."""
+        expected = {*faults, *[FEW_VOTERS] * (len(self.nodes) < 3)}
+        found = []
+
+        def is_true():
+            found[:] = json.loads(node.cli("doctor", "--output=json", code=None))["findings"]
+            return {it["problem"] for it in found} == expected
+
+        try:
+            eventually(is_true, seconds=15)
+        except AssertionError:
+            self.case.fail(f"doctor says {found}, not {expected}")
+        self.case.assertNotRegex(str(found), "`recover|`replace" if self.protocol == "pbft" else "`recover")
 
     def finish_sagas(self, node):
         """Retries the sagas that a restore has left stuck. Returns whether all have ended."""
@@ -189,22 +230,25 @@ class Scene:
         self.stop([node])
         if len(self.nodes) > 2:
             self.await_progress()
+            other = next(it for it in self.nodes if it is not node)
+            self.check_doctor(other, f"node {node.id} cannot be reached")
         node.start()
         if self.may_be_taken:
             name, path = self.may_be_taken.pop(), "/v1/groups/carts/keys/ann/commands/take"
             eventually(lambda: node.request(path, {"name": name}, headers=QUORUM)[0] == 200)
             self.taken.add(name)
         node.await_ready()
-        eventually(lambda: len(node.get("/v1/status")["groups"]) == len(LOGS))
+        self.await_groups(node)
 
     def join(self, member, *command):
         node = self.node(next(self.ids))
         node.start(join=member.peer, listen=node.peer)
-        eventually(lambda: len(node.get("/v1/status")["groups"]) == len(LOGS))
+        self.await_groups(node)
         return node, lambda through: through.cli(*command, node.id, node.peer, "--yes")
 
     def add(self):
         node, change = self.join(self.any(), "add")
+        self.check_doctor(self.any(), f"node {node.id} waits to be added")
         change(self.any())
         node.await_ready()
         self.nodes = [*self.nodes, node]
@@ -215,8 +259,8 @@ class Scene:
         self.any().cli("remove", old.id, "--yes")
         self.stop([old])
 
-    def replace(self):
-        old = self.any()
+    def replace(self, old=None):
+        old = old or self.any()
         self.nodes = [node for node in self.nodes if node is not old]
         node, change = self.join(self.any(), "replace", old.id)
         if len(self.nodes) > 1 and self.random.random() < 0.5:
@@ -226,8 +270,25 @@ class Scene:
         node.await_ready()
         self.nodes = [*self.nodes, node]
 
+    def replace_founders(self):
+        if len(self.nodes) == 1:
+            self.add()
+        for founder in [node for node in self.nodes if "peers" in node.settings]:
+            self.replace(founder)
+
+    def add_group(self):
+        """Deploys a release with two more groups, one node at a time. Each node is ready before the next."""
+        group = f"later{next(self.ids)}"
+        self.later_groups.append(group)
+        for node in self.nodes:
+            self.stop([node])
+            self.start([node])
+        self.any().get(f"/v1/groups/{group}/commands/write", {"name": group}, headers={"Consensus-Deadline": "20s"})
+        path = f"/v1/groups/{group}-carts/keys/ann/commands/put"
+        self.case.assertEqual(answered(self.any().request, path, {"name": group}, headers=QUORUM)[0], 200)
+
     def snapshot(self, node=None):
-        for group in LOGS:
+        for group in LOGS + self.later_groups:
             (node or self.any()).cli("snapshot", "save", group)
 
     def restore(self):
@@ -246,8 +307,9 @@ class Scene:
         if self.protocol == "raft" and self.actions.random() < 0.5:
             left = self.random.sample(self.nodes, len(self.nodes) // 2 + 1)
         else:
-            self.check()
             left = [self.any()]
+            # This also lets the node learn the decisions that it has missed.
+            self.check(left[0])
             eventually(lambda: len({self.progress(node) for node in self.nodes}) == 1)
             if self.protocol == "multi_paxos":
                 self.snapshot(left[0])
@@ -307,13 +369,19 @@ class Scene:
             actions += [self.add] * (len(self.nodes) < 5) * 2 + [self.remove, self.replace] * (len(self.nodes) > 1)
         return self.actions.choice(actions)
 
+    def plan(self, seed):
+        """Yields random actions. Before one of them, all founders are replaced and a group is added."""
+        for number in range(ACTIONS_OF_A_SEED):
+            if number == seed // 4 % ACTIONS_OF_A_SEED:
+                yield from [self.replace_founders] * (self.protocol != "pbft") + [self.add_group]
+            yield self.draw()
+
 
 class Operators(Case):
     def run_seed(self, seed):
         scene = Scene(self, seed)
         self.addCleanup(setattr, scene, "is_over", True)
-        for _ in range(ACTIONS_OF_A_SEED):
-            action = scene.draw()
+        for action in scene.plan(seed):
             print(f"{action.__name__}({scene.protocol}, {len(scene.nodes)})", end=" ", flush=True)
             scene.await_progress()
             action()

@@ -104,10 +104,14 @@ class Tools(Case):
         (node,) = start(self.cluster(1))
         for verb in ["call"], ["tx", "run"]:
             self.assertIn("`by` is named twice", node.cli(*verb, "shop", "add", "by=1", "by=2", code=1))
+        self.assertIn("named twice", node.cli("decide", "name", '{"a":1,"a":2}', code=1))
         call = '{"calls":[{"group":"shop","call":"add","arguments":{"by":1%s}}]}'
         for path, body in [
             ("transactions", call % ',"by":2'),
             ("transactions", call % '},"texts":{"by":"2"'),
+            ("groups/shop/commands/add", '{"by":1,"by":2}'),
+            ("groups/shop/commands/add?by=2", '{"by":1}'),
+            ("members?id=2", '{"id":3}'),
             ("groups/shop/transfer?to=1", '{"to":1}'),
         ]:
             self.assertIn("named twice", run("curl", "-s", f"{node.http}/v1/{path}", "-d", "\ufeff" + body))

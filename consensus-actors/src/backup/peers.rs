@@ -13,11 +13,14 @@ use consensus_core::{
     encoding::read_value,
 };
 use serde::{Deserialize, Serialize};
-use tokio::{sync::mpsc, time::timeout};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
 
 use super::pause::{PAUSE_DEFAULT, PAUSE_MAX, WritePause};
 use crate::{
-    decisions::DecisionWaiters,
+    node::AcceptorSets,
     sync::lock,
     transport::{Feature, GroupReceiver, Identity, Item, Kind, Links},
 };
@@ -49,7 +52,7 @@ pub(crate) struct BackupPeers {
     identity: Identity,
     links: Links,
     pause: Arc<WritePause>,
-    decisions: Option<Arc<DecisionWaiters>>,
+    decisions: Arc<AcceptorSets>,
     answers: Mutex<Option<mpsc::Sender<(NodeId, Message)>>>,
     /// Held while a backup looks for its cut.
     pub(crate) turn: tokio::sync::Mutex<()>,
@@ -60,7 +63,7 @@ impl BackupPeers {
         identity: Identity,
         links: Links,
         pause: Arc<WritePause>,
-        decisions: Option<Arc<DecisionWaiters>>,
+        decisions: Arc<AcceptorSets>,
     ) -> Self {
         Self {
             identity,
@@ -93,9 +96,15 @@ impl BackupPeers {
     }
 
     pub(crate) async fn inventory(&self) -> Inventory {
+        // A node that has just started gets the names of earlier decisions from the directory.
+        let until = Instant::now() + ANSWER_TIMEOUT;
+        while self.decisions.names().is_none() && Instant::now() < until {
+            sleep(Duration::from_millis(50)).await;
+        }
+        let own = self.decisions.names();
         let mut all = Inventory {
             groups: BTreeSet::new(),
-            decisions: self.own_decisions().into_iter().collect(),
+            decisions: own.iter().flatten().cloned().collect(),
             silent: self.present().collect(),
         };
         let (sender, mut answers) =
@@ -118,11 +127,8 @@ impl BackupPeers {
             }
         };
         timeout(ANSWER_TIMEOUT, collect).await.ok();
+        all.silent.extend(own.is_none().then_some(self.identity.node));
         all
-    }
-
-    fn own_decisions(&self) -> Vec<Name> {
-        self.decisions.as_ref().map(|it| it.names()).unwrap_or_default()
     }
 
     fn present(&self) -> impl Iterator<Item = NodeId> {
@@ -145,7 +151,7 @@ impl BackupPeers {
             Message::Pause(limit) => self.pause.begin(limit.min(self.pause_max())),
             Message::Resume => self.pause.end(),
             Message::List => {
-                for names in self.own_decisions().chunks(NAMES_MAX) {
+                for names in self.decisions.names().unwrap_or_default().chunks(NAMES_MAX) {
                     self.send(from, &Message::Decisions(names.to_vec()));
                 }
                 self.send(from, &Message::Groups(self.identity.peer_table.groups()));

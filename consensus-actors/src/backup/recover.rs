@@ -9,16 +9,17 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    GroupId, Index, LogConfig, LogProtocol, StoredLog, Token, WallTime,
+    Decided, GroupId, Index, LogConfig, LogProtocol, StoredLog, Token, WallTime,
     codec::{Decode, Encode},
     colocated_roles::Entry,
     decisions::Named,
+    directory::{DecisionVote, Directory, pick_values, without_witnesses},
     eventual::JournalRecord,
     fast_paxos,
     journal::{self, Journal, JournalId, Recovered},
     paxos,
     pbft::ByzantineConfig,
-    replica::{Body, Envelope},
+    replica::{Body, Envelope, Replica},
     snapshot::{self, Manifest, Store},
     sorted::SortedMap,
 };
@@ -29,11 +30,13 @@ use super::{
     seed::{FileWriter, Seed, read_parts},
 };
 use crate::{
-    DecisionProtocol, Protocol,
+    Protocol,
+    decisions::DecisionRole,
     eventual::{data_id, seed_commands},
     group::{files, protocols::with_protocol},
     keys::Keys,
-    node::{IdentityFile, first_membership, read_families},
+    node::{IdentityFile, first_membership, id_in_set, read_families},
+    transport::directory_id,
 };
 
 /// The data directory of a node that is stopped.
@@ -93,6 +96,8 @@ impl Survivor {
                 u64::from_str_radix(&entry?.file_name().to_string_lossy(), 16).map(GroupId),
             );
         }
+        // The new cluster founds a directory of its own.
+        groups.remove(&directory_id());
         let mut survivor = Self {
             path: path.to_owned(),
             identity,
@@ -135,8 +140,14 @@ impl Survivor {
         group: GroupId,
         seed: Option<&Seed>,
     ) -> io::Result<StoredLog> {
-        let IdentityFile { node, founders, cluster, .. } = &self.identity;
-        let mut config = LogConfig::new(*node, group, first_membership(founders));
+        let IdentityFile { node, founders, cluster, first_members, .. } = &self.identity;
+        let first = match first_members.iter().find(|(id, it)| *id == group && it.is_member(*node))
+        {
+            Some((_, first)) if group == directory_id() => without_witnesses(first),
+            Some((_, first)) => first.clone(),
+            None => first_membership(founders),
+        };
+        let mut config = LogConfig::new(*node, group, first);
         let mut records = self.records(group).to_vec();
         if let Some(seed) = seed {
             seed.prepend_records::<P>(config.membership.clone(), &mut records);
@@ -186,6 +197,22 @@ impl GroupCopy {
                 Base::Empty | Base::Seed(_) => None,
             },
         )
+    }
+
+    /// Builds the state of a copy of the directory.
+    fn directory(&self) -> io::Result<Directory> {
+        let mut replica: Replica<Directory> = match &self.base {
+            Base::Snapshot(path, manifest) => {
+                let body = snapshot::Reader::new(ReadOnlyDisk(path.clone()), manifest.clone());
+                Replica::restore(directory_id(), &mut io::BufReader::new(body))
+                    .map_err(io::Error::other)?
+            }
+            Base::Empty | Base::Seed(_) => Replica::new(directory_id()),
+        };
+        for command in self.log.entries.iter().cloned() {
+            replica.apply(&Decided { index: replica.applied().next(), command, ticket: None });
+        }
+        Ok(replica.machine().clone())
     }
 
     /// Writes the copy into the seed with the id `seed`.
@@ -242,20 +269,7 @@ pub(crate) fn recover(survivors: &[Survivor], data: &Path) -> io::Result<()> {
         header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
     }
     Seed::create(data, &header, |seed| {
-        seed.decisions = decisions(survivors, DecisionProtocol::Paxos, |record| match record {
-            paxos::Record::Accepted(it) => Some(((false, it.ballot), it.value)),
-            paxos::Record::Chosen(it) => Some(((true, it.ballot), it.value)),
-            paxos::Record::Round(_) | paxos::Record::Promised(_) => None,
-        })?;
-        seed.decisions.extend(decisions(survivors, DecisionProtocol::FastPaxos, |record| {
-            match record {
-                fast_paxos::Record::Voted(it) => Some(((false, it.round), it.value)),
-                fast_paxos::Record::Chosen(it) => Some(((true, it.round), it.value)),
-                fast_paxos::Record::Round(_) | fast_paxos::Record::Promised(_) => None,
-            }
-        })?);
-        seed.decisions
-            .extend(survivors.iter().flat_map(|it| &it.seed).flat_map(|old| old.decisions.clone()));
+        seed.decisions = decisions(survivors)?;
         let mut usable = chosen.iter().filter_map(|(group, copy)| Some((*group, (*copy)?)));
         usable.try_for_each(|(group, copy)| {
             let id = seed.id;
@@ -275,19 +289,35 @@ fn eventual_data(survivors: &[Survivor], group: GroupId) -> io::Result<Vec<Bytes
     Ok(seed_commands(&Vec::from_iter(records)))
 }
 
-/// Returns the value of the highest rank for each decision.
-fn decisions<R: Decode, K: Ord>(
-    survivors: &[Survivor],
-    protocol: DecisionProtocol,
-    rank: impl Fn(R) -> Option<(K, Bytes)>,
-) -> io::Result<BTreeMap<String, Bytes>> {
-    let mut ranked = BTreeSet::new();
-    for survivor in survivors {
-        for (_, Named { name, what }) in
-            decode::<Named<Entry<R>>>(survivor.records(protocol.group()))?
-        {
-            ranked.extend(rank(what.record).map(|(rank, value)| (name.to_string(), rank, value)));
-        }
+/// Returns each value that may be decided, as far as the disks show it.
+fn decisions(survivors: &[Survivor]) -> io::Result<BTreeMap<String, Bytes>> {
+    let copies = survivors.iter().filter_map(|it| it.read_group(directory_id()).ok());
+    let newest = copies.max_by_key(|copy| (copy.log.term, copy.log.last()));
+    let directory = newest.map(|copy| copy.directory()).transpose()?.unwrap_or_default();
+    let (acceptors, mut values) = (directory.acceptors(), BTreeMap::new());
+    let last_set = survivors.iter().map(|it| it.identity.first_open_set).max().unwrap_or_default();
+    for set in acceptors.number()..=last_set {
+        values.extend(pick_values(votes::<paxos::Role>(survivors, set)?));
+        values.extend(pick_values(votes::<fast_paxos::Role>(survivors, set)?));
     }
-    Ok(ranked.into_iter().map(|(name, _, value)| (name, value)).collect())
+    values.extend(acceptors.values().clone());
+    values.extend(survivors.iter().flat_map(|it| &it.seed).flat_map(|old| old.decisions.clone()));
+    Ok(values)
+}
+
+fn votes<R: DecisionRole>(survivors: &[Survivor], set: u64) -> io::Result<Vec<DecisionVote>> {
+    let mut all = Vec::new();
+    for survivor in survivors {
+        let records = survivor.records(id_in_set(R::PROTOCOL.group(), set));
+        let records = decode::<Named<Entry<R::Record>>>(records)?.into_iter();
+        let mut votes = Vec::from_iter(records.filter_map(|(_, Named { name, what })| {
+            let (rank, value) = R::vote_in(&what.record)?;
+            Some(DecisionVote { name: name.to_string(), rank, value })
+        }));
+        // A journal may have a record twice.
+        votes.sort_unstable();
+        votes.dedup();
+        all.extend(votes);
+    }
+    Ok(all)
 }

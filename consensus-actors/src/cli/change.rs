@@ -19,7 +19,7 @@ use super::{
     endpoint::Endpoint,
     http::{self, Answer},
     members,
-    options::{Add, Changing, Demote, Output, Promote, Remove, Replace},
+    options::{AcceptLoss, Add, Changing, Demote, Output, Promote, Remove, Replace},
     say, warn,
 };
 use crate::error::Result;
@@ -82,6 +82,13 @@ pub(super) fn replace(options: &Replace) -> Result<ExitCode> {
     let arguments = new_node_arguments(options.new, options.address.as_deref());
     let request = Request { method: "POST", path, arguments, new_node: Some(options.new) };
     change(request, &options.changing)
+}
+
+/// Replaces the acceptors of decisions and Paxos Commit, although too few of them are left.
+pub(super) fn accept_loss(AcceptLoss { yes, target }: AcceptLoss) -> Result<ExitCode> {
+    let path = "/v1/acceptors/accept-loss".to_owned();
+    let request = Request { method: "POST", path, arguments: Vec::new(), new_node: None };
+    change(request, &Changing { group: None, yes, wait: Duration::ZERO, target })
 }
 
 fn new_node_arguments(id: u64, address: Option<&str>) -> Vec<(String, String)> {

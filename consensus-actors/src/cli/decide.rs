@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use serde_json::Value;
 
 use super::{call, http, json::plain_text, options, options::Output, say};
-use crate::error::Result;
+use crate::error::{Code, Error, Result};
 
 /// Decides on a value, or shows the decided one. Returns exit code 0 with the value, 1 if there is
 /// none, and 3 if the outcome is unknown.
@@ -15,7 +15,15 @@ pub(super) fn decide(options: &options::Decide) -> Result<ExitCode> {
     let (status, body) = match &options.value {
         // A value that is not JSON is a text.
         Some(text) => {
-            let value = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text.as_str()));
+            let value = match crate::json::read(text.as_bytes()) {
+                Err(error) if error.is_data() => {
+                    return Err(Error::new(
+                        Code::InvalidArgument,
+                        format!("{error}; name it once"),
+                    ));
+                }
+                read => read.unwrap_or_else(|_| Value::from(text.as_str())),
+            };
             http::put(addr, &path, &value)?
         }
         None => http::get(addr, &path, &[])?,

@@ -55,6 +55,7 @@ where
     Fut: Future<Output = Result>,
 {
     let application = Application { name, version };
+    crate::node::diagnosis::PROGRAM_RELEASE.set(version).ok();
     let command = Options::command().name(name).bin_name(name).version(application.version);
     let parsed = command.try_get_matches().and_then(|found| Options::from_arg_matches(&found));
     let options = match parsed {
@@ -83,6 +84,7 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Demote(options) => change::demote(&options),
         OperatorVerb::Remove(options) => change::remove(&options),
         OperatorVerb::Replace(options) => change::replace(&options),
+        OperatorVerb::AcceptLoss(options) => change::accept_loss(options),
         OperatorVerb::Call(call) => call::call(&call),
         OperatorVerb::Delete(options) => call::delete(&options),
         OperatorVerb::Availability(options) => Ok(availability::availability(&options)),

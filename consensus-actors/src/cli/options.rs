@@ -7,7 +7,7 @@ use std::{path::PathBuf, time::Duration};
 
 pub(super) use call::{Call, Delete};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-pub(super) use membership::{Add, Changing, Demote, Promote, Remove, Replace};
+pub(super) use membership::{AcceptLoss, Add, Changing, Demote, Promote, Remove, Replace};
 
 use super::flags;
 use crate::duration::IntoDuration;
@@ -49,6 +49,8 @@ pub(super) enum OperatorVerb {
     Remove(Remove),
     /// Replaces a member with a new node in one step, even if the member is lost.
     Replace(Replace),
+    /// Lets decisions and Paxos Commit continue after too many of their acceptors have left.
+    AcceptLoss(AcceptLoss),
     /// Calls a command or a query of a group.
     Call(Call),
     /// Deletes a state of an eventual group.

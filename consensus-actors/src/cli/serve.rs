@@ -4,6 +4,7 @@ use std::{
     io::{IsTerminal, Read},
     path::PathBuf,
     process::ExitCode,
+    sync::OnceLock,
 };
 
 use tracing_subscriber::EnvFilter;
@@ -29,6 +30,7 @@ where
     F: FnOnce(Node) -> Fut,
     Fut: Future<Output = Result>,
 {
+    let started = node::signals::watch_from_start()?;
     let name = application.name;
     let sources = Sources { file: configured.config, flags: Vec::new() };
     let mut layers = sources.read().map_err(config::first_error)?;
@@ -51,7 +53,7 @@ where
          {name} dev     (a cluster of three)",
         settings.data.display()
     ));
-    run_node(settings, false, run)
+    run_node(settings, &started, false, run)
 }
 
 /// Runs one node of a cluster.
@@ -60,11 +62,12 @@ where
     F: FnOnce(Node) -> Fut,
     Fut: Future<Output = Result>,
 {
+    let started = node::signals::watch_from_start()?;
     let mut layers = options.settings.0.read().map_err(config::first_error)?;
     if options.dev_defaults {
         layers.set_dev_defaults();
     }
-    run_node(complete(layers)?, options.end_with_stdin, run)
+    run_node(complete(layers)?, &started, options.end_with_stdin, run)
 }
 
 /// Returns the settings of a node, or an error if a required setting is missing.
@@ -76,7 +79,12 @@ pub(super) fn complete(layers: Layers) -> Result<Settings> {
     Settings::new(layers)
 }
 
-fn run_node<F, Fut>(settings: Settings, ends_with_stdin: bool, run: F) -> Result<ExitCode>
+fn run_node<F, Fut>(
+    settings: Settings,
+    started: &OnceLock<Node>,
+    ends_with_stdin: bool,
+    run: F,
+) -> Result<ExitCode>
 where
     F: FnOnce(Node) -> Fut,
     Fut: Future<Output = Result>,
@@ -84,11 +92,13 @@ where
     trace(&settings.get(&LOG));
     crate::trace::with_exporter(&settings.cluster.clone(), || {
         let node = node::launch::launch(settings)?;
+        started.set(node.clone()).ok();
         if ends_with_stdin {
             end_with_stdin(node.clone());
         }
         let done = actix_rt::System::new().block_on(run(node.clone()));
         node.stop();
+        let done = if node::signals::is_ending() { Ok(()) } else { done };
         done.map(|()| ExitCode::SUCCESS)
     })
 }

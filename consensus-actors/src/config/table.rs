@@ -133,7 +133,7 @@ settings! {
 
     /// The protocol for the cluster's decisions: paxos or fast_paxos. With fast_paxos, a decision
     /// without competing values takes one round trip instead of two, while about three quarters of
-    /// the founders are available: all of three, four of five. All nodes must use the same
+    /// the voters are available: all of three, four of five. All nodes must use the same
     /// protocol. It cannot be changed while there are decisions.
     DECISIONS_PROTOCOL: DecisionProtocol =
         Key::node("decisions.protocol").default("paxos").check(choice::<DecisionProtocol>);

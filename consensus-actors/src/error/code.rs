@@ -35,7 +35,7 @@ pub enum Code {
     ChangeUnderWay,
     /// CX131: the learner lacks too many log entries to become a voter.
     CatchingUp,
-    /// CX132: the change would leave too few voters that are up.
+    /// CX132: the change would leave too few voters that are up, or too few acceptors are left.
     NoMajority,
     /// CX133: the id belonged to a member that was removed.
     IdUsed,

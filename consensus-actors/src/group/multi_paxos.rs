@@ -1,10 +1,7 @@
 //! Multi-Paxos's roles as actors. By default, one actor has all roles of a node.
 
 use actix::ArbiterHandle;
-use consensus_core::{
-    colocated_roles::Colocated,
-    multi_paxos::{Config, MultiPaxos},
-};
+use consensus_core::{LogConfig, colocated_roles::Colocated, multi_paxos::MultiPaxos};
 
 use crate::{
     error::Result,
@@ -32,7 +29,7 @@ impl HostedLog for MultiPaxos {}
 impl StartGroup for MultiPaxos {
     fn start_group<S: Replicated>(
         node: &mut NodeActor,
-        config: Config,
+        config: LogConfig,
         placement: Placement,
         name: GroupName,
         arbiter: Option<ArbiterHandle>,

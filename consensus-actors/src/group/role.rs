@@ -27,7 +27,11 @@ use tracing::Span;
 
 pub(crate) use super::decision_queue::Decision;
 use super::decision_queue::DecisionQueue;
-use crate::{abort::AbortOnPanic, clock::NodeClock, group::role_slot::RoleSlot};
+use crate::{
+    abort::AbortOnPanic,
+    clock::NodeClock,
+    group::role_slot::{RoleSlot, SlotRequest},
+};
 
 /// A process whose roles run as actors.
 pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decode> {
@@ -254,8 +258,13 @@ impl<P: Hosted, R: Role<P>> RoleActor<P, R> {
         let _guard = AbortOnPanic(std::any::type_name::<R>());
         let Some(mut context) = self.context.take() else { return Poll::Ready(()) };
         let taken = context.slot.take(&mut self.inputs, waker);
-        for answer in taken.progress_requests {
-            answer.send(self.role.followers(&context.state)).ok();
+        for request in taken.requests {
+            match request {
+                SlotRequest::Progress(answer) => {
+                    drop(answer.send(self.role.followers(&context.state)))
+                }
+                SlotRequest::Visit(visit) => visit(&mut context.state),
+            }
         }
         if !self.inputs.is_empty() {
             let entered = self.span.enter();

@@ -20,6 +20,14 @@ use crate::sync::lock;
 /// The channel for how far the log of each follower is known to match.
 pub(crate) type ProgressRequest = oneshot::Sender<Vec<(NodeId, Index)>>;
 
+/// A request that the actor answers before it handles the waiting inputs.
+pub(super) enum SlotRequest<P: Seated> {
+    Progress(ProgressRequest),
+    Visit(Visit<P::State>),
+}
+
+type Visit<S> = Box<dyn FnOnce(&mut S) + Send>;
+
 /// Receives the inputs for the roles of a group.
 pub(crate) trait InputSink: Send + Sync + 'static {
     /// The process that handles the inputs.
@@ -48,17 +56,17 @@ pub(crate) struct RoleSlot<P: Seated> {
     is_at_rest: AtomicBool,
 }
 
-struct Mailbox<P: Process> {
+struct Mailbox<P: Seated> {
     inputs: Vec<Input<P>>,
-    progress_requests: Vec<ProgressRequest>,
+    requests: Vec<SlotRequest<P>>,
     /// Wakes the actor. `None` if the actor will take the inputs anyway.
     waker: Option<Waker>,
     is_open: bool,
 }
 
 /// The result of [`RoleSlot::take`], besides the inputs.
-pub(super) struct Taken {
-    pub(super) progress_requests: Vec<ProgressRequest>,
+pub(super) struct Taken<P: Seated> {
+    pub(super) requests: Vec<SlotRequest<P>>,
     /// Whether more inputs may follow.
     pub(super) is_open: bool,
 }
@@ -66,9 +74,20 @@ pub(super) struct Taken {
 impl<P: Seated> RoleSlot<P> {
     /// Creates a slot without an actor. Inputs are lost until the first actor starts.
     pub(crate) fn empty() -> Self {
-        let (inputs, progress_requests) = (Vec::new(), Vec::new());
-        let mailbox = Mailbox { inputs, progress_requests, waker: None, is_open: false };
+        let (inputs, requests) = (Vec::new(), Vec::new());
+        let mailbox = Mailbox { inputs, requests, waker: None, is_open: false };
         Self { mailbox: Mutex::new(mailbox), is_at_rest: AtomicBool::new(false) }
+    }
+
+    /// Calls `visit` with the state of the process, before the process handles another input.
+    pub(crate) fn visit<T: Send + 'static>(
+        &self,
+        visit: impl FnOnce(&mut P::State) -> T + Send + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (answer, answered) = oneshot::channel();
+        let visit = Box::new(move |state: &mut P::State| drop(answer.send(visit(state))));
+        self.deliver(|mailbox| mailbox.requests.push(SlotRequest::Visit(visit)));
+        answered
     }
 
     /// Records whether ticks can be omitted.
@@ -86,17 +105,17 @@ impl<P: Seated> RoleSlot<P> {
         self.end_actors();
         let mut mailbox = lock(&self.mailbox);
         mailbox.inputs.clear();
-        mailbox.progress_requests.clear();
+        mailbox.requests.clear();
     }
 
     /// Moves the waiting inputs to `inputs`, which must be empty. The next input wakes `waker`.
-    pub(super) fn take(&self, inputs: &mut Vec<Input<P>>, waker: &Waker) -> Taken {
+    pub(super) fn take(&self, inputs: &mut Vec<Input<P>>, waker: &Waker) -> Taken<P> {
         assert!(inputs.is_empty(), "the previous inputs were handled");
         let mut mailbox = lock(&self.mailbox);
         mem::swap(inputs, &mut mailbox.inputs);
         mailbox.waker = Some(waker.clone());
-        let progress_requests = mem::take(&mut mailbox.progress_requests);
-        Taken { progress_requests, is_open: mailbox.is_open }
+        let requests = mem::take(&mut mailbox.requests);
+        Taken { requests, is_open: mailbox.is_open }
     }
 
     /// Puts back inputs that an ended role has not handled. Its successor gets them first.
@@ -135,7 +154,7 @@ impl<P: Seated> InputSink for RoleSlot<P> {
     }
 
     fn request_follower_progress(&self, answer: ProgressRequest) {
-        self.deliver(|mailbox| mailbox.progress_requests.push(answer));
+        self.deliver(|mailbox| mailbox.requests.push(SlotRequest::Progress(answer)));
     }
 
     fn end_actors(&self) {

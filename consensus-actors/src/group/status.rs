@@ -4,7 +4,7 @@
 use std::{
     path::PathBuf,
     sync::{
-        Mutex,
+        Mutex, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -41,6 +41,10 @@ pub(crate) struct GroupStatus {
     transactions: Mutex<TransactionStatus>,
     byzantine: Mutex<Option<ByzantineStatus>>,
     comparison: Mutex<Option<(Index, Verdict)>>,
+    /// The membership with which this node started the group, once it has.
+    first_members: OnceLock<Membership>,
+    /// Whether the group may be new to a cluster that is already running.
+    is_added_later: AtomicBool,
 }
 
 /// The state of a group whose replicas do not trust each other.
@@ -107,7 +111,26 @@ impl GroupStatus {
             transactions,
             byzantine: Mutex::default(),
             comparison: Mutex::default(),
+            first_members: OnceLock::new(),
+            is_added_later: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) fn set_first_members(&self, members: Membership) {
+        self.first_members.set(members).ok();
+    }
+
+    /// Returns `None` while the group waits for its first members, and so has no roles.
+    pub(crate) fn first_members(&self) -> Option<&Membership> {
+        self.first_members.get()
+    }
+
+    pub(crate) fn set_added_later(&self) {
+        self.is_added_later.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_added_later(&self) -> bool {
+        self.is_added_later.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_verifier(&self, verifier: Verifier) {

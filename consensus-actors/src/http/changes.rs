@@ -6,16 +6,20 @@ use actix_web::{Handler, HttpRequest, HttpResponse, web};
 use consensus_core::{NodeId, client::Admin, replica::Versions};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
-use super::{deadline, members};
+use super::deadline;
 use crate::{
-    error::{Code, Error, Result},
-    node::{Effect, Group, MemberRole, MembershipRequest, Shared},
-    transport::{NodeInfo, PeerRejection, Standing, query_address},
+    error::{ACCEPTORS_LOST, Code, Error, Result},
+    node::{Effect, Group, MemberRole, MembershipRequest, Shared, members},
+    transport::{DIRECTORY, Feature, NodeInfo, PeerRejection, Standing, query_address},
 };
 
 /// How long a request waits for a change. After that, the answer says that the change continues.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a change waits for a directory that is about to be founded.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The arguments of a request, in the URL or the body.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -46,9 +50,19 @@ impl ChangeArguments {
         if body.is_empty() {
             return Ok(url.into_inner());
         }
-        let body: Self = serde_json::from_slice(body)
+        let body: Self = crate::json::read(body)
             .map_err(|error| refused(Code::MalformedBody, error.to_string()))?;
         let url = url.into_inner();
+        let in_both = [
+            ("id", body.id.is_some() && url.id.is_some()),
+            ("address", body.address.is_some() && url.address.is_some()),
+            ("as", body.r#as.is_some() && url.r#as.is_some()),
+            ("group", body.group.is_some() && url.group.is_some()),
+            ("preview", body.preview.is_some() && url.preview.is_some()),
+        ];
+        if let Some((name, _)) = in_both.iter().find(|(_, is_in_both)| *is_in_both) {
+            return Err(refused(Code::InvalidArgument, format!("`{name}` is named twice")));
+        }
         Ok(Self {
             id: body.id.or(url.id),
             address: body.address.or(url.address),
@@ -133,10 +147,33 @@ pub(super) async fn replace(
     .await
 }
 
+/// Replaces the acceptors, although too few of them are left.
+pub(super) async fn accept_loss(
+    node: web::Data<Shared>,
+    request: HttpRequest,
+) -> Result<HttpResponse> {
+    node.check_membership()?;
+    let is_preview = ChangeArguments::read(&request, &[])?.preview == Some(true);
+    node.await_directory(Instant::now() + FOUNDING_TIMEOUT).await;
+    let Some(set) = node.lost_acceptors() else {
+        return Ok(HttpResponse::Ok()
+            .json(json!({ "done": true, "effect": "no acceptors are known to be lost" })));
+    };
+    if !is_preview {
+        node.accept_loss(set).await?;
+    }
+    let effect = format!(
+        "{ACCEPTORS_LOST}; its name can then get another value, and an open transaction may end \
+         differently at its participants"
+    );
+    Ok(HttpResponse::Ok().json(json!({ "done": !is_preview, "effect": effect })))
+}
+
 /// A group whose membership is to be changed.
 struct AffectedGroup {
     name: String,
-    group: Arc<dyn Group>,
+    /// `None` for the directory, which is changed after all groups.
+    group: Option<Arc<dyn Group>>,
     /// The effect on the group's quorum. `None` if the change has already been made.
     effect: Option<Effect>,
 }
@@ -149,12 +186,19 @@ async fn carry_out(
     arguments: ChangeArguments,
     request: &HttpRequest,
 ) -> Result<HttpResponse> {
+    if change_request.removed_member() == Some(node.id)
+        && node.identity.peer_table.standing() == Standing::Removed
+    {
+        let effect = describe(&change_request, &[]);
+        return Ok(HttpResponse::Ok().json(json!({ "done": true, "effect": effect, "groups": [] })));
+    }
     node.check_membership()?;
     if node.identity.auth.is_some() {
         let message = "the members of a cluster with keys are those in its public.json, and cannot \
                        change; see docs/protocols/pbft.md";
         return Err(Error::new(Code::BadChange, message));
     }
+    node.await_directory(Instant::now() + FOUNDING_TIMEOUT).await;
     let affected = check_change(node, &change_request, arguments.group.as_deref()).await?;
     let effect = describe(&change_request, &affected) + &warn_of_loss(&change_request, &affected);
     if arguments.preview == Some(true) {
@@ -163,10 +207,11 @@ async fn carry_out(
     }
 
     let timeout = deadline(request)?.unwrap_or(CHANGE_TIMEOUT);
+    let until = Instant::now() + crate::duration::bounded(timeout);
     let begin = |it: AffectedGroup| {
-        (it.name.clone(), actix_web::rt::spawn(it.change(&change_request, timeout)))
+        Some((it.name.clone(), actix_web::rt::spawn(it.change(&change_request, timeout)?)))
     };
-    let begun: Vec<_> = affected.into_iter().map(begin).collect();
+    let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
     let (mut parts, mut refused, mut all_done) = (Vec::<Value>::new(), None, true);
     for (name, answer) in begun {
         let done = match answer.await.map_err(Error::application)? {
@@ -185,6 +230,12 @@ async fn carry_out(
     if let Some(error) = refused {
         return Err(error);
     }
+    if all_done && (arguments.group.is_none() || node.groups().len() == 1) {
+        all_done = node.change_directory(&change_request.change(), until).await;
+        // A group may have begun meanwhile, with the former members. The next request changes it.
+        let groups = affected_groups(node, &change_request, None)?;
+        all_done &= groups.iter().all(|(name, _)| parts.iter().any(|it| it["group"] == **name));
+    }
     let body = json!({ "done": all_done, "effect": effect, "groups": parts });
     let mut response = if all_done { HttpResponse::Ok() } else { HttpResponse::Accepted() };
     Ok(response.json(body))
@@ -196,12 +247,12 @@ impl AffectedGroup {
         self,
         change_request: &MembershipRequest,
         timeout: Duration,
-    ) -> impl Future<Output = Result<Value>> + use<> {
-        let Self { group, effect, .. } = self;
+    ) -> Option<impl Future<Output = Result<Value>> + use<>> {
+        let (group, effect) = (self.group?, self.effect);
         let (leader, outgoing_member) = (group.status().1.leader, change_request.outgoing_member());
         let hands_over = effect.is_some() && leader.is_some() && leader == outgoing_member;
         let change = Admin::Change(change_request.change());
-        async move {
+        Some(async move {
             // If the leader is to be removed, it first transfers leadership. Otherwise its
             // followers would have to detect that it is gone, and calls would fail. If no node can
             // take over, the leader steps down when the change is committed.
@@ -211,7 +262,7 @@ impl AffectedGroup {
             // A change that this node has applied may not be committed yet, so it is requested in
             // any case.
             Ok(group.admin(change, Some(timeout)).await?.reply)
-        }
+        })
     }
 }
 
@@ -221,34 +272,75 @@ async fn check_change(
     change_request: &MembershipRequest,
     only: Option<&str>,
 ) -> Result<Vec<AffectedGroup>> {
-    let groups = affected_groups(node, only)?;
-    if let Some((new_node, address)) = change_request.new_node() {
-        let has = |group: &Arc<dyn Group>| group.status().1.membership.is_member(new_node);
-        if groups.iter().any(|(_, group)| !has(group)) {
-            check_new_node(node, new_node, address).await?;
-        }
+    let mut groups = Vec::new();
+    for (name, group) in affected_groups(node, change_request, only)? {
+        groups.push((name, group.status().1.membership, Some(group)));
+    }
+    if groups.is_empty() {
+        let state = node.directory.as_ref().and_then(|directory| directory.state());
+        let state = state.filter(|it| !it.members().is_empty() && !node.is_starting());
+        let message = "this node runs no group yet, so there are no members to change; call again";
+        let state = state.ok_or_else(|| Error::new(Code::Starting, message))?;
+        groups.push((DIRECTORY.to_owned(), state.members().clone(), None));
+    }
+    if let Some((new_node, address)) = change_request.new_node()
+        && groups.iter().any(|(_, members, _)| !members.is_member(new_node))
+    {
+        check_new_node(node, new_node, address).await?;
     }
     let is_up = |id: NodeId| id == node.id || node.identity.failure_detector.is_present(id);
-    let affect = |(name, group): (String, Arc<dyn Group>)| {
-        let effect = change_request.effect(&group.status().1.membership, is_up);
-        let place = format!("{change_request}: ");
+    let affect = |(name, members, group): (String, _, Option<Arc<dyn Group>>)| {
+        let (effect, place) =
+            (change_request.effect(&members, is_up), format!("{change_request}: "));
         let effect = effect.map_err(|error| Error::of_change(&error, &name).with_prefix(&place))?;
+        if let Some(data) = group.as_ref().and_then(|group| group.eventual())
+            && let Some(removed) = change_request.removed_member().filter(|_| effect.is_some())
+            && data.status().voters == [removed]
+        {
+            let message = format!(
+                "{place}it is the only voter with the data of {name:?}; `add` or `promote` another \
+                 node, wait until that is ready, and then `remove` this one"
+            );
+            return Err(Error::new(Code::CatchingUp, message));
+        }
         Ok(AffectedGroup { name, group, effect })
     };
     groups.into_iter().map(affect).collect()
 }
 
 /// Returns the groups whose membership is to be changed.
-fn affected_groups(node: &Shared, only: Option<&str>) -> Result<Vec<(String, Arc<dyn Group>)>> {
-    if let Some(name) = only {
-        return Ok(vec![(name.to_owned(), node.group(name)?)]);
+fn affected_groups(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    only: Option<&str>,
+) -> Result<Vec<(String, Arc<dyn Group>)>> {
+    let mut all = Vec::from_iter(node.groups().clone());
+    // A group that waits for its first members will begin with the changed ones.
+    all.retain(|(name, _)| !node.is_waiting(name));
+    let removed = change_request.removed_member();
+    let has_removed = |group: &Arc<dyn Group>| {
+        removed.is_some_and(|node| group.status().1.membership.is_member(node))
+    };
+    let Some(only) = only else {
+        // A node that was added to some groups only can still be removed.
+        let knows = |group: &Arc<dyn Group>| {
+            has_removed(group)
+                || removed.is_some_and(|it| group.status().1.membership.is_retired(it))
+        };
+        if change_request.new_node().is_none() && all.iter().any(|(_, group)| knows(group)) {
+            all.retain(|(_, group)| knows(group));
+        }
+        return Ok(all);
+    };
+    let group = node.group(only)?;
+    if all.iter().any(|(name, group)| name != only && has_removed(group)) {
+        let message = format!(
+            "{change_request} in {only:?} alone would leave a node that cannot serve this group; \
+             leave out --group, or take its vote with `demote --group`"
+        );
+        return Err(Error::new(Code::BadChange, message));
     }
-    let groups = node.groups();
-    if groups.is_empty() {
-        let message = "this node hosts no group yet, so there are no members to change; call again";
-        return Err(Error::new(Code::Starting, message));
-    }
-    Ok(groups.iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect())
+    Ok(vec![(only.to_owned(), group)])
 }
 
 /// Describes the effect of a change, in one sentence if it is the same in all groups.
@@ -274,12 +366,9 @@ fn describe(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> S
 
 /// Says which data a member that leaves may take with it.
 fn warn_of_loss(change_request: &MembershipRequest, affected: &[AffectedGroup]) -> String {
-    let (MembershipRequest::Remove { node } | MembershipRequest::Replace { dead: node, .. }) =
-        change_request
-    else {
-        return String::new();
-    };
-    let eventual = affected.iter().filter(|it| it.effect.is_some() && it.group.is_eventual());
+    let Some(node) = change_request.removed_member() else { return String::new() };
+    let is_eventual = |it: &AffectedGroup| it.group.as_ref().is_some_and(|it| it.is_eventual());
+    let eventual = affected.iter().filter(|it| it.effect.is_some() && is_eventual(it));
     match &eventual.map(|it| it.name.as_str()).collect::<Vec<_>>()[..] {
         [] => String::new(),
         names => format!(
@@ -318,14 +407,26 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
     }
     let is_beyond_first =
         |group: &Arc<dyn Group>| group.release().versions.framework > Versions::FIRST.framework;
-    if info.is_of_first_release() && node.groups().values().any(is_beyond_first) {
+    let has_directory = node.directory.as_ref().is_some_and(|it| it.is_founded());
+    if info.is_of_first_release() && (has_directory || node.groups().values().any(is_beyond_first))
+    {
         return refused(format!(
             "{id} at {address} runs the first release of this framework, which does not know the \
              rules that this cluster uses; start a later release there, then call again"
         ));
     }
+    if !info.has(Feature::Directory) && has_directory {
+        return refused(format!(
+            "{id} at {address} runs an earlier release of this framework than all members; start \
+             their release there, then call again"
+        ));
+    }
     let missing = node.identity.peer_table.groups().difference(&info.groups).count();
-    if missing > 0 && node.identity.peer_table.standing() == Standing::Member {
+    // A program may host its groups after a decision, which only a member can read.
+    if missing > 0
+        && !(info.awaits_decision && has_directory)
+        && node.identity.peer_table.standing() == Standing::Member
+    {
         return refused(format!(
             "{id} at {address} does not host {missing} of the groups of this node; start the same \
              program there, then call again"
@@ -340,6 +441,15 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
         ));
     }
     Ok(())
+}
+
+/// Returns why `add` would refuse the nodes that wait to be added, by their ids.
+pub(super) async fn unfit_to_join(node: &Shared) -> serde_json::Map<String, Value> {
+    let checks = node.identity.peer_table.waiting().into_iter().map(|(id, address)| async move {
+        let error = check_new_node(node, id, &address).await.err()?;
+        Some((id.number().to_string(), error.message().into()))
+    });
+    crate::runtime::join_all(checks).await.into_iter().flatten().collect()
 }
 
 /// Returns the role of each member in a group.

@@ -21,7 +21,7 @@ pub(super) async fn decide(
     let body = body.map_err(|error| {
         Error::new(Code::TooLarge, format!("the body cannot be read ({error}); send less"))
     })?;
-    let value: Value = serde_json::from_slice(&body).map_err(|error| {
+    let value: Value = crate::json::read(&body).map_err(|error| {
         let message = format!("the body is not JSON: {error}; send the value: 16 or \"eu\"");
         Error::new(Code::MalformedBody, message)
     })?;

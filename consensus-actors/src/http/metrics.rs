@@ -69,12 +69,23 @@ fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) 
         1,
     );
     gauges.set("disk_full", "Whether the journal cannot be written.", node.records.is_disk_full());
+    gauges.set("ready", "Whether /readyz answers 200.", node.unready_reason(None).is_none());
+    let are_lost = node.lost_acceptors().is_some();
+    gauges.set("acceptors_lost", "Whether decisions wait for `accept-loss`.", are_lost);
+    let health = node.identity.reports.health();
     let (mut peers, suspicion) = (0, node.identity.failure_detector.suspicion());
     for peer in node.identity.addresses().into_keys().filter(|peer| *peer != node.id) {
         let is_up = node.identity.failure_detector.is_present(peer);
         gauges.with("peer", peer.number()).set("peer_up", "Whether the peer is heard.", is_up);
         if let Some(phi) = suspicion.get(&peer) {
             gauges.with("peer", peer.number()).set("peer_suspicion", "Phi of the peer.", *phi);
+        }
+        if let Some(health) = health.get(&peer).filter(|_| is_up) {
+            gauges.with("peer", peer.number()).set(
+                "peer_clock_offset_seconds",
+                "How far the peer's clock is ahead.",
+                health.clock_offset_ms as f64 / 1e3,
+            );
         }
         peers += usize::from(is_up);
     }

@@ -87,6 +87,7 @@ fn add_routes(config: &mut web::ServiceConfig) {
                 .route(web::put().to(decisions::decide))
                 .default_service(web::to(wrong_method)),
         )
+        .service(page("/v1/acceptors/accept-loss", web::post().to(changes::accept_loss)))
         .service(page("/v1/sagas/{group}", get().to(sagas::list)))
         .service(page("/v1/sagas/{group}/{id}", get().to(sagas::show)))
         .service(page("/v1/sagas/{group}/{id}/{order}", web::post().to(sagas::order)))
@@ -167,7 +168,11 @@ async fn call_command(
     let arguments = if body.is_empty() {
         Arguments::Text(url_arguments(request)?)
     } else {
-        Arguments::Json(json_body(&body)?)
+        let (in_body, in_url) = (json_body(&body)?, url_arguments(request)?);
+        let names = in_body.keys().chain(in_url.iter().map(|(name, _)| name));
+        crate::arguments::check_names(names.map(String::as_str).collect())
+            .map_err(|reason| Error::new(Code::InvalidArgument, reason))?;
+        Arguments::Json(in_body)
     };
     let key = header(request, "Idempotency-Key", Code::InvalidKey)?;
     let call = NamedCall { state, name, arguments, eventual: levels::of_write(request)? };
@@ -282,7 +287,7 @@ fn read_parameters<T>(
 }
 
 fn json_body(body: &[u8]) -> Result<serde_json::Map<String, Value>> {
-    let value: Value = serde_json::from_slice(body).map_err(|error| {
+    let value: Value = crate::json::read(body).map_err(|error| {
         let message =
             format!("the body is not JSON: {error}; send an object of arguments: {{\"by\":1}}");
         Error::new(Code::MalformedBody, message)

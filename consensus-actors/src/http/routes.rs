@@ -44,8 +44,8 @@ routes! {
     metrics(): GET "/metrics", Some(Read);
     /// Describes this interface.
     openapi(): GET "/openapi.json", Some(Read);
-    /// Returns the state of the node and its groups.
-    status(): GET "/v1/status", Some(Read);
+    /// Returns the state of the node and its groups, or the diagnoses of all nodes.
+    status("diagnose"): GET "/v1/status", Some(Read);
     /// Returns the settings in use, with their sources.
     config(): GET "/v1/config", Some(Operate);
     /// Returns a backup of all groups.
@@ -81,13 +81,13 @@ routes! {
     delete_key(): DELETE "/v1/groups/{group}/keys/{key}", Some(Write);
     /// Cuts a node of a `dev` cluster off from these peers, and from no others.
     cut_links("peers"): POST "/v1/dev/cut", Some(Operate);
-    /// Transfers the leadership.
+    /// Transfers the leadership of a group, or of all groups of a family.
     transfer_leader("to"): POST "/v1/groups/{group}/transfer", Some(Operate);
     /// Skips an entry that cannot be read.
     skip_entry("index"): POST "/v1/groups/{group}/pass-over", Some(Operate);
     /// Lists the snapshots on this node.
     list_snapshots(): GET "/v1/groups/{group}/snapshots", Some(Read);
-    /// Takes a snapshot on this node.
+    /// Takes a snapshot on this node, of a group or of all groups of a family.
     take_snapshot(): POST "/v1/groups/{group}/snapshots", Some(Operate);
     /// Lists the unfinished transactions.
     list_transactions("all"): GET "/v1/transactions", Some(Read);
@@ -101,6 +101,8 @@ routes! {
     decided(): GET "/v1/decisions/{name}", Some(Read);
     /// Proposes a value, and returns the decided one.
     decide(): PUT "/v1/decisions/{name}", Some(Write);
+    /// Replaces the acceptors of decisions and Paxos Commit, although too few of them are left.
+    accept_loss("preview"): POST "/v1/acceptors/accept-loss", Some(Operate);
     /// Lists the sagas that have not ended.
     list_sagas("stuck", "after"): GET "/v1/sagas/{group}", Some(Read);
     /// Shows a saga.

@@ -11,7 +11,6 @@ use actix_web::{
     middleware::from_fn,
     web,
 };
-use socket2::{SockRef, TcpKeepalive};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
@@ -21,7 +20,7 @@ use super::{
     deadline::{self, READ_PATIENCE, Stream, TimedStream},
     encoding, origin, request_gate, unknown_path,
 };
-use crate::{node::Shared, tls::Tls};
+use crate::{node::Shared, tls::Tls, transport::network::keep_alive};
 
 /// How long a TLS handshake may take.
 const HANDSHAKE_PATIENCE: Duration = Duration::from_secs(3);
@@ -32,25 +31,12 @@ const SURPLUS_PATIENCE: Duration = Duration::from_secs(1);
 /// How long a client may go on sending after its last answer.
 const CLOSE_PATIENCE: Duration = Duration::from_secs(1);
 
-/// A connection to a machine that is gone ends after a minute.
-const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
-    .with_time(Duration::from_secs(30))
-    .with_interval(Duration::from_secs(10))
-    .with_retries(3);
-
 /// Marks a connection without TLS.
 struct Plain;
 
 /// Returns whether a request has come over TLS.
 pub(super) fn is_secure(request: &ServiceRequest) -> bool {
     request.conn_data::<Plain>().is_none()
-}
-
-/// Turns TCP keepalive on.
-pub(crate) fn keep_alive(stream: &TcpStream) {
-    if let Err(error) = SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE) {
-        tracing::debug!(%error, "cannot set TCP keepalive");
-    }
 }
 
 /// Serves HTTP for a node on `listener`, with up to `connections` connections at once.

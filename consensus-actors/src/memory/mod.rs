@@ -178,6 +178,8 @@ fn node_deps(
     NodeDeps {
         security: Arc::default(),
         seed: None,
+        directory: None,
+        earlier_groups: Vec::new(),
         data: None,
         tick: tick_period(settings.get(&crate::config::table::HEARTBEAT)),
         founders: ids.iter().map(|id| (*id, String::new())).collect(),

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use actix::Actor;
 use consensus_core::{
-    Members,
-    atomic_commit::{Transactions, paxos_commit, three_phase},
+    GroupId, Members,
+    atomic_commit::{Transactions, three_phase},
 };
 
 use super::host::NodeActor;
@@ -18,27 +18,26 @@ use crate::{
         role_slot::RoleSlot,
     },
     transaction::atomic_commit::{
-        BranchHost, CommitRoles, RoleEffectSink, RoleInput, RoleRequests,
+        BranchHost, CommitProtocol, CommitRoles, RoleEffectSink, RoleInput, RoleRequests,
     },
     transport::{Arena, GroupReceiver},
 };
 
 impl NodeActor {
-    /// Starts the roles of all protocols, if this node has founded the cluster.
-    pub(super) fn start_atomic_commit(&mut self) -> Result {
-        let founders = Members::new(self.founders.keys().copied());
-        let Some(founders) = founders.filter(|it| it.is_voter(self.settings.id)) else {
-            return Ok(());
-        };
-        self.start_commit_roles::<paxos_commit::Role>(&founders)?;
-        self.start_commit_roles::<three_phase::Role>(&founders)
+    /// Starts the roles of three-phase commit, which has no acceptors.
+    pub(super) fn start_three_phase_commit(&mut self) -> Result {
+        let home = CommitProtocol::ThreePhaseCommit.home();
+        self.start_commit_roles::<three_phase::Role>(home, &Members::default()).map(drop)
     }
 
-    fn start_commit_roles<R: CommitRoles>(&mut self, founders: &Members) -> Result {
-        let home = R::home();
+    pub(super) fn start_commit_roles<R: CommitRoles>(
+        &mut self,
+        home: GroupId,
+        acceptors: &Members,
+    ) -> Result<Arc<RoleSlot<Transactions<R>>>> {
         let (retry, timeout) =
             (self.settings.get(&HEARTBEAT) * 2, self.settings.get(&ELECTION_TIMEOUT) * 2);
-        let config = R::configure(self.settings.id, founders, retry, timeout);
+        let config = R::configure(self.settings.id, acceptors, retry, timeout);
         let (process, durable) = self.recover::<Transactions<R>>(config, "transactions", home)?;
         let slot = Arc::new(RoleSlot::empty());
         self.records.register(home, Arc::clone(&slot) as _);
@@ -53,6 +52,7 @@ impl NodeActor {
         let host = host.start();
         self.transactions.add_branch_host(home, host.clone());
         let sink = Box::new(RoleEffectSink {
+            home,
             records: self.records.clone(),
             links: self.links.clone(),
             arena: Arena::default(),
@@ -61,9 +61,9 @@ impl NodeActor {
         let labels = Labels { node: self.settings.id, group: "transactions".into() };
         RoleContext::start(process, Arc::clone(&slot), self.time.clone(), durable, sink, labels);
         self.commit_roles.push(Arc::clone(&slot) as Arc<dyn RoleRequests>);
-        let receiver = Arc::new(RoleInput(slot));
+        let receiver = Arc::new(RoleInput(Arc::clone(&slot)));
         self.dispatch.add(home, Arc::clone(&receiver) as Arc<dyn GroupReceiver>);
         self.clock.do_send(clock::Register(receiver));
-        Ok(())
+        Ok(slot)
     }
 }

@@ -202,14 +202,10 @@ impl Shared {
     }
 }
 
-async fn join_all<T: 'static>(
-    futures: impl Iterator<Item = impl Future<Output = Result<T>> + 'static>,
+async fn join_all<T>(
+    futures: impl Iterator<Item = impl Future<Output = Result<T>>>,
 ) -> Result<Vec<T>> {
-    let mut values = Vec::new();
-    for task in futures.map(actix_rt::spawn).collect::<Vec<_>>() {
-        values.push(task.await.map_err(|_| Error::stopping(Outcome::NotApplied))??);
-    }
-    Ok(values)
+    crate::runtime::join_all(futures).await.into_iter().collect()
 }
 
 async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {

@@ -4,20 +4,26 @@ use std::{future::IntoFuture, marker::PhantomData, pin::Pin, sync::Arc, time::Du
 
 use bytes::Bytes;
 use consensus_core::{
-    Members, Outcome,
-    decisions::{Decisions, NAME_BYTES_MAX, is_name},
+    Members, Outcome, SubmitError,
+    decisions::{DECISIONS_MAX, Decisions, NAME_BYTES_MAX, Name, is_name},
     fast_paxos, paxos,
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::time::{sleep, timeout};
 
-use super::{Node, Shared, host::NodeActor};
+use super::{
+    Node, Question, Shared,
+    acceptors::{Route, id_in_set},
+    host::NodeActor,
+    open_journal::journal_config,
+};
 use crate::{
     client::encoding::{decode, encode},
     clock,
     config::table::{DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT},
     decisions::{
-        Chosen, DecisionEffectSink, DecisionInput, DecisionProtocol, DecisionRole, DecisionWaiters,
-        OtherProtocolInput,
+        DecisionEffectSink, DecisionInput, DecisionJournal, DecisionProtocol, DecisionRole,
+        DecisionWaiters, OtherProtocolInput,
     },
     duration::IntoDuration,
     error::{Code, Error, Result},
@@ -28,6 +34,20 @@ use crate::{
     transport::{Arena, GroupReceiver},
 };
 
+/// How long a peer may work on a decision for this node, and the pause before the peers are asked
+/// again.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(2);
+const FORWARD_PAUSE: Duration = Duration::from_millis(50);
+
+/// The answer to a decision that a peer has passed on.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Forwarded {
+    Chosen(Option<Bytes>),
+    Busy(String),
+    /// The node is no acceptor, or has no answer yet.
+    Unanswered,
+}
+
 impl Node {
     /// Has the cluster decide on a value, once and for all. Returns the value that is chosen under
     /// `name`, which may be one that was proposed before this one. It is chosen by [Basic
@@ -35,7 +55,7 @@ impl Node {
     /// `decisions.protocol` says so.
     ///
     /// Every caller on every node gets the same value, whatever fails in the meantime, as long as a
-    /// majority of the founders of the cluster is up. A decision is final: it cannot be changed,
+    /// majority of the voters of the cluster is up. A decision is final: it cannot be changed,
     /// and its name cannot be deleted. There may be 65,536 names. Repeating a call is always safe.
     ///
     /// ```no_run
@@ -48,7 +68,7 @@ impl Node {
     ///
     /// # Errors
     /// [`Code::Deadline`] when no majority answers in time: the value may still be chosen.
-    /// [`Code::NoPart`] on a node that has not founded the cluster, and [`Code::Undecodable`] if
+    /// [`Code::NoPart`] on a node that is not a member, and [`Code::Undecodable`] if
     /// the chosen value is of another type.
     pub fn decide<T: Serialize + DeserializeOwned>(
         &self,
@@ -165,98 +185,159 @@ impl Shared {
         value: Option<Bytes>,
         deadline: Option<Duration>,
     ) -> Result<Option<Bytes>> {
-        if let Some(restored) = self.seed.as_ref().and_then(|seed| seed.decisions.get(&*name)) {
-            return Ok(Some(restored.clone()));
+        if let Route::Decided(value) = self.acceptors.route(&name) {
+            return Ok(Some(value));
         }
-        let Some(waiters) = &self.decision_waiters else {
-            let message = format!(
-                "node {} cannot make decisions, because it joined its cluster later; call one of \
-                 the nodes that founded the cluster",
-                self.id.number()
-            );
-            return Err(Error::new(Code::NoPart, message));
-        };
-        self.check_membership()?;
-        let proposes = value.is_some();
-        let outcome = if proposes { Outcome::Unknown } else { Outcome::NotApplied };
-        let mut waiter = match value {
-            Some(value) => waiters.decide(Arc::clone(&name), value),
-            None => waiters.read(Arc::clone(&name)),
-        };
+        self.check_membership().inspect_err(|_| self.identity.peer_table.set_awaits_decision())?;
         let deadline = deadline.unwrap_or_else(|| self.deadline());
-        let answered: std::result::Result<Chosen, _> =
-            match tokio::time::timeout(deadline, &mut waiter.answer).await {
-                Ok(answered) => answered,
-                Err(_) => {
-                    let then = if proposes {
-                        "the value may still be chosen; it is safe to call again"
-                    } else {
-                        "call again"
-                    };
-                    let message = format!(
-                        "fewer than a majority of the nodes that founded the cluster answered \
-                         about the decision {name:?} within {deadline:?}; {then}"
-                    );
-                    let message = match waiters.protocol_mismatch() {
-                        Some(mismatch) => format!("{message}. Also, {mismatch}"),
-                        None => message,
-                    };
-                    return Err(Error::new(Code::Deadline, message).with_outcome(outcome));
+        let mut outcome = Outcome::NotApplied;
+        let decide = async {
+            loop {
+                let changed = self.acceptors.changed.notified();
+                if self.lost_acceptors().is_some()
+                    && !matches!(self.acceptors.route(&name), Route::Decided(_))
+                {
+                    return Err(Error::acceptors_lost().with_outcome(outcome));
                 }
-            };
-        match answered {
-            Ok(Ok(chosen)) => Ok(chosen),
-            Ok(Err(error)) => {
-                let message = format!("the node cannot accept the decision {name:?} now: {error}");
-                Err(Error::new(Code::Busy, message))
+                outcome = if value.is_some() { Outcome::Unknown } else { outcome };
+                let answer = tokio::select! {
+                    biased;
+                    answer = self.decide_anywhere(&name, &value) => answer,
+                    () = changed => continue,
+                };
+                match answer {
+                    Forwarded::Chosen(chosen) => return Ok(chosen),
+                    Forwarded::Busy(message) => return Err(Error::new(Code::Busy, message)),
+                    Forwarded::Unanswered if !self.actor.connected() => {
+                        return Err(Error::stopping(outcome));
+                    }
+                    Forwarded::Unanswered => sleep(FORWARD_PAUSE).await,
+                }
             }
-            Err(_) => Err(Error::stopping(outcome)),
+        };
+        if let Ok(answer) = timeout(deadline, decide).await {
+            return answer;
         }
+        let then = match value {
+            Some(_) => "the value may still be chosen; it is safe to call again",
+            None => "call again",
+        };
+        let mut message = format!(
+            "fewer than a majority of the acceptors answered about the decision {name:?} within \
+             {deadline:?}; {then}"
+        );
+        if let Route::Here(waiters) = self.acceptors.route(&name)
+            && let Some(mismatch) = waiters.protocol_mismatch()
+        {
+            message = format!("{message}. Also, {mismatch}");
+        }
+        Err(Error::new(Code::Deadline, message).with_outcome(outcome))
+    }
+
+    /// Makes one attempt with this node's roles, or else with those of each peer.
+    async fn decide_anywhere(&self, name: &Name, value: &Option<Bytes>) -> Forwarded {
+        let mut answer = self.decide_here(Arc::clone(name), value.clone()).await;
+        if !matches!(answer, Forwarded::Unanswered) {
+            return answer;
+        }
+        let question = Question::Decide { name: Arc::clone(name), value: value.clone() };
+        for peer in self.answering_peers() {
+            let asked = timeout(FORWARD_TIMEOUT, self.questions.ask(peer, &question)).await;
+            answer = asked.ok().flatten().unwrap_or(Forwarded::Unanswered);
+            if !matches!(answer, Forwarded::Unanswered) {
+                break;
+            }
+        }
+        answer
+    }
+
+    pub(super) async fn decide_for_peer(&self, name: Name, value: Option<Bytes>) -> Forwarded {
+        tokio::select! {
+            biased;
+            () = self.acceptors.changed.notified() => Forwarded::Unanswered,
+            answer = self.decide_here(name, value) => answer,
+            () = sleep(FORWARD_TIMEOUT) => Forwarded::Unanswered,
+        }
+    }
+
+    async fn decide_here(&self, name: Name, value: Option<Bytes>) -> Forwarded {
+        let busy = |error: SubmitError| {
+            Forwarded::Busy(format!("the node cannot accept the decision {name:?} now: {error}"))
+        };
+        let mut waiter = match (self.acceptors.route(&name), value) {
+            (Route::Decided(value), _) => return Forwarded::Chosen(Some(value)),
+            (Route::Elsewhere, _) => return Forwarded::Unanswered,
+            (Route::Here(_), _) if !self.acceptors.has_room_for(&name) => {
+                return busy(SubmitError::Busy { limit: DECISIONS_MAX });
+            }
+            (Route::Here(waiters), Some(value)) => waiters.decide(Arc::clone(&name), value),
+            (Route::Here(waiters), None) => waiters.read(Arc::clone(&name)),
+        };
+        let answer = (&mut waiter.answer).await;
+        answer.map_or(Forwarded::Unanswered, |chosen| chosen.map_or_else(busy, Forwarded::Chosen))
     }
 }
 
 impl NodeActor {
-    /// Starts this node's part in decisions, if it has one.
-    pub(super) fn start_decisions(&mut self) -> Result<Option<Arc<DecisionWaiters>>> {
-        let founders = Members::new(self.founders.keys().copied());
-        let founders = founders.filter(|founders| founders.is_voter(self.settings.id));
-        let Some(founders) = founders else { return Ok(None) };
-        let waiters = match self.settings.get(&DECISIONS_PROTOCOL) {
-            DecisionProtocol::Paxos => self.start_decisions_by::<paxos::Role>(founders),
-            DecisionProtocol::FastPaxos => self.start_decisions_by::<fast_paxos::Role>(founders),
-        }?;
-        self.decision_waiters = Some(Arc::clone(&waiters));
-        Ok(Some(waiters))
+    /// Checks that a set of acceptors has no records of the other protocol.
+    pub(super) fn check_decision_protocol(&self, set: u64) -> Result {
+        let own = self.settings.get(&DECISIONS_PROTOCOL);
+        let records = self.recovered.records.get(&id_in_set(own.other().group(), set));
+        if records.is_none_or(Vec::is_empty) {
+            return Ok(());
+        }
+        let message = format!(
+            "this data directory has decisions that were made with {0}, but the node is configured \
+             for {1}; set `decisions.protocol` to {0}: it cannot change while there are decisions",
+            own.other().name(),
+            own.name()
+        );
+        Err(Error::new(Code::Config, message))
+    }
+
+    /// Starts this node's roles for decisions in a set of acceptors.
+    pub(super) fn start_decisions(
+        &mut self,
+        set: u64,
+        acceptors: &Members,
+    ) -> Result<Arc<DecisionWaiters>> {
+        match self.settings.get(&DECISIONS_PROTOCOL) {
+            DecisionProtocol::Paxos => self.start_decisions_by::<paxos::Role>(set, acceptors),
+            DecisionProtocol::FastPaxos => {
+                self.start_decisions_by::<fast_paxos::Role>(set, acceptors)
+            }
+        }
     }
 
     fn start_decisions_by<R: DecisionRole>(
         &mut self,
-        founders: Members,
+        set: u64,
+        acceptors: &Members,
     ) -> Result<Arc<DecisionWaiters>> {
-        let (group, other) = (R::PROTOCOL.group(), R::PROTOCOL.other());
-        let other_records = self.recovered.records.get(&other.group());
-        if other_records.is_some_and(|records| !records.is_empty()) {
-            let message = format!(
-                "this data directory has decisions that were made with {0}, but the node is \
-                 configured for {1}; set `decisions.protocol` to {0}: it cannot change while there \
-                 are decisions",
-                other.name(),
-                R::PROTOCOL.name()
-            );
-            return Err(Error::new(Code::Config, message));
-        }
+        let [group, other] =
+            [R::PROTOCOL, R::PROTOCOL.other()].map(|it| id_in_set(it.group(), set));
         let retry = self.settings.get(&HEARTBEAT) * 2;
         let pause_max = self.settings.get(&ELECTION_TIMEOUT) * 4;
-        let config = R::configure(self.settings.id, founders, retry, pause_max);
+        let config = R::configure(self.settings.id, acceptors.clone(), retry, pause_max);
         let (process, durable) = self.recover::<Decisions<R>>(config, "decisions", group)?;
         let slot = Arc::new(RoleSlot::empty());
-        let waiters = Arc::new(DecisionWaiters::new(&slot));
-        waiters.add_names(process.names().map(|(name, _)| name));
-        self.records.register(group, Arc::clone(&slot) as _);
+        let waiters = Arc::new(DecisionWaiters::new(&slot, group));
+        self.acceptors.add_names(process.names().map(|(name, _)| Arc::clone(name)));
+        let segment_bytes = journal_config(&self.settings).segment_bytes();
+        let journal = Arc::new(DecisionJournal {
+            slot: Arc::clone(&slot),
+            bytes: Arc::default(),
+            segment_bytes,
+        });
+        let bytes = Arc::clone(&journal.bytes);
+        self.records.register(group, journal);
         let sink = Box::new(DecisionEffectSink {
             records: self.records.clone(),
             links: self.links.clone(),
             waiters: Arc::clone(&waiters),
+            sets: Arc::clone(&self.acceptors),
+            sizes: Default::default(),
+            bytes,
             arena: Arena::default(),
         });
         let labels = Labels { node: self.settings.id, group: "decisions".into() };
@@ -265,7 +346,7 @@ impl NodeActor {
         self.dispatch.add(group, Arc::clone(&receiver) as Arc<dyn GroupReceiver>);
         let other_protocol_input =
             OtherProtocolInput { waiters: Arc::clone(&waiters), links: self.links.clone() };
-        self.dispatch.add(other.group(), Arc::new(other_protocol_input));
+        self.dispatch.add(other, Arc::new(other_protocol_input));
         self.clock.do_send(clock::Register(receiver));
         Ok(waiters)
     }

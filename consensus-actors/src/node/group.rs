@@ -159,6 +159,9 @@ pub(crate) trait Group: ClientEndpoint {
     /// since the group last had no leader.
     fn has_caught_up(&self) -> bool;
 
+    /// Tells whether the group may be new to a cluster that is already running.
+    fn is_added_later(&self) -> bool;
+
     /// Makes all replicas skip the entry at `index`, which no program can read.
     fn pass_over(&self, index: Index, deadline: Option<Duration>) -> Answer;
 
@@ -292,7 +295,9 @@ impl<S: Replicated, L: Replicated> Group for HostedGroup<S, L> {
 
     fn resign(&self) -> oneshot::Receiver<bool> {
         let (resigned, settled) = oneshot::channel();
-        self.log.addr().do_send(Resign(resigned));
+        if self.group_status.first_members().is_some() {
+            self.log.addr().do_send(Resign(resigned));
+        }
         settled
     }
 
@@ -335,7 +340,12 @@ impl<S: Replicated, L: Replicated> Group for HostedGroup<S, L> {
         let client = self.log.clone();
         let (node, name) = (self.identity.node, self.name.clone());
         let is_witness = self.group_status.read().0.membership.is_witness(node);
+        let has_begun = self.group_status.first_members().is_some();
         Box::pin(async move {
+            if !has_begun {
+                let message = format!("{name:?} has not begun on {node}; ask another node");
+                return Err(Error::new(Code::SnapshotFailed, message));
+            }
             if is_witness {
                 let message = format!(
                     "{node} is a witness and has no state of {name:?} to take a snapshot of; ask \
@@ -400,6 +410,10 @@ impl<S: Replicated, L: Replicated> Group for HostedGroup<S, L> {
 
     fn byzantine(&self) -> Option<ByzantineStatus> {
         self.group_status.byzantine()
+    }
+
+    fn is_added_later(&self) -> bool {
+        self.group_status.is_added_later()
     }
 
     fn has_caught_up(&self) -> bool {

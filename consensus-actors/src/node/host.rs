@@ -12,7 +12,8 @@ use consensus_core::{
 };
 
 use super::{
-    Shared,
+    AcceptorSets, Shared,
+    directory::LocalDirectory,
     group::{Group, HostedGroup},
     start_eventual::StartedEventual,
     start_group::{StartGroup, Started},
@@ -32,7 +33,6 @@ use crate::{
             PROTOCOL, REST, SNAPSHOT_BYTES, SNAPSHOT_EVERY, SNAPSHOT_STANDBY,
         },
     },
-    decisions::DecisionWaiters,
     error::{Code, Error, Result},
     group::{protocols::with_protocol, threads::GroupThreads},
     journal::Records,
@@ -216,7 +216,10 @@ pub(crate) struct NodeActor {
     pub(super) reports: Reports,
     pub(super) threads: GroupThreads,
     pub(super) hosted: Vec<RunningGroup>,
-    pub(super) decision_waiters: Option<Arc<DecisionWaiters>>,
+    pub(super) acceptors: Arc<AcceptorSets>,
+    pub(super) directory: Option<Arc<LocalDirectory>>,
+    /// The groups of which the node had records when it started.
+    pub(super) earlier_groups: Vec<GroupId>,
     pub(super) transactions: Arc<TransactionServices>,
     /// The roles for transactions whose decisions are stored outside of groups.
     pub(super) commit_roles: Vec<Arc<dyn RoleRequests>>,
@@ -253,6 +256,34 @@ impl Message for Shutdown {
     type Result = ();
 }
 
+/// Work that starts or ends actors of the framework itself.
+struct Run(Work);
+
+type Work = Box<dyn FnOnce(&mut NodeActor) -> Result + Send>;
+
+impl Message for Run {
+    type Result = Result;
+}
+
+impl Handler<Run> for NodeActor {
+    type Result = Result;
+
+    fn handle(&mut self, Run(work): Run, _: &mut Self::Context) -> Result {
+        let _guard = AbortOnPanic("node");
+        work(self)
+    }
+}
+
+impl Shared {
+    pub(super) async fn on_actor(
+        &self,
+        work: impl FnOnce(&mut NodeActor) -> Result + Send + 'static,
+    ) -> Result {
+        let done = self.actor.send(Run(Box::new(work))).await;
+        done.map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied))?
+    }
+}
+
 impl Actor for NodeActor {
     type Context = Context<Self>;
 }
@@ -287,7 +318,6 @@ impl<S: Replicated> Handler<Host<S>> for NodeActor {
         }
         with_protocol!(protocol, P => {
             self.begin_at_seed::<P>(&mut config).map_err(invalid)?;
-            let config = P::configure(&config).map_err(|error| invalid(error.to_string()))?;
             P::start_group::<S>(self, config, placement, (name, group), host.arbiter)
         })
         .map(StartedGroup::Log)
@@ -300,15 +330,24 @@ impl Handler<Shutdown> for NodeActor {
     fn handle(&mut self, _: Shutdown, _: &mut Self::Context) {
         let _guard = AbortOnPanic("node");
         self.hosted.drain(..).for_each(|group| (group.end_actors)());
-        self.decision_waiters.iter().for_each(|decision_waiters| decision_waiters.close());
+        self.acceptors.close();
         self.commit_roles.iter().for_each(|roles| roles.close());
     }
 }
 
 impl NodeActor {
+    /// Returns the membership with which this node starts a group; `None` if it must wait for it.
+    pub(super) fn first_members(&self, group: GroupId) -> Option<Membership> {
+        match &self.directory {
+            Some(directory) => directory.first_members(group),
+            None => Some(first_membership(&self.founders)),
+        }
+    }
+
     /// Returns the configuration of this node's part of a group.
     fn log_config(&mut self, name: &str, group: GroupId) -> Result<LogConfig> {
-        let mut config = LogConfig::new(self.settings.id, group, first_membership(&self.founders));
+        let mut config =
+            LogConfig::new(self.settings.id, group, self.first_members(group).unwrap_or_default());
         config.reads_from = self.draw()? >> 1;
         let settings = self.settings.group(name);
         config.election_timeout = settings.get(&ELECTION_TIMEOUT);

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, io, path::Path};
 
-use consensus_core::{NodeId, sorted::SortedMap};
+use consensus_core::{GroupId, Membership, NodeId, is_default, sorted::SortedMap};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -20,6 +20,10 @@ const NOT_FOR_FIRST_RELEASE: u32 = 3;
 
 /// The format in a restored cluster. Earlier releases would take the node for one of the old one.
 const SEEDED: u32 = 4;
+
+/// The format once the node knows the directory. Earlier releases would start groups with the
+/// founders, and vote as acceptors that are sealed.
+const WITH_DIRECTORY: u32 = 5;
 
 /// The content of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +53,12 @@ pub(crate) struct IdentityFile {
     /// The id of the seed from which the cluster was founded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) seed: Option<u64>,
+    /// The first members of the directory, and of the groups that did not begin with the founders.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) first_members: Vec<(GroupId, Membership)>,
+    /// The node never votes in an earlier set of acceptors again.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) first_open_set: u64,
 }
 
 /// Whether the journal was begun.
@@ -86,6 +96,8 @@ impl IdentityFile {
             journal: Some(JournalState::NotYet),
             retired: None,
             seed: None,
+            first_members: Vec::new(),
+            first_open_set: 0,
         }
     }
 
@@ -101,7 +113,12 @@ impl IdentityFile {
     }
 
     pub(super) fn set_seed(&mut self, id: u64) {
-        (self.format, self.seed) = (SEEDED, Some(id));
+        (self.format, self.seed) = (self.format.max(SEEDED), Some(id));
+    }
+
+    pub(super) fn add_first_members(&mut self, group: GroupId, members: Membership) {
+        self.format = WITH_DIRECTORY;
+        self.first_members.push((group, members));
     }
 
     /// Returns false if the two nodes are known to be of different clusters.
@@ -149,11 +166,11 @@ impl IdentityFile {
         }
         let Format { format } = serde_json::from_slice(&bytes).map_err(|e| damaged(&e))?;
         let identity_file = match format {
-            FORMAT..=SEEDED => serde_json::from_slice(&bytes),
+            FORMAT..=WITH_DIRECTORY => serde_json::from_slice(&bytes),
             _ => {
                 let message = format!(
                     "the data directory {} is of format {format}, and this build reads formats \
-                     {FORMAT} to {SEEDED}; use the release that wrote it",
+                     {FORMAT} to {WITH_DIRECTORY}; use the release that wrote it",
                     directory.display()
                 );
                 return Err(Error::new(Code::Disk, message));
@@ -259,14 +276,14 @@ mod tests {
     #[test]
     fn other_formats_are_refused() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        for format in [FORMAT - 1, SEEDED + 1] {
+        for format in [FORMAT - 1, WITH_DIRECTORY + 1] {
             let text = format!(r#"{{"format": {format}, "cluster": "c", "node": 2}}"#);
             fs::write(directory.path().join("identity.json"), text).expect("the file is written");
             let refused = IdentityFile::read(directory.path()).expect_err("another format");
             assert_eq!(refused.code(), Code::Disk);
             let text = refused.to_string();
             assert!(text.contains(&format!("is of format {format}")), "{text}");
-            assert!(text.contains("reads formats 2 to 4; use the release that wrote it"), "{text}");
+            assert!(text.contains("reads formats 2 to 5; use the release that wrote it"), "{text}");
         }
     }
 }

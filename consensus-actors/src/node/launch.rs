@@ -9,7 +9,7 @@
 //! * one for the parts of snapshots, and one for each snapshot that is being encoded, written or
 //!   read back;
 //! * one for each replica that is configured to have its own;
-//! * one for HTTP.
+//! * one for HTTP, and one for signals.
 //!
 //! The user's `main` has its own thread. `Tick` is a message. It is sent by a task that no mailbox
 //! can starve. After a pause the first tick is skipped, so that data in the sockets is read before
@@ -55,7 +55,7 @@ use std::{
 
 use actix::{Actor, Addr, Arbiter};
 use consensus_core::{
-    NodeId,
+    GroupId, NodeId,
     encoding::STATE_STACK_BYTES,
     identity::{Greeting, Process},
     journal::Recovered,
@@ -64,12 +64,14 @@ use consensus_core::{
 use tokio::{sync::oneshot, task::JoinHandle};
 
 use super::{
-    Node, Shared,
-    directory::Directory,
+    AcceptorSets, Node, Shared,
+    data_directory::DataDirectory,
+    directory::{self, LocalDirectory},
     host::{Draw, NodeActor},
     identity_file::IdentityFile,
     open_journal::open_journal,
     peer_disk_file::PeerDiskFile,
+    peer_questions::{self, QuestionInput},
     security::Security,
     shutdown,
 };
@@ -85,7 +87,7 @@ use crate::{
     descriptors,
     durable_file::create_durably,
     error::{Code, Error, Result},
-    group::files::snapshot_directory,
+    group::files::{read_names, snapshot_directory},
     http,
     journal::{FileDisk, JournalActor, Records, end_process},
     keys::Keys,
@@ -94,7 +96,7 @@ use crate::{
     transaction::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
     transport::{
         self, Clearance, Disks, FailureDetector, Features, Identity, Incoming, Links, Network,
-        PeerAuth, PeerTable, Reports, SeedId, check_previous_address, discover_peers,
+        PeerAuth, PeerTable, Reports, Requests, SeedId, check_previous_address, discover_peers,
         external_client::{ClientAcceptor, ConnectionLimit},
     },
 };
@@ -123,7 +125,7 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
 
     let keys = settings.find(&KEYS).map(|keys| Keys::of_node(&keys, settings.id)).transpose()?;
     let seed = Seed::open(&settings.data)?.map(Arc::new);
-    let directory = Directory::open(&settings, seed.as_deref())?;
+    let directory = DataDirectory::open(&settings, seed.as_deref())?;
     std::fs::remove_dir_all(settings.data.join(super::backup::SCRATCH)).ok();
     let identity_file = directory.identity_file();
     let (journal, recovered) = open_journal(&directory, &settings)?;
@@ -141,7 +143,14 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
     let peer_disk_file = PeerDiskFile::open(&directory.peer_disk_file())?;
     let disks = disks(&journal.durable(), &peer_disk_file)?;
     let reports = Reports::new(time.clone(), journal.durable(), disks);
-    let identity = build_identity(directory, &settings, reports, keys);
+    let (store, earlier_groups) =
+        (directory.identity_store(), earlier_groups(&settings, &recovered));
+    let was_member = !identity_file.founders.is_empty() || !earlier_groups.is_empty();
+    let identity = build_identity(directory, &settings, reports, (keys, was_member));
+    let seeded = seed.iter().flat_map(|seed| &seed.groups);
+    let with_data = recovered.records.keys().chain(seeded).copied().collect();
+    let directory = LocalDirectory::new(identity.clone(), store, with_data);
+    let directory = identity.auth.is_none().then(|| Arc::new(directory));
 
     let (started, start) = std::sync::mpsc::channel();
     let (stop, stopped) = oneshot::channel();
@@ -161,6 +170,8 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
                 settings,
                 founders: identity_file.founders,
                 join: identity_file.join,
+                directory,
+                earlier_groups,
                 identity,
                 recovered,
                 records,
@@ -202,6 +213,11 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
     Ok(Node { shared })
 }
 
+/// Returns the groups that this node has hosted, and of whose logs it has records.
+fn earlier_groups(settings: &Settings, recovered: &Recovered) -> Vec<GroupId> {
+    read_names(&settings.data).into_keys().filter(|id| recovered.records.contains_key(id)).collect()
+}
+
 /// Returns what this process reports about its disk, and the stored records of the peers' disks.
 fn disks(journal: &AtomicU64, peer_disk_file: &PeerDiskFile) -> Result<Disks> {
     let process = Process(getrandom::u64().map_err(io::Error::other)?);
@@ -211,19 +227,22 @@ fn disks(journal: &AtomicU64, peer_disk_file: &PeerDiskFile) -> Result<Disks> {
 
 /// Returns the identity of this node, as its data directory has it.
 fn build_identity(
-    directory: Directory,
+    directory: DataDirectory,
     settings: &Settings,
     reports: Reports,
-    keys: Option<Keys>,
+    (keys, was_member): (Option<Keys>, bool),
 ) -> Identity {
     let (identity_file, patience) = (directory.identity_file(), settings.get(&ELECTION_TIMEOUT));
     let store = directory.identity_store();
     let peer_table = PeerTable::new(
         identity_file.node,
-        !identity_file.founders.is_empty(),
+        was_member,
         identity_file.peer_table(),
         Box::new(directory),
     );
+    if keys.is_some() {
+        peer_table.set_has_keys();
+    }
     let clearance = Clearance::new(patience);
     if let Some(reason) = identity_file.retired() {
         peer_table.restore_retired(reason.clone());
@@ -282,6 +301,10 @@ pub(crate) struct NodeDeps {
     pub(crate) founders: BTreeMap<NodeId, String>,
     /// The nodes to ask for the cluster's nodes, until this one is a member.
     pub(crate) join: Vec<String>,
+    /// `None` if the members cannot change.
+    pub(crate) directory: Option<Arc<LocalDirectory>>,
+    /// The groups of which the node has records.
+    pub(crate) earlier_groups: Vec<GroupId>,
     pub(crate) identity: Identity,
     pub(crate) recovered: Recovered,
     pub(crate) records: Records,
@@ -336,7 +359,9 @@ pub(crate) fn assemble(
         dispatch: dispatch.clone(),
         threads: Default::default(),
         hosted: Vec::new(),
-        decision_waiters: None,
+        acceptors: Arc::new(AcceptorSets::new(deps.seed.clone())),
+        directory: deps.directory.clone(),
+        earlier_groups: deps.earlier_groups,
         transactions: Arc::clone(&transactions),
         commit_roles: Vec::new(),
         seed: deps.seed.clone(),
@@ -344,9 +369,11 @@ pub(crate) fn assemble(
         metrics: metrics.clone(),
         data: deps.data,
     };
-    let decision_waiters = actor.start_decisions()?;
-    actor.start_atomic_commit()?;
-    let backup_peers = serve_peer_requests(&actor, &identity)?;
+    actor.start_first_acceptors()?;
+    actor.start_three_phase_commit()?;
+    actor.start_directory()?;
+    let first_number = getrandom::u64().map_err(io::Error::other)? >> 1;
+    let backup_peers = serve_peer_requests(&actor, &identity, first_number);
     let shared = Arc::new(Shared {
         id,
         cluster,
@@ -366,13 +393,16 @@ pub(crate) fn assemble(
         transactions,
         all_hosted: AtomicBool::new(false),
         started: Instant::now(),
+        acceptors: Arc::clone(&actor.acceptors),
+        directory: deps.directory,
+        questions: Requests::new(peer_questions::address(), actor.links.clone(), first_number),
         actor: actor.start(),
-        decision_waiters,
         arbiter: Arbiter::try_current(),
         stop: Mutex::new(None),
         thread: Mutex::new(None),
         ended: Mutex::new(None),
     });
+    dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));
     let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;
     let listen =
         |incoming| crate::runtime::spawn(transport::listen(incoming, identity, dispatch, acceptor));
@@ -399,10 +429,13 @@ fn connect_to_peers(
 }
 
 /// Starts to answer the peers' requests about transactions and backups.
-fn serve_peer_requests(actor: &NodeActor, identity: &Identity) -> Result<Arc<BackupPeers>> {
-    let NodeActor { dispatch, transactions, write_pause, decision_waiters, .. } = actor;
+fn serve_peer_requests(
+    actor: &NodeActor,
+    identity: &Identity,
+    first_number: u64,
+) -> Arc<BackupPeers> {
+    let NodeActor { dispatch, transactions, write_pause, acceptors, .. } = actor;
     let peers = (actor.links.clone(), actor.features.clone(), actor.failure_detector.clone());
-    let first_number = getrandom::u64().map_err(io::Error::other)? >> 1;
     let peer_requests = PeerRequests::launch(
         (identity.node, actor.time.clone()),
         transactions,
@@ -414,10 +447,10 @@ fn serve_peer_requests(actor: &NodeActor, identity: &Identity) -> Result<Arc<Bac
         identity.clone(),
         actor.links.clone(),
         Arc::clone(write_pause),
-        decision_waiters.clone(),
+        Arc::clone(acceptors),
     ));
     dispatch.add(BackupPeers::address(), Arc::new(Arc::downgrade(&backup_peers)));
-    Ok(backup_peers)
+    backup_peers
 }
 
 /// Runs the node's thread until the node ends. Returns whether the journal has written everything
@@ -456,6 +489,10 @@ async fn run(
     };
     tasks.push(crate::runtime::spawn(Arc::clone(&shared.security).watch()));
     tasks.push(crate::runtime::spawn(shared.metrics.clone().run_upkeep()));
+    if let Some(directory) = shared.directory.clone() {
+        tasks.push(crate::runtime::spawn(directory::run(Arc::clone(&shared), directory)));
+    }
+    shared.identity.reports.watch_journal(records.clone());
     let disks = shared.identity.reports.disks().clone();
     tasks.push(crate::runtime::spawn(peer_disk_file.store_changes(disks)));
     if let Some(previous_address) = previous_address {

@@ -68,6 +68,11 @@ impl MembershipRequest {
         }
     }
 
+    /// Returns the member that leaves the cluster.
+    pub(crate) fn removed_member(&self) -> Option<NodeId> {
+        self.outgoing_member().filter(|_| !matches!(self, Self::Demote { .. }))
+    }
+
     /// Returns the member that can no longer lead after the change.
     pub(crate) fn outgoing_member(&self) -> Option<NodeId> {
         match self {

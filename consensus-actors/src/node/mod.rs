@@ -1,11 +1,14 @@
 //! A node: the actors of one process, their journal, their links, and their ports.
 
+mod acceptors;
 mod atomic_commit;
 mod authorization;
 mod backup;
 pub(crate) mod builder;
 mod client_acceptor;
+mod data_directory;
 mod deciding;
+pub(crate) mod diagnosis;
 mod directory;
 mod family_file;
 #[cfg(test)]
@@ -14,16 +17,21 @@ mod group;
 mod host;
 mod identity_file;
 pub(crate) mod launch;
+pub(crate) mod members;
 mod membership_request;
 mod missing_journal;
 mod named_call;
 mod open_journal;
 mod peer_disk_file;
+mod peer_questions;
+mod readiness;
 pub(crate) mod security;
 mod seeding;
 mod shutdown;
+pub(crate) mod signals;
 mod start_eventual;
 mod start_group;
+pub(crate) mod status;
 
 use std::{
     net::SocketAddr,
@@ -34,6 +42,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+pub(crate) use acceptors::{AcceptorSets, id_in_set};
 use actix::{Addr, ArbiterHandle};
 pub use builder::NodeBuilder;
 use consensus_core::{NodeId, sorted::SortedMap};
@@ -47,12 +56,10 @@ pub(crate) use identity_file::{IdentityFile, has_joined};
 pub(crate) use membership_request::{Effect, MemberRole, MembershipRequest};
 pub(crate) use missing_journal::is_empty as is_empty_directory;
 pub(crate) use named_call::{Arguments, NamedCall};
+use peer_questions::Question;
 pub(crate) use shutdown::{RequestGate, RunningRequest};
 pub(crate) use start_group::{GroupName, StartGroup, Started};
-use tokio::{
-    signal::unix::{Signal, SignalKind, signal},
-    sync::oneshot,
-};
+use tokio::sync::oneshot;
 
 use crate::{
     backup::{peers::BackupPeers, seed::Seed},
@@ -60,7 +67,6 @@ use crate::{
         Layers, Settings,
         table::{DEADLINE, HTTP_HOSTS, PROTOCOL, SHUTDOWN_GRACE},
     },
-    decisions::DecisionWaiters,
     error::{Code, Error, Result},
     group::{
         protocols::Protocol,
@@ -72,7 +78,7 @@ use crate::{
     saga::Sagas,
     sync::lock,
     transaction::TransactionServices,
-    transport::{Identity, Network, REMOVED, Standing, external_client::ConnectionLimit},
+    transport::{Identity, Network, REMOVED, Requests, Standing, external_client::ConnectionLimit},
 };
 
 /// A running node. Clones refer to the same node. The node ends when [`Node::stop`] is called or
@@ -110,8 +116,10 @@ pub(crate) struct Shared {
     all_hosted: AtomicBool,
     started: Instant,
     actor: Addr<NodeActor>,
-    /// The callers that wait for decisions. `None` on a node that takes no part in decisions.
-    decision_waiters: Option<Arc<DecisionWaiters>>,
+    acceptors: Arc<AcceptorSets>,
+    /// `None` if the members cannot change.
+    pub(crate) directory: Option<Arc<directory::LocalDirectory>>,
+    questions: Requests,
     pub(crate) arbiter: Option<ArbiterHandle>,
     /// Ends the node, within the given time.
     stop: Mutex<Option<oneshot::Sender<Duration>>>,
@@ -179,15 +187,12 @@ impl Node {
         if self.shared.http.is_some() {
             install_metrics_recorder();
         }
-        let mut signals = Signals::listen()?;
+        let mut signals = signals::Signals::listen()?;
         signals.next().await;
         tokio::select! {
             biased;
             () = self.shutdown() => Ok(()),
-            () = signals.next() => {
-                tracing::warn!(node = %self.shared.id, "a second signal: the node ends at once");
-                std::process::exit(INTERRUPTED)
-            }
+            () = signals.next() => signals::end_at_once(&self),
         }
     }
 
@@ -223,31 +228,6 @@ impl Node {
     }
 }
 
-/// The signals that ask a process to end.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-/// The exit code after a second signal. It is the same as for a process that an interrupt ended.
-const INTERRUPTED: i32 = 130;
-
-impl Signals {
-    fn listen() -> std::io::Result<Self> {
-        let (interrupt, terminate) =
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        Ok(Self { interrupt, terminate })
-    }
-
-    async fn next(&mut self) {
-        tokio::select! {
-            biased;
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-}
-
 impl std::fmt::Debug for Node {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Node").field("id", &self.shared.id).finish_non_exhaustive()
@@ -265,7 +245,7 @@ impl Shared {
     }
 
     /// Returns whether more groups may be hosted soon.
-    fn is_starting(&self) -> bool {
+    pub(crate) fn is_starting(&self) -> bool {
         !self.all_hosted.load(Ordering::Acquire) && self.started.elapsed() <= STARTING_PERIOD
     }
 

@@ -2,7 +2,7 @@
 
 use consensus_core::journal::{self, Journal, JournalError, JournalId, Recovered};
 
-use super::{directory::Directory, identity_file::JournalState, missing_journal};
+use super::{data_directory::DataDirectory, identity_file::JournalState, missing_journal};
 use crate::{
     config::{Settings, table::JOURNAL_SEGMENT},
     error::{Code, Error, Result},
@@ -17,7 +17,7 @@ pub(super) fn journal_config(settings: &Settings) -> journal::Config {
 
 /// Opens the node's journal. It is an error if the journal existed before and is missing.
 pub(super) fn open_journal(
-    directory: &Directory,
+    directory: &DataDirectory,
     settings: &Settings,
 ) -> Result<(Journal<NodeDisk>, Recovered)> {
     let (identity_file, identity_store) = (directory.identity_file(), directory.identity_store());

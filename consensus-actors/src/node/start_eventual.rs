@@ -10,7 +10,7 @@ use actix::{Actor, Arbiter, ArbiterHandle};
 use consensus_core::{
     GroupId, Index, LogConfig, LogProtocol,
     codec::Decode,
-    eventual::{Config, Effect, Input, JournalRecord, Machine, Metadata, Replica, Writer},
+    eventual::{Config, Effect, Input, JournalRecord, Machine, Members, Metadata, Replica, Writer},
     raft::Raft,
 };
 use tokio::{sync::oneshot, time::sleep};
@@ -72,7 +72,7 @@ impl NodeActor {
             |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
         self.begin_at_seed::<Raft>(&mut config).map_err(invalid)?;
         let seed_index = config.restored_index;
-        let config = Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
+        Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
         let recovered = self.recover_data(machine, &name, id)?;
         let (inbox, log_slot) = self.start_data(recovered, (&name, id, has_keys), arbiter);
         let log = self.start_on_one_slot::<Metadata, Raft>(config, (name, id), None)?;
@@ -139,7 +139,7 @@ impl NodeActor {
     ) -> Result<(Replica, Vec<Effect>)> {
         let mut config = Config::new(self.settings.id, group, Writer(self.draw()?), machine);
         let settings = self.settings.group(name);
-        config.founders = self.founders.keys().copied().collect();
+        config.founders = Members::from(&self.first_members(group).unwrap_or_default()).voters;
         config.retry_after = settings.get(&ELECTION_TIMEOUT) / 4;
         config.sync_every = settings.get(&ELECTION_TIMEOUT);
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
@@ -172,6 +172,8 @@ async fn follow_log(
     loop {
         let is_seeded = status.read().1 >= seed_index || status.release().stopped.is_some();
         let Ok(metadata) = log.addr().send(CopyState(PhantomData)).await else { return };
+        let first = status.first_members().map(Members::from).unwrap_or_default();
+        let metadata = metadata.with_first_voters(&first.voters);
         inbox.actor.do_send(Raise(status.versions().framework));
         inbox.send(Input::Metadata(Box::new(metadata), (&status.membership()).into()));
         has_seed.take_if(|_| is_seeded);

@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use actix::{Actor, Arbiter, ArbiterHandle};
 use consensus_core::{
-    GroupId, LogProtocol, RecoverError, Token,
+    GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token,
     client::{Attempt, Patience},
     codec::Decode,
-    multi_paxos::{self, MultiPaxos},
+    multi_paxos::MultiPaxos,
     pbft::Signer,
     replica::Replica as CoreReplica,
     snapshot::Cut,
 };
 
 use super::{
+    directory::WaitingInput,
     host::{NodeActor, RunningGroup},
     seeding,
 };
@@ -45,7 +46,7 @@ use crate::{
     lock::state_schema,
     replicated::Replicated,
     transaction::HostedGroupInfo,
-    transport::{Arena, GroupReceiver},
+    transport::{Arena, GroupReceiver, directory_id},
 };
 
 /// The group's name, and its number.
@@ -60,7 +61,7 @@ pub(crate) trait StartGroup: HostedLog {
     /// they run.
     fn start_group<S: Replicated>(
         node: &mut NodeActor,
-        config: Self::Config,
+        config: LogConfig,
         placement: Placement,
         name: GroupName,
         arbiter: Option<ArbiterHandle>,
@@ -100,6 +101,26 @@ pub(super) fn other_protocol_error(name: &str, protocol: Protocol) -> Error {
     );
     Error::new(Code::Config, message)
 }
+
+fn configure<P: LogProtocol>(config: &LogConfig, name: &str) -> Result<P::Config> {
+    P::configure(config)
+        .map_err(|error| Error::new(Code::Config, format!("group {name:?}: {error}")))
+}
+
+/// Returns the configuration of a group that has waited for its first members, if it has. If the
+/// settings do not fit these members, the node starts without a membership, and never leads.
+fn configure_late<P: LogProtocol>(
+    mut config: LogConfig,
+    first: Option<Membership>,
+    name: &str,
+) -> Option<P::Config> {
+    config.membership = first?;
+    let config = configure::<P>(&config, name);
+    config.inspect_err(|error| tracing::error!(%error, "correct the settings, and restart")).ok()
+}
+
+/// Starts the roles of a group. It gets the first members, if the group has waited for them.
+type StartRoles = Box<dyn FnOnce(Option<Membership>) + Send>;
 
 fn recover_error(group: &str, error: &RecoverError) -> Error {
     if *error != RecoverError::OtherKeys {
@@ -157,10 +178,11 @@ impl NodeActor {
     /// Starts a group whose roles share one slot.
     pub(crate) fn start_on_one_slot<S: Replicated, P: HostedLog>(
         &mut self,
-        config: P::Config,
+        log_config: LogConfig,
         (name, group): GroupName,
         arbiter: Option<ArbiterHandle>,
     ) -> Result<Started<S>> {
+        let config = configure::<P>(&log_config, &name)?;
         self.check_protocol::<P>(&name, group)?;
         let signer = P::signer(&config);
         #[cfg(feature = "mutants")]
@@ -173,7 +195,10 @@ impl NodeActor {
             Arc::clone(&slot),
             (name, group),
             (arbiter, cut, signer),
-            move |channels, publisher, labels| {
+            move |first, channels, publisher, labels| {
+                let late = configure_late::<P>(log_config, first, &labels.group);
+                let late = late.and_then(|config| P::recover(config, clock.now(), Vec::new()).ok());
+                let process = late.unwrap_or(process);
                 records.register(group, Arc::clone(&slot) as _);
                 let arena = Arena::default();
                 let sink = Box::new(GroupEffectSink { channels, records, publisher, arena });
@@ -187,10 +212,11 @@ impl NodeActor {
     /// Starts a group of Multi-Paxos whose roles have several slots on this node.
     pub(crate) fn start_on_several_slots<S: Replicated>(
         &mut self,
-        (config, parts): (multi_paxos::Config, &'static [Part]),
+        (log_config, parts): (LogConfig, &'static [Part]),
         (name, group): GroupName,
         arbiter: Option<ArbiterHandle>,
     ) -> Result<Started<S>> {
+        let config = configure::<MultiPaxos>(&log_config, &name)?;
         self.check_protocol::<MultiPaxos>(&name, group)?;
         let records = self.read_records::<MultiPaxos>(&name, group)?;
         let rebuilt = RecoveredParts::recover(&config, parts, &self.time, records);
@@ -203,7 +229,11 @@ impl NodeActor {
             Arc::clone(&slots),
             (name, group),
             (arbiter, cut, None),
-            move |channels, publisher, labels| {
+            move |first, channels, publisher, labels| {
+                let late = configure_late::<MultiPaxos>(log_config, first, &labels.group);
+                let late = late
+                    .and_then(|it| RecoveredParts::recover(&it, parts, &clock, Vec::new()).ok());
+                let rebuilt = late.unwrap_or(rebuilt);
                 slots.start(rebuilt, (channels, records, publisher), &clock, &labels);
             },
         )
@@ -282,6 +312,53 @@ impl NodeActor {
         })
     }
 
+    /// Records the protocol of a program's group, and returns its thread.
+    fn place(&mut self, name: &str, group: GroupId) -> Option<ArbiterHandle> {
+        if group == directory_id() {
+            return None;
+        }
+        self.peer_table.record_protocol(group, self.settings.group(name).get(&PROTOCOL).name());
+        self.threads.assign(self.settings.get(&THREADS) as usize)
+    }
+
+    /// Starts the roles of a group, now or when its first members are known.
+    fn start_or_wait(
+        &self,
+        name: &str,
+        status: &Arc<GroupStatus>,
+        receiver: Arc<dyn GroupReceiver>,
+        start: StartRoles,
+    ) {
+        let (group, status) = (GroupId::named(name), Arc::clone(status));
+        let first = self.first_members(group);
+        if first.is_none()
+            || !self.earlier_groups.is_empty() && !self.earlier_groups.contains(&group)
+        {
+            status.set_added_later();
+        }
+        let (dispatch, detector) = (self.dispatch.clone(), self.failure_detector.clone());
+        let connect = move |receiver: Arc<dyn GroupReceiver>| {
+            dispatch.add(group, Arc::clone(&receiver));
+            detector.report_silent_peers(&*receiver);
+        };
+        let Some(directory) = self.directory.as_ref().filter(|_| first.is_none()) else {
+            status.set_first_members(first.unwrap_or_default());
+            start(None);
+            return connect(receiver);
+        };
+        self.peer_table.update_membership(group, &Membership::default());
+        let has_witnesses = self.settings.group(name).get(&PROTOCOL) != Protocol::MultiPaxos;
+        let first = directory.wait(group, has_witnesses);
+        let directory = Arc::downgrade(directory);
+        connect(Arc::new(WaitingInput { directory, receiver: Arc::clone(&receiver) }));
+        crate::runtime::spawn(async move {
+            let Ok(first) = first.await else { return };
+            status.set_first_members(first.clone());
+            start(Some(first));
+            connect(receiver);
+        });
+    }
+
     /// Starts a group's replica, and then its roles with `start`. Connects them to the links, the
     /// clock and the peer port.
     fn connect<S: Replicated, C: InputSink<Process: HostedLog>>(
@@ -289,13 +366,12 @@ impl NodeActor {
         slot: Arc<C>,
         (name, group): GroupName,
         (arbiter, cut, signer): (Option<ArbiterHandle>, Option<Cut>, Option<Signer>),
-        start: impl FnOnce(Channels, StatusPublisher, Labels) + Send + 'static,
+        start: impl FnOnce(Option<Membership>, Channels, StatusPublisher, Labels) + Send + 'static,
     ) -> Result<Started<S>> {
         let first_state = self.prepare_files::<S>(&name, group, cut.as_ref())?;
         let context = self.replica_context::<S>((&name, group), Arc::clone(&slot) as _, signer)?;
         let (group_status, label) = (Arc::clone(&context.group_status), Arc::clone(&context.name));
         let settings = self.settings.group(&name);
-        self.peer_table.record_protocol(group, settings.get(&PROTOCOL).name());
         let own_thread = settings.get(&OWN_THREAD) && arbiter.is_none();
         let arbiter = match own_thread {
             true => Some(Arbiter::new().handle()),
@@ -309,7 +385,7 @@ impl NodeActor {
             group_status.set_applied(state.applied());
             replica.replica = state;
         }
-        let thread = self.threads.assign(self.settings.get(&THREADS) as usize);
+        let thread = self.place(&name, group);
         let arbiter = arbiter.or_else(|| thread.clone());
         let replica = match &arbiter {
             Some(arbiter) => Replica::start_in_arbiter(arbiter, move |_| replica),
@@ -326,7 +402,15 @@ impl NodeActor {
         let publisher =
             StatusPublisher { group, group_status: shown_status, peer_table, membership: None };
         let labels = Labels { node: self.settings.id, group: label };
-        start_on(thread, move || start(channels, publisher, labels));
+        let receiver = Arc::new(GroupInput {
+            slot: Arc::clone(&slot),
+            clock: self.time.clone(),
+            replica: replica.clone(),
+            group_status: Arc::clone(&group_status),
+        });
+        let start =
+            move |first| start_on(thread, move || start(first, channels, publisher, labels));
+        self.start_or_wait(&name, &group_status, Arc::clone(&receiver) as _, Box::new(start));
 
         self.archive.do_send(Open {
             group,
@@ -337,15 +421,6 @@ impl NodeActor {
             cut,
             on_restored: Replica::restore_callback(replica.clone()),
         });
-        let receiver = GroupInput {
-            slot: Arc::clone(&slot),
-            clock: self.time.clone(),
-            replica: replica.clone(),
-            group_status: Arc::clone(&group_status),
-        };
-        let receiver = Arc::new(receiver);
-        self.dispatch.add(group, Arc::clone(&receiver) as Arc<dyn GroupReceiver>);
-        self.failure_detector.report_silent_peers(&*receiver);
         self.clock.do_send(clock::Register(receiver));
         let end_actors = Box::new(move || slot.end_actors());
         self.hosted.push(RunningGroup { id: group, name, end_actors });

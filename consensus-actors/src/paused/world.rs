@@ -418,6 +418,8 @@ impl World {
         NodeDeps {
             security: Arc::default(),
             seed: None,
+            directory: None,
+            earlier_groups: Vec::new(),
             data: None,
             founders: settings.founders(),
             join: Vec::new(),

@@ -6,10 +6,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{
-        Arc, Mutex, Weak,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -18,14 +15,10 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Outcome, WallTime,
     codec::{Decode, DecodeError, Encode},
-    encoding::read_value,
     transaction::{self, TransactionCommand, TransactionId},
 };
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::{
-    sync::oneshot,
-    time::{sleep, timeout},
-};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
 
 use super::{
     atomic_commit::{CommitProtocol, Forget, Prepared},
@@ -37,7 +30,9 @@ use crate::{
     clock::NodeClock,
     error::{Code, Error, Result},
     sync::lock,
-    transport::{FailureDetector, Feature, Features, GroupReceiver, Item, Kind, Links},
+    transport::{
+        FailureDetector, Feature, Features, GroupReceiver, Item, Links, ReplyTo, Requests,
+    },
 };
 
 /// How long a peer may take to answer.
@@ -91,23 +86,14 @@ pub(super) enum Answer {
     Failed(String),
 }
 
-/// A request or an answer with the number that connects them.
-#[derive(Serialize, Deserialize)]
-struct Numbered<T> {
-    number: u64,
-    content: T,
-}
-
 /// Sends requests to peers, and receives theirs.
 pub(crate) struct PeerRequests {
     node: NodeId,
     clock: NodeClock,
-    links: Links,
+    requests: Requests,
     features: Features,
     failure_detector: FailureDetector,
     responder: Addr<Responder>,
-    numbers: AtomicU64,
-    waiting: Mutex<BTreeMap<u64, oneshot::Sender<Answer>>>,
     /// The node that had each participant last.
     locations: Mutex<BTreeMap<String, NodeId>>,
     /// The nodes that have prepared branches of transactions without a home group.
@@ -123,16 +109,14 @@ impl PeerRequests {
         (links, features, failure_detector): (Links, Features, FailureDetector),
         first_number: u64,
     ) -> Arc<Self> {
-        let responder = Responder { services: Arc::downgrade(services), links: links.clone() };
+        let responder = Responder { services: Arc::downgrade(services) };
         let peers = Arc::new(Self {
             node,
             clock,
-            links,
+            requests: Requests::new(address(), links, first_number),
             features,
             failure_detector,
             responder: responder.start(),
-            numbers: AtomicU64::new(first_number),
-            waiting: Mutex::default(),
             locations: Mutex::default(),
             prepared_at: Mutex::default(),
         });
@@ -224,25 +208,7 @@ impl PeerRequests {
 
     /// Sends a request to one peer. Returns `None` if it does not answer.
     async fn ask(&self, peer: NodeId, request: &Request) -> Option<Answer> {
-        let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        let (answer, answered) = oneshot::channel();
-        lock(&self.waiting).insert(number, answer);
-        // The caller may give up at any time.
-        let _waiting = Waiting { number, peers: self };
-        self.links.send(peer, vec![item(Kind::Request, number, request)]);
-        timeout(PATIENCE, answered).await.ok()?.ok()
-    }
-}
-
-/// Removes a request that nothing waits for any more.
-struct Waiting<'a> {
-    number: u64,
-    peers: &'a PeerRequests,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        lock(&self.peers.waiting).remove(&self.number);
+        timeout(PATIENCE, self.requests.ask(peer, request)).await.ok()?
     }
 }
 
@@ -257,39 +223,11 @@ pub(super) fn unexpected_answer() -> Error {
     Error::new(Code::Undecodable, message).with_outcome(Outcome::Unknown)
 }
 
-fn item(kind: Kind, number: u64, content: &impl Serialize) -> Item {
-    let bytes = rmp_serde::to_vec_named(&Numbered { number, content });
-    let bytes = bytes.expect("these types can be encoded").into();
-    Item { group: address(), kind, bytes }
-}
-
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> std::result::Result<Numbered<T>, DecodeError> {
-    read_value(bytes).map_err(|_| DecodeError::Invalid("request about a transaction"))
-}
-
 impl GroupReceiver for PeerRequests {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> std::result::Result<(), DecodeError> {
-        for Item { kind, bytes, .. } in items {
-            match kind {
-                Kind::Request => {
-                    let Numbered { number, content } = read(&bytes)?;
-                    self.responder.do_send(Requested { from, number, request: content });
-                }
-                Kind::Response => {
-                    let Numbered { number, content } = read(&bytes)?;
-                    if let Some(answer) = lock(&self.waiting).remove(&number) {
-                        answer.send(content).ok();
-                    }
-                }
-                Kind::Message
-                | Kind::ClusterInfo
-                | Kind::Release
-                | Kind::Report
-                | Kind::Digest
-                | Kind::Trace
-                | Kind::Fragment => {
-                    return Err(DecodeError::Invalid("item of a peer"));
-                }
+        for item in items {
+            if let Some((request, reply_to)) = self.requests.receive(from, item)? {
+                self.responder.do_send(Requested { request, reply_to });
             }
         }
         Ok(())
@@ -301,12 +239,10 @@ impl GroupReceiver for PeerRequests {
 /// The actor that carries out the requests of other nodes.
 struct Responder {
     services: Weak<TransactionServices>,
-    links: Links,
 }
 
 struct Requested {
-    from: NodeId,
-    number: u64,
+    reply_to: ReplyTo,
     request: Request,
 }
 
@@ -321,14 +257,10 @@ impl Actor for Responder {
 impl Handler<Requested> for Responder {
     type Result = ();
 
-    fn handle(&mut self, Requested { from, number, request }: Requested, ctx: &mut Self::Context) {
+    fn handle(&mut self, Requested { request, reply_to }: Requested, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("responder");
-        let (services, links) = (self.services.upgrade(), self.links.clone());
-        let Some(services) = services else { return };
-        let respond = async move {
-            let answer = carry_out(&services, request).await;
-            links.send(from, vec![item(Kind::Response, number, &answer)]);
-        };
+        let Some(services) = self.services.upgrade() else { return };
+        let respond = async move { reply_to.send(&carry_out(&services, request).await) };
         ctx.spawn(crate::runtime::guarded(respond).into_actor(self));
     }
 }
@@ -340,7 +272,7 @@ async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
             let info = BranchInfo { id, home, expires };
             let host = services.branch_host(home);
             if host.is_none() && CommitProtocol::is_home(home) {
-                return Answer::Failed("it has joined the cluster later".to_owned());
+                return Answer::Failed("it does not know the acceptors yet; call again".to_owned());
             }
             match service.prepare(info, request).await {
                 Ok(Vote::Yes(reply)) => {

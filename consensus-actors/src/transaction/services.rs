@@ -2,7 +2,10 @@
 //! the coordinator.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, Weak},
+    sync::{
+        Arc, Mutex, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -19,7 +22,9 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use super::{
-    atomic_commit::BranchHost, coordinator::Coordinator, participant::Participant,
+    atomic_commit::{BranchHost, CommitProtocol},
+    coordinator::Coordinator,
+    participant::Participant,
     peer_requests::PeerRequests,
 };
 use crate::{
@@ -49,6 +54,9 @@ pub(crate) struct TransactionServices {
     peers: OnceLock<Arc<PeerRequests>>,
     /// The actors for transactions without a home group, by the id that stands for the group.
     branch_hosts: Mutex<SortedMap<GroupId, Addr<BranchHost>>>,
+    /// The id for new transactions under Paxos Commit; `None` while no set of acceptors is open.
+    paxos_commit_home: Mutex<Option<GroupId>>,
+    are_acceptors_lost: AtomicBool,
 }
 
 /// A hosted group, as the receiver of calls knows it.
@@ -143,6 +151,28 @@ impl TransactionServices {
     /// Returns the actor for transactions with this home, if it is no group.
     pub(super) fn branch_host(&self, home: GroupId) -> Option<Addr<BranchHost>> {
         lock(&self.branch_hosts).get(&home).cloned()
+    }
+
+    pub(crate) fn set_paxos_commit_home(&self, home: Option<GroupId>) {
+        *lock(&self.paxos_commit_home) = home;
+    }
+
+    /// Returns the id for new transactions under a protocol without a home group.
+    pub(super) fn open_home(&self, protocol: CommitProtocol) -> Option<GroupId> {
+        match protocol {
+            CommitProtocol::PaxosCommit => *lock(&self.paxos_commit_home),
+            CommitProtocol::TwoPhaseCommit | CommitProtocol::ThreePhaseCommit => {
+                Some(protocol.home())
+            }
+        }
+    }
+
+    pub(crate) fn set_acceptors_lost(&self, are_lost: bool) {
+        self.are_acceptors_lost.store(are_lost, Ordering::Relaxed);
+    }
+
+    pub(super) fn are_acceptors_lost(&self) -> bool {
+        self.are_acceptors_lost.load(Ordering::Relaxed)
     }
 
     pub(super) fn branch_hosts(&self) -> Vec<Addr<BranchHost>> {

@@ -26,10 +26,12 @@ pub(crate) enum Feature {
     Traces,
     /// The node accepts [`Kind::Fragment`](super::Kind) items for eventual groups.
     Fragments,
+    /// The node runs the directory, and answers questions about the cluster.
+    Directory,
 }
 
 impl Feature {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -37,9 +39,10 @@ impl Feature {
         Self::Digests,
         Self::Traces,
         Self::Fragments,
+        Self::Directory,
     ];
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Reports => "reports",
             Self::Releases => "releases",
@@ -48,6 +51,7 @@ impl Feature {
             Self::Digests => "digests",
             Self::Traces => "traces",
             Self::Fragments => "fragments",
+            Self::Directory => "directory",
         }
     }
 

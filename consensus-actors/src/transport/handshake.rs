@@ -54,7 +54,7 @@ use super::{
     network::Stream,
     peer_auth::PeerAuth,
     peer_rejection::{Cause, PeerRejection},
-    peer_table::{Claim, PeerInfo, PeerTable, Standing},
+    peer_table::{Claim, PeerInfo, PeerTable, Standing, lost_disk_remedy},
     reports::Reports,
     seed_id::{SeedId, unqualified},
 };
@@ -141,6 +141,9 @@ pub(crate) struct NodeInfo {
     /// The protocols that replicate these groups on the node.
     #[serde(default)]
     pub(crate) protocols: BTreeMap<GroupId, String>,
+    /// Whether its program has asked for a decision before the node was added.
+    #[serde(default, skip_serializing_if = "consensus_core::is_default")]
+    pub(crate) awaits_decision: bool,
     /// The nodes that it knows, including itself.
     pub(crate) peers: Vec<PeerInfo>,
     /// Its features beyond this version, and the description of its disk.
@@ -152,6 +155,11 @@ impl NodeInfo {
     /// Tells whether the node runs the first release, which names no features.
     pub(crate) fn is_of_first_release(&self) -> bool {
         self.features.is_empty()
+    }
+
+    /// Tells whether the node's release has a feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.iter().any(|name| name == feature.name())
     }
 }
 
@@ -184,16 +192,17 @@ impl Identity {
     /// Checks that a peer is the only process of its node, and that its disk still has everything
     /// that the node ever acknowledged.
     fn check_disk(&self, peer: NodeId, named: &[String]) -> Result<(), PeerRejection> {
-        let (failure_detector, id) = (&self.failure_detector, peer.number());
+        let failure_detector = &self.failure_detector;
         let contact = (failure_detector.is_connected(peer), failure_detector.silence_max());
         let checked = self.reports.disks().check_greeting(peer, named, contact);
         checked.map_err(|impostor| match impostor {
             Impostor::OldDisk { .. } => {
+                let successor = "a node with an empty one, a new --id";
+                let remedy = lost_disk_remedy(peer, self.auth.is_some(), successor);
                 let reason = format!(
                     "{peer} runs on an older copy of its disk ({impostor}), without votes and \
                      entries that it had acknowledged; restore its newest data directory, or \
-                     start a node with an empty one, a new --id and --join, and run `replace {id} \
-                     NEW ADDRESS`"
+                     {remedy}"
                 );
                 PeerRejection::new(Cause::OldDisk, reason)
             }
@@ -218,6 +227,9 @@ impl Identity {
 
     /// Returns the message that this node waits to be added to its cluster.
     pub(crate) fn waiting_message(&self) -> String {
+        if let Some(reason) = self.peer_table.join_refusal() {
+            return format!("this node cannot join its cluster: {reason}");
+        }
         let (cluster, id) = (&self.cluster, self.node.number());
         let address = self.address.as_deref().unwrap_or("ADDRESS");
         format!(
@@ -241,7 +253,15 @@ impl Identity {
         let peers = self.addresses().into_iter().map(peer_info).collect();
         let is_member = self.peer_table.standing() == Standing::Member;
         let (groups, protocols) = (self.peer_table.groups(), self.peer_table.protocols());
-        NodeInfo { node: self.node, is_member, groups, protocols, peers, features: self.features() }
+        NodeInfo {
+            node: self.node,
+            is_member,
+            groups,
+            protocols,
+            awaits_decision: self.peer_table.awaits_decision(),
+            peers,
+            features: self.features(),
+        }
     }
 
     /// Checks that the node that was found at an address is not another process of this node.
@@ -363,7 +383,20 @@ pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Resu
     let hello: Hello = parse(&body)?;
     let (peer, wish, named) = (hello.from, hello.wish, hello.features.clone());
     let seed = identity.seed_id.get().filter(|_| *hello.cluster == *identity.cluster);
-    if let Err(rejection) = stream.check_node(peer).and_then(|()| check_hello(hello, identity)) {
+    let incarnation = Some(hello.incarnation);
+    let checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
+    // Waiting nodes and members that lost data are listed elsewhere. A removed node may call once more.
+    let is_unexpected = |refusal: &&PeerRejection| match refusal.cause {
+        Cause::Unknown | Cause::Wiped | Cause::OldDisk => false,
+        Cause::Removed => {
+            let known = identity.peer_table.peers().get(&peer).and_then(|it| it.incarnation);
+            known.is_some() && known != incarnation
+        }
+        Cause::Mistaken | Cause::Copy => true,
+    };
+    let reason = checked.as_ref().err().filter(is_unexpected).map(|it| it.reason.clone());
+    identity.peer_table.record_greeting(Some(peer), reason);
+    if let Err(rejection) = checked {
         let PeerRejection { cause, reason, .. } = rejection.clone();
         send(&mut stream.write, &Welcome::Refused { reason, cause, seed }).await?;
         return Err(rejection.into_io());

@@ -132,6 +132,11 @@ impl Port {
         let mut stream = match tls_stream::accept(stream, self.acceptor.tls()).await {
             Ok(stream) => stream,
             Err(reason) => {
+                // A probe of the port only closes its connection.
+                if matches!(reason.kind(), io::ErrorKind::InvalidData | io::ErrorKind::Other) {
+                    let reason = format!("TLS with {} failed: {reason}", address.ip());
+                    self.identity.peer_table.record_greeting(None, Some(reason));
+                }
                 if self.logged_refusals.should_log(&format!("{} {reason}", address.ip())) {
                     tracing::warn!(%node, %address, %reason, "connection closed: TLS failed");
                 }

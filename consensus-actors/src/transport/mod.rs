@@ -43,6 +43,7 @@ mod peer_table;
 mod probe;
 mod queue;
 mod reports;
+mod requests;
 mod seed_id;
 pub(crate) mod tls_stream;
 
@@ -73,11 +74,12 @@ pub(crate) use listener::listen;
 pub(crate) use network::{Incoming, Network, NoNetwork};
 pub(crate) use peer_auth::PeerAuth;
 pub(crate) use peer_rejection::PeerRejection;
-pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store};
+pub(crate) use peer_table::{DIRECTORY, Peer, PeerTable, REMOVED, Standing, Store, directory_id};
 pub(crate) use probe::known_commands;
 #[cfg(test)]
 pub(crate) use queue::Queue;
-pub(crate) use reports::Reports;
+pub(crate) use reports::{PeerHealth, Reports};
+pub(crate) use requests::{ReplyTo, Requests};
 pub(crate) use seed_id::SeedId;
 
 use crate::sync::lock;

@@ -6,9 +6,11 @@ use std::{
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use consensus_core::NodeId;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     io::{AsyncRead, AsyncWrite, BufReader},
     net::{TcpListener, TcpStream},
@@ -98,10 +100,24 @@ impl Incoming for TcpListener {
 const READ_BYTES: usize = 32 << 10;
 
 fn split(stream: TcpStream) -> Stream {
+    keep_alive(&stream);
     let (read, write) = stream.into_split();
     Stream {
         read: Box::new(BufReader::with_capacity(READ_BYTES, read)),
         write: Box::new(write),
         secured: None,
+    }
+}
+
+/// A connection to a machine that is gone ends after a minute.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
+
+/// Turns TCP keepalive on.
+pub(crate) fn keep_alive(stream: &TcpStream) {
+    if let Err(error) = SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE) {
+        tracing::debug!(%error, "cannot set TCP keepalive");
     }
 }

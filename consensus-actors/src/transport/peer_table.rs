@@ -31,6 +31,17 @@ const WAITING_MAX: usize = 16;
 /// How long after its last call a node that waits to be added is remembered.
 const WAITING_FOR: Duration = Duration::from_secs(10);
 
+/// How long a refused caller is remembered. A refused node calls again within this time.
+const REFUSED_FOR: Duration = Duration::from_secs(12);
+
+/// The name of the directory's group. No group of a program has a name with a slash.
+pub(crate) const DIRECTORY: &str = "/directory";
+
+/// Returns the id of the directory's group.
+pub(crate) fn directory_id() -> GroupId {
+    GroupId::named(DIRECTORY)
+}
+
 /// Another node, as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Peer {
@@ -120,7 +131,12 @@ struct Inner {
     /// The protocols that replicate the hosted groups.
     protocols: BTreeMap<GroupId, String>,
     /// Whether the node counts as a member as long as its groups have no membership yet.
-    is_founder: bool,
+    was_member: bool,
+    /// Whether the members are fixed, because the cluster has keys.
+    has_keys: bool,
+    awaits_decision: bool,
+    /// The nodes whose greetings this node has refused lately, with the reason.
+    refused_callers: SortedMap<Option<NodeId>, (String, Instant)>,
     /// The reasons for which there is no connection to a peer, because one of the nodes refuses the
     /// other.
     refusals: SortedMap<NodeId, PeerRejection>,
@@ -139,11 +155,11 @@ impl PeerTable {
         lock(&self.0.inner).store = Box::new(Closed);
     }
 
-    /// Creates the peer table of `node`. `is_founder` is false if the node was
-    /// started to join a cluster.
+    /// Creates the peer table of `node`. `was_member` is false if the node was started to join a
+    /// cluster, and has not been added yet.
     pub(crate) fn new(
         node: NodeId,
-        is_founder: bool,
+        was_member: bool,
         peers: SortedMap<NodeId, Peer>,
         store: Box<dyn Store>,
     ) -> Self {
@@ -152,7 +168,10 @@ impl PeerTable {
             store,
             memberships: SortedMap::new(),
             protocols: BTreeMap::new(),
-            is_founder,
+            was_member,
+            has_keys: false,
+            awaits_decision: false,
+            refused_callers: SortedMap::new(),
             refusals: SortedMap::new(),
             join_refusal: None,
             retired: None,
@@ -353,7 +372,52 @@ impl PeerTable {
 
     /// Returns the groups that this node hosts.
     pub(crate) fn groups(&self) -> BTreeSet<GroupId> {
-        lock(&self.0.inner).memberships.keys().copied().collect()
+        lock(&self.0.inner).memberships.keys().copied().filter(|id| *id != directory_id()).collect()
+    }
+
+    /// Returns the memberships of the hosted groups that have one.
+    pub(crate) fn memberships(&self) -> Vec<Membership> {
+        let (inner, directory) = (lock(&self.0.inner), directory_id());
+        let known = inner.memberships.iter().filter(|(id, it)| **id != directory && !it.is_empty());
+        known.map(|(_, membership)| membership.clone()).collect()
+    }
+
+    /// Records that the program has asked for a decision before this node was added.
+    pub(crate) fn set_awaits_decision(&self) {
+        lock(&self.0.inner).awaits_decision = true;
+    }
+
+    pub(super) fn awaits_decision(&self) -> bool {
+        lock(&self.0.inner).awaits_decision
+    }
+
+    /// Records that the members are fixed, because the cluster has keys.
+    pub(crate) fn set_has_keys(&self) {
+        lock(&self.0.inner).has_keys = true;
+    }
+
+    /// Records why the greeting of a node was refused, or that it was accepted. The caller is
+    /// unknown if TLS has failed, and may then be any node that greets later.
+    pub(super) fn record_greeting(&self, caller: Option<NodeId>, refusal: Option<String>) {
+        let refused = &mut lock(&self.0.inner).refused_callers;
+        refused.retain(|node, (_, at)| {
+            node.is_some() && *node != caller && at.elapsed() < REFUSED_FOR
+        });
+        if let Some(refusal) = refusal.filter(|_| refused.len() < WAITING_MAX) {
+            refused.insert(caller, (refusal, Instant::now()));
+        }
+    }
+
+    /// Returns the reasons for which this node has refused callers lately.
+    pub(crate) fn refused_callers(&self) -> Vec<String> {
+        let refused = &lock(&self.0.inner).refused_callers;
+        let recent = refused.iter().filter(|(_, (_, at))| at.elapsed() < REFUSED_FOR);
+        recent.map(|(_, (reason, _))| reason.clone()).collect()
+    }
+
+    /// Returns why the node at an address to join refuses this one.
+    pub(crate) fn join_refusal(&self) -> Option<String> {
+        Some(lock(&self.0.inner).join_refusal.as_ref()?.reason.clone())
     }
 
     /// Records that a peer refuses this node, or this node the peer. Returns whether the refusal is
@@ -373,6 +437,15 @@ pub(crate) const REMOVED: &str = concat!(
 /// The log message of a node whose disk has lost something, as a peer reports.
 const RETIRED: &str =
     "this node is excluded from its cluster: its disk has lost data that it had acknowledged";
+
+/// Says what to do about a node whose data is lost. `successor` describes the node to start.
+pub(super) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) -> String {
+    if has_keys {
+        return "it counts as faulty: see docs/protocols/pbft.md#a-node-has-lost-its-disk"
+            .to_owned();
+    }
+    format!("start {successor} and --join, and run `replace {} NEW ADDRESS`", node.number())
+}
 
 impl Inner {
     fn check_incarnation(
@@ -404,11 +477,11 @@ impl Inner {
                 tracing::error!(
                     "{node} has incarnation {incarnation:032x}, but {here} has recorded {seen:032x}"
                 );
+                let remedy = lost_disk_remedy(node, self.has_keys, "it with a new --id");
                 let reason = format!(
                     "{node} has another data directory than before, and may have lost votes and \
                      entries that it had acknowledged; restore its previous data directory, or \
-                     start it with a new --id and --join, and run `replace {} NEW ADDRESS`",
-                    node.number()
+                     {remedy}"
                 );
                 Err(PeerRejection::new(Cause::Wiped, reason))
             }
@@ -476,8 +549,12 @@ impl Inner {
         if let Some(refusal) = refusals().find(|refusal| refusal.cause == Cause::Wiped) {
             return Standing::Refused(refusal.reason.clone());
         }
-        let is_new_founder = self.memberships.is_empty() && self.is_founder;
-        if takes_part || is_new_founder { Standing::Member } else { Standing::Waiting }
+        let is_unknown = self.memberships.values().all(Membership::is_empty);
+        if takes_part || is_unknown && self.was_member {
+            Standing::Member
+        } else {
+            Standing::Waiting
+        }
     }
 
     /// Makes the table durable. A failure breaks no promise, since what is lost will be learnt

@@ -422,6 +422,15 @@ impl Cluster {
         })
     }
 
+    /// Waits until all nodes have the state of the directory.
+    pub(crate) fn await_directory(&self) {
+        for node in self.addresses() {
+            eventually("the directory is founded", PATIENCE, || {
+                http::get(node, "/v1/status").json()["directory"]["acceptors"][0].as_u64()
+            });
+        }
+    }
+
     /// Waits until all nodes have the same log and have applied all of it, so that any of them can
     /// be elected.
     pub(crate) fn settle(&self) {

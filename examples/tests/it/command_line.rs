@@ -134,6 +134,7 @@ fn a_malformed_command_line_exits_with_two() {
 #[test]
 fn status_prints_the_groups() {
     let mut cluster = Cluster::start(3);
+    cluster.await_directory();
     cluster.settle();
     let leader = cluster.leader();
     for (id, node) in cluster.ids().zip(cluster.addresses()) {

@@ -86,6 +86,7 @@ fn a_port_in_use_is_refused() {
 #[test]
 fn a_data_directory_of_another_is_refused() {
     let mut cluster = Cluster::start(1);
+    cluster.await_directory();
     assert_eq!(http::add(cluster.http(1), 1), 1);
     let data = cluster.data(1).display().to_string();
     let (http, peer) = (free_address().to_string(), format!("1={}", free_address()));

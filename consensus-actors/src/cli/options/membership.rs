@@ -65,6 +65,15 @@ pub(in crate::cli) struct Replace {
     pub(in crate::cli) changing: Changing,
 }
 
+#[derive(Debug, Args)]
+pub(in crate::cli) struct AcceptLoss {
+    /// Accepts the loss without asking for confirmation.
+    #[arg(long)]
+    pub(in crate::cli) yes: bool,
+    #[command(flatten)]
+    pub(in crate::cli) target: Target,
+}
+
 /// The common options of all membership changes.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Changing {

@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use actix::Addr;
 use bytes::Bytes;
 use consensus_core::{
-    Members, NodeId, Outcome,
+    GroupId, Members, NodeId, Outcome,
     atomic_commit::Transaction,
     transaction::{Decision, TransactionId, Vote},
 };
 use tokio::{
     sync::oneshot,
-    time::{Instant, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
@@ -70,16 +70,12 @@ pub(crate) async fn commit(
         }
         branches.push(Branch { name, service, prepare });
     }
-    let Some(host) = services.branch_host(protocol.home()) else {
-        let message = "this node cannot begin such a transaction, because it joined its cluster \
-                       later; call one of the nodes that founded the cluster";
-        return Err(Error::new(Code::NoPart, message));
-    };
     let deadline = Instant::now() + time;
     let mut is_ordered = false;
     while Instant::now() < deadline {
+        let (home, host) = await_acceptors(&services, protocol, deadline).await?;
         let attempt =
-            Attempt { services: &services, host: host.clone(), id: draw_id()?, protocol, deadline };
+            Attempt { services: &services, host, id: draw_id()?, protocol, home, deadline };
         if let Some(replies) = attempt.run(&branches, is_ordered).await? {
             return Ok(replies);
         }
@@ -90,11 +86,37 @@ pub(crate) async fn commit(
     Err(Error::new(Code::Conflict, message))
 }
 
+/// Returns the id and the actor for a new transaction. Waits while the acceptors are replaced.
+async fn await_acceptors(
+    services: &TransactionServices,
+    protocol: CommitProtocol,
+    deadline: Instant,
+) -> Result<(GroupId, Addr<BranchHost>)> {
+    const PAUSE: Duration = Duration::from_millis(10);
+    loop {
+        if let Some(home) = services.open_home(protocol)
+            && let Some(host) = services.branch_host(home)
+        {
+            return Ok((home, host));
+        }
+        if services.are_acceptors_lost() {
+            return Err(Error::acceptors_lost());
+        }
+        if Instant::now() >= deadline {
+            let message = "this node did not learn the acceptors of Paxos Commit before the \
+                           deadline; run `doctor`, or call another node";
+            return Err(Error::new(Code::NoPart, message));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
 struct Attempt<'a> {
     services: &'a Arc<TransactionServices>,
     host: Addr<BranchHost>,
     id: TransactionId,
     protocol: CommitProtocol,
+    home: GroupId,
     deadline: Instant,
 }
 
@@ -130,6 +152,11 @@ impl Attempt<'_> {
         }
         match self.decide(nodes).await {
             Ok(Decision::Commit) => Ok(Some(replies)),
+            // The acceptors were replaced, so the participants may not have been asked to vote.
+            Ok(Decision::Abort) if self.services.open_home(self.protocol) != Some(self.home) => {
+                self.abort(branches).await;
+                Ok(None)
+            }
             // A node was restarted before it has voted.
             Ok(Decision::Abort) => Ok(None),
             Err(error) => {
@@ -177,7 +204,7 @@ impl Attempt<'_> {
     ) -> impl Future<Output = PreparedBranch> + 'static {
         let (id, left) = (self.id, self.time_left());
         let (services, host) = (Arc::clone(self.services), self.host.clone());
-        let home = self.protocol.home();
+        let home = self.home;
         async move {
             let Some(peers) = services.peers() else {
                 return Err(NotPrepared::Failed(stopping()));

@@ -23,7 +23,7 @@ pub enum CommitProtocol {
     /// Two-phase commit: the decision is an entry in the log of one of the transaction's groups.
     #[default]
     TwoPhaseCommit,
-    /// Paxos Commit: the participants send their votes to all nodes that founded the cluster. A
+    /// Paxos Commit: the participants send their votes to all voters of the cluster. A
     /// majority of these nodes is enough to end a transaction. No group is needed, and none can
     /// take part.
     PaxosCommit,

@@ -11,10 +11,7 @@ use consensus_core::{
     snapshot::Order,
 };
 
-use super::{
-    CommitProtocol,
-    branch_host::{BranchHost, Reported},
-};
+use super::branch_host::{BranchHost, Reported};
 use crate::{
     clock::TickReceiver,
     group::{
@@ -29,41 +26,30 @@ use crate::{
 pub(crate) trait CommitRoles:
     CommitRole<Message: Encode + Decode + Unpin, Record: Unpin, Common: Unpin> + Unpin
 {
-    const PROTOCOL: CommitProtocol;
-
     /// Returns the configuration of the roles of node `id`. Unanswered messages are sent again
     /// after `retry`. After `timeout`, another node takes over.
     fn configure(
         id: NodeId,
-        founders: &Members,
+        acceptors: &Members,
         retry: Duration,
         timeout: Duration,
     ) -> Self::Common;
-
-    /// Returns the id that the journal and the messages use.
-    fn home() -> GroupId {
-        Self::PROTOCOL.home()
-    }
 }
 
 impl CommitRoles for paxos_commit::Role {
-    const PROTOCOL: CommitProtocol = CommitProtocol::PaxosCommit;
-
     fn configure(
         id: NodeId,
-        founders: &Members,
+        acceptors: &Members,
         retry: Duration,
         timeout: Duration,
     ) -> paxos_commit::Config {
-        let config = paxos_commit::Config::builder(id, founders.clone());
+        let config = paxos_commit::Config::builder(id, acceptors.clone());
         let config = config.retry(retry).timeout(timeout).build();
         config.expect("a heartbeat is well below the election timeout")
     }
 }
 
 impl CommitRoles for three_phase::Role {
-    const PROTOCOL: CommitProtocol = CommitProtocol::ThreePhaseCommit;
-
     fn configure(
         id: NodeId,
         _: &Members,
@@ -136,6 +122,8 @@ impl<R: CommitRoles> TickReceiver for RoleInput<R> {
 
 /// Carries out the effects of the roles.
 pub(crate) struct RoleEffectSink {
+    /// The id that the journal and the messages use.
+    pub(crate) home: GroupId,
     pub(crate) records: Records,
     pub(crate) links: Links,
     pub(crate) arena: Arena,
@@ -148,11 +136,11 @@ impl<R: CommitRoles> EffectSink<Transactions<R>> for RoleEffectSink {
         records: &[(Token, <Transactions<R> as Process>::Record)],
         awaited: bool,
     ) -> Option<Token> {
-        self.records.append(R::home(), records, awaited)
+        self.records.append(self.home, records, awaited)
     }
 
     fn send(&mut self, messages: Drain<'_, (Address, <Transactions<R> as Process>::Message)>) {
-        send_all(&self.links, &mut self.arena, R::home(), messages);
+        send_all(&self.links, &mut self.arena, self.home, messages);
     }
 
     fn decide(&mut self, decisions: Vec<Decision>) {
@@ -180,7 +168,7 @@ impl<R: CommitRoles> EffectSink<Transactions<R>> for RoleEffectSink {
     fn order(&mut self, _: Order) {}
 
     fn compact(&mut self, before: Token) {
-        self.records.compact(R::home(), before);
+        self.records.compact(self.home, before);
     }
 
     fn publish(&mut self, _: Status) {}

@@ -32,7 +32,7 @@ const IDENTITY: &str = "identity.json";
 
 /// A data directory that this process holds.
 #[derive(Debug)]
-pub(super) struct Directory {
+pub(super) struct DataDirectory {
     shared: IdentityStore,
     /// Where peers reached the node in its former life, if that was elsewhere.
     previous_address: Option<String>,
@@ -42,12 +42,12 @@ pub(super) struct Directory {
 
 /// Writes `identity.json`. Clones share one copy of its content.
 #[derive(Clone, Debug)]
-pub(super) struct IdentityStore {
+pub(crate) struct IdentityStore {
     path: PathBuf,
     identity_file: Arc<Mutex<IdentityFile>>,
 }
 
-impl Directory {
+impl DataDirectory {
     /// Opens the directory that the settings name, or makes it.
     ///
     /// # Errors
@@ -126,7 +126,7 @@ impl Directory {
 
     /// Returns the content of `identity.json`.
     pub(super) fn identity_file(&self) -> IdentityFile {
-        lock(&self.shared.identity_file).clone()
+        self.shared.read()
     }
 
     /// Returns where peers reached the node in its former life, if that was elsewhere.
@@ -168,7 +168,12 @@ impl IdentityStore {
         stored.is_ok() && lock(&self.identity_file).seed == Some(id)
     }
 
-    fn change(&self, change: impl FnOnce(&mut IdentityFile)) -> io::Result<()> {
+    pub(super) fn read(&self) -> IdentityFile {
+        lock(&self.identity_file).clone()
+    }
+
+    /// Makes a change durable.
+    pub(super) fn change(&self, change: impl FnOnce(&mut IdentityFile)) -> io::Result<()> {
         let mut identity_file = lock(&self.identity_file);
         let mut changed = identity_file.clone();
         change(&mut changed);
@@ -180,7 +185,7 @@ impl IdentityStore {
     }
 }
 
-impl Store for Directory {
+impl Store for DataDirectory {
     fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()> {
         let peers = peers.iter().map(|(node, peer)| (*node, peer.clone().into())).collect();
         self.shared.change(|identity_file| identity_file.peers = peers)

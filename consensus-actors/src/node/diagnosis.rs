@@ -1,0 +1,88 @@
+//! What `doctor` needs to know of each node. Collecting it changes no replicated state.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{NodeId, replica::TRANSACTIONS_FROM, sorted::SortedMap};
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::{Group, Question, Shared, members::describe_members, status::describe_node};
+use crate::{
+    config::table::CLOCK_ERROR_MAX,
+    runtime,
+    transport::{Feature, PeerHealth},
+};
+
+/// How long a group may take to answer a read, and a peer to send its diagnosis.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Returns the diagnoses of this node and of all peers that answer, this node's first.
+pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<Value> {
+    let peers = node.ask_peers::<String>(&Question::Diagnosis, PEER_TIMEOUT);
+    let (own, peers) = tokio::join!(of_node(node), peers);
+    let peers = peers.into_iter().filter_map(|(peer, text)| {
+        serde_json::from_str(&text).ok().filter(|it: &Value| it["node"] == peer.number())
+    });
+    [own].into_iter().chain(peers).collect()
+}
+
+/// Returns the status of a node, with its view of the members and of what can commit.
+pub(super) async fn of_node(node: &Shared) -> Value {
+    let (groups, health) = (node.groups().clone(), node.identity.reports.health());
+    let probes = groups.iter().map(|(name, group)| probe(node, name, &**group, &health));
+    let probes: serde_json::Map<_, _> = runtime::join_all(probes).await.into_iter().collect();
+    let (detector, features) = (&node.identity.failure_detector, &node.identity.features);
+    let peers = features.peers().filter(|peer| detector.is_present(*peer)).map(|peer| {
+        json!({
+            "id": peer,
+            "clock_offset_ms": health.get(&peer).map(|it| it.clock_offset_ms),
+            "is_older": features.has(peer, Feature::Directory) == Some(false),
+        })
+    });
+    let peers: Vec<Value> = peers.collect();
+    let mut status = describe_node(node);
+    status["diagnosis"] = json!({
+        "members": describe_members(node).await,
+        "groups": probes,
+        "peers": peers,
+        "unready": node.unready_reason(None),
+        "refused_callers": node.identity.peer_table.refused_callers(),
+        "join_refusal": node.identity.peer_table.join_refusal(),
+        "has_keys": node.identity.auth.is_some(),
+        "clock_error_max_ms": node.settings().get(&CLOCK_ERROR_MAX).as_millis() as u64,
+        "program_release": PROGRAM_RELEASE.get(),
+    });
+    status
+}
+
+/// The version of the program's package, if it uses the framework's command line.
+pub(crate) static PROGRAM_RELEASE: std::sync::OnceLock<&str> = std::sync::OnceLock::new();
+
+/// Finds out whether a group can commit: its voters can write, and confirm a linearizable read.
+fn probe(
+    node: &Shared,
+    name: &str,
+    group: &dyn Group,
+    health: &SortedMap<NodeId, PeerHealth>,
+) -> impl Future<Output = (String, Value)> + use<> {
+    let status = group.status().1;
+    let (name, is_pending) = (name.to_owned(), node.is_pending(name, group));
+    let is_served = status.leader.is_some() && status.membership.is_member(node.id);
+    let obstacle = node.obstacle(&name, group, health);
+    // A leader of the first release does not know the query.
+    let can_read =
+        is_served && obstacle.is_none() && group.framework_version() >= TRANSACTIONS_FROM;
+    let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
+    let removed: Vec<NodeId> = status.membership.retired().collect();
+    async move {
+        let answers = match read {
+            Some(read) => Some(matches!(read.await, Ok(Ok(_)))),
+            None => None,
+        };
+        let probed = json!({
+            "is_pending": is_pending, "obstacle": obstacle, "answers": answers, "removed": removed,
+        });
+        (name, probed)
+    }
+}

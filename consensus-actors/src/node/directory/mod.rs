@@ -1,0 +1,174 @@
+//! This node's part of the [directory](consensus_core::directory).
+//!
+//! A group that is new to this node is hosted at once, but its roles start only when its origin is
+//! known: from a peer that runs the group, or from the directory. `upkeep.rs` asks for origins, and
+//! sends this node's commands. A cluster with keys cannot change its members, and has no directory.
+
+mod upkeep;
+
+use std::{
+    io,
+    sync::{Arc, Mutex, OnceLock},
+};
+
+use consensus_core::{
+    GroupId, Membership, NodeId,
+    codec::DecodeError,
+    directory::{Directory, Origin},
+    sorted::SortedMap,
+};
+use tokio::sync::{Notify, oneshot};
+pub(super) use upkeep::run;
+
+use super::{Started, data_directory::IdentityStore, first_membership};
+use crate::{
+    Client, Replicated,
+    sync::lock,
+    transport::{Feature, GroupReceiver, Identity, Item, Kind, directory_id},
+};
+
+#[diagnostic::do_not_recommend]
+impl Replicated for Directory {
+    type Client = Client<Self>;
+
+    const NAME: &'static str = "directory";
+}
+
+/// What this node knows of the directory, and of the origins of groups.
+pub(crate) struct LocalDirectory {
+    identity: Identity,
+    pub(super) store: IdentityStore,
+    /// Empty on a node that has joined.
+    founders: Membership,
+    origins: Mutex<SortedMap<GroupId, Origin>>,
+    waiting: Mutex<SortedMap<GroupId, WaitingGroup>>,
+    pub(super) log: OnceLock<Started<Directory>>,
+    /// The state of the local replica, once that has caught up.
+    state: Mutex<Option<Arc<Directory>>>,
+    has_work: Notify,
+}
+
+struct WaitingGroup {
+    has_witnesses: bool,
+    start: oneshot::Sender<Membership>,
+}
+
+impl LocalDirectory {
+    /// `with_data` are the groups of which this node has records or a seed.
+    pub(super) fn new(identity: Identity, store: IdentityStore, with_data: Vec<GroupId>) -> Self {
+        let file = store.read();
+        let mut origins: SortedMap<_, _> =
+            with_data.into_iter().map(|group| (group, Origin::Founders)).collect();
+        origins.extend(file.first_members.into_iter().map(|(id, it)| (id, Origin::Members(it))));
+        Self {
+            identity,
+            store,
+            founders: first_membership(&file.founders),
+            origins: Mutex::new(origins),
+            waiting: Mutex::default(),
+            log: OnceLock::new(),
+            state: Mutex::default(),
+            has_work: Notify::new(),
+        }
+    }
+
+    /// Returns the state, once this node's replica has caught up.
+    pub(crate) fn state(&self) -> Option<Arc<Directory>> {
+        lock(&self.state).clone()
+    }
+
+    /// Returns whether this node knows that the directory was founded.
+    pub(crate) fn is_founded(&self) -> bool {
+        self.own_first_members().is_some()
+    }
+
+    pub(super) fn own_first_members(&self) -> Option<Membership> {
+        match lock(&self.origins).get(&directory_id())? {
+            Origin::Members(members) => Some(members.clone()),
+            Origin::Founders => None,
+        }
+    }
+
+    /// Returns the membership with which this node starts a group; `None` if it must wait for it.
+    pub(super) fn first_members(&self, group: GroupId) -> Option<Membership> {
+        let peers = self.identity.peer_table.peers();
+        let is_unchanged = peers.iter().all(|(id, it)| self.founders.is_member(*id) && !it.removed);
+        if is_unchanged && !self.founders.is_empty() && !self.is_founded() {
+            lock(&self.origins).entry(group).or_insert(Origin::Founders);
+        }
+        lock(&self.origins).get(&group).map(|origin| self.membership_of(origin))
+    }
+
+    /// Returns a receiver for the membership with which this node starts a group.
+    pub(super) fn wait(
+        &self,
+        group: GroupId,
+        has_witnesses: bool,
+    ) -> oneshot::Receiver<Membership> {
+        let (start, first_members) = oneshot::channel();
+        lock(&self.waiting).insert(group, WaitingGroup { has_witnesses, start });
+        self.has_work.notify_one();
+        first_members
+    }
+
+    /// Returns whether a hosted group waits for its origin.
+    pub(crate) fn is_waiting(&self, group: GroupId) -> bool {
+        lock(&self.waiting).contains_key(&group)
+    }
+
+    pub(super) fn membership_of(&self, origin: &Origin) -> Membership {
+        match origin {
+            Origin::Founders => self.founders.clone(),
+            Origin::Members(first) if first.is_member(self.identity.node) => first.clone(),
+            Origin::Members(_) => Membership::default(),
+        }
+    }
+
+    /// Stores the origins that are new to this node, and then starts their groups.
+    fn learn(&self, mut found: SortedMap<GroupId, Origin>) -> io::Result<()> {
+        found.retain(|group, _| !lock(&self.origins).contains_key(group));
+        if found.is_empty() {
+            return Ok(());
+        }
+        self.store.change(|file| {
+            for (group, origin) in &found {
+                if let Origin::Members(first) = origin {
+                    file.add_first_members(*group, first.clone());
+                }
+            }
+        })?;
+        for (group, origin) in found {
+            if let Some(waiting) = lock(&self.waiting).remove(&group) {
+                waiting.start.send(self.membership_of(&origin)).ok();
+            }
+            lock(&self.origins).insert(group, origin);
+        }
+        Ok(())
+    }
+}
+
+/// Receives the items of a group that waits for its origin.
+///
+/// A peer of an earlier release cannot be asked. But if its roles write to a node that has joined,
+/// the group has added that node.
+pub(super) struct WaitingInput {
+    pub(super) directory: std::sync::Weak<LocalDirectory>,
+    pub(super) receiver: Arc<dyn GroupReceiver>,
+}
+
+impl GroupReceiver for WaitingInput {
+    fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
+        if let Some(directory) = self.directory.upgrade()
+            && directory.founders.is_empty()
+            && directory.identity.features.has(from, Feature::Directory) == Some(false)
+            && let Some(item) = items.iter().find(|item| item.kind == Kind::Message)
+        {
+            directory.learn([(item.group, Origin::Founders)].into()).ok();
+        }
+        self.receiver.deliver(from, items)
+    }
+
+    fn set_presence(&self, peer: NodeId, present: bool) {
+        self.receiver.set_presence(peer, present);
+    }
+}

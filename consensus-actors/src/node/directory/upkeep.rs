@@ -1,0 +1,310 @@
+//! The tasks that found the directory, follow its state, and send this node's commands to it.
+
+use std::{marker::PhantomData, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use consensus_core::{
+    Change, GroupId, LogConfig, Members, Membership, NodeId, Outcome,
+    client::{Admin, Ask},
+    directory::{Command, Directory, Founding, Origin, members_of_groups, without_witnesses},
+    raft::Raft,
+    sorted::SortedMap,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::LocalDirectory;
+use crate::{
+    Call,
+    config::table::{ELECTION_TIMEOUT, HEARTBEAT, REST},
+    error::{Code, Error, Result},
+    group::replica::CopyState,
+    node::{NodeActor, Question, Shared, Started},
+    sync::lock,
+    transport::{DIRECTORY, Feature, directory_id},
+};
+
+/// The pause between two rounds while something is left to do, and while nothing is.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
+
+/// How long the directory may take to answer, before the request is made anew.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A node's answer to the question for origins.
+#[derive(Default, Serialize, Deserialize)]
+pub(in crate::node) struct Origins {
+    known: Vec<(GroupId, Origin)>,
+    /// The groups for whose origins the node waits too.
+    waiting: Vec<GroupId>,
+    /// The members that the node knows, if it has no directory and may found one.
+    view: Option<Membership>,
+}
+
+/// Runs until the node ends.
+pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
+    let mut last_error = None;
+    loop {
+        let round = run_round(&node, &directory).await;
+        let pause = if round == Ok(false) { IDLE_PAUSE } else { BUSY_PAUSE };
+        match &round {
+            Err(error) if last_error == Some(error.code()) => {}
+            Err(error) if matches!(error.code(), Code::Disk | Code::JournalCorrupt) => {
+                tracing::error!(node = %node.id, %error, "this node cannot follow the directory");
+            }
+            Err(error) => tracing::debug!(node = %node.id, %error, "the directory is asked again"),
+            Ok(_) => {}
+        }
+        last_error = round.err().map(|error| error.code());
+        timeout(pause, directory.has_work.notified()).await.ok();
+    }
+}
+
+/// Does what is due. Returns whether more is left to do.
+async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<bool> {
+    let hosts = find_origins(node, directory).await?;
+    if directory.log.get().is_none() && directory.is_founded() {
+        node.on_actor(NodeActor::start_directory).await?;
+    }
+    let (Some((log, status)), Some(state)) = (directory.log.get(), directory.state()) else {
+        return Ok(true);
+    };
+    node.follow_acceptors(directory, &state).await?;
+    let mut commands = due_commands(node, directory, &state).await?;
+    let waiting =
+        Vec::from_iter(lock(&directory.waiting).iter().map(|(id, it)| (*id, it.has_witnesses)));
+    let is_hosted =
+        |group, host| host == node.id || hosts.get(&host).is_some_and(|it| it.contains(&group));
+    commands.extend(state.add_groups(waiting, is_hosted));
+    for command in &commands {
+        directory.send(command).await?;
+    }
+    let status = status.read().0;
+    let change = state.next_change(&status.membership).filter(|_| status.leader == Some(node.id));
+    let has_work = !commands.is_empty() || change.is_some();
+    if let Some(change) = change {
+        let call: Call<Bytes> = log.start(Ok(Ask::Admin(Admin::Change(change))));
+        call.deadline(ANSWER_TIMEOUT).encoded_answer().await?;
+    }
+    Ok(has_work || !lock(&directory.waiting).is_empty())
+}
+
+/// Looks up the origins of the waiting groups and of the directory, or founds the directory.
+/// Returns the groups that wait on each peer.
+async fn find_origins(
+    node: &Arc<Shared>,
+    directory: &LocalDirectory,
+) -> Result<SortedMap<NodeId, Vec<GroupId>>> {
+    let mut wanted: Vec<GroupId> = lock(&directory.waiting).keys().copied().collect();
+    let (mut found, mut hosts) = (SortedMap::new(), SortedMap::new());
+    if let Some(state) = directory.state().filter(|state| state.is_complete()) {
+        found.extend(wanted.iter().filter_map(|it| Some((*it, state.origin(*it)?.clone()))));
+        wanted.retain(|group| !found.contains_key(group));
+    }
+    wanted.extend((!directory.is_founded()).then(directory_id));
+    if !wanted.is_empty() {
+        let limit = lock(&node.settings).get(&ELECTION_TIMEOUT);
+        let answers = node.ask_peers::<Origins>(&Question::Origins(wanted), limit).await;
+        // Nothing is awaited from here on, so this is the view with which the node answers peers.
+        let founding = Founding::new(node.id, node.known_members());
+        let mut views = Vec::new();
+        for (peer, Origins { known, waiting, view }) in answers {
+            hosts.insert(peer, waiting);
+            let is_valid = |(id, _): &(_, _)| *id != directory_id() || founding.copies_from(peer);
+            found.extend(known.into_iter().filter(is_valid));
+            views.extend(view.map(|view| (peer, view)));
+        }
+        if let Some(first) = founding.found(&views).filter(|_| node.may_found(directory)) {
+            tracing::debug!(node = %node.id, members = first.describe(), "founds the directory");
+            found.insert(directory_id(), Origin::Members(first));
+        }
+    }
+    directory.learn(found).map_err(|error| {
+        Error::new(Code::Disk, format!("cannot store the first members of a group: {error}"))
+    })?;
+    Ok(hosts)
+}
+
+async fn due_commands(
+    node: &Shared,
+    directory: &LocalDirectory,
+    state: &Directory,
+) -> Result<Vec<Command>> {
+    let mut commands = Vec::new();
+    if let Some(first) = directory.own_first_members().filter(|_| state.awaits(node.id)) {
+        let origins = lock(&directory.origins);
+        let groups = origins.iter().filter(|(_, it)| **it == Origin::Founders).map(|(id, _)| *id);
+        let (groups, founders) = (groups.collect(), directory.founders.voters().clone());
+        commands.push(Command::Enroll { node: node.id, first, founders, groups });
+    }
+    // Only a leader's view is known to be recent.
+    let leads = || node.groups().values().any(|group| group.status().1.leader == Some(node.id));
+    let view = members_of_groups(&node.identity.peer_table.memberships());
+    commands.extend(view.and_then(|view| state.follow(view)).filter(|_| leads()));
+    if state.acceptors().awaited().any(|acceptor| acceptor == node.id) {
+        let votes = node.votes(state.acceptors().number()).await?;
+        commands.extend(state.acceptors().report(node.id, &votes));
+    }
+    Ok(commands)
+}
+
+/// Copies the state of the local replica whenever it changes. After a start, the replica passes
+/// through old states, which are left out.
+async fn follow_state(directory: Arc<LocalDirectory>, (log, status): Started<Directory>) {
+    let (mut applied, mut members) = (status.follow_applied(), status.follow());
+    while !status.has_caught_up() {
+        sleep(BUSY_PAUSE).await;
+    }
+    while let Ok(state) = log.addr().send(CopyState(PhantomData)).await {
+        *lock(&directory.state) = Some(Arc::new(state));
+        directory.has_work.notify_one();
+        tokio::select! {
+            biased;
+            _ = applied.recv() => {}
+            _ = members.recv() => {}
+        }
+    }
+}
+
+impl NodeActor {
+    /// Starts this node's replica of the directory, if that was founded.
+    pub(in crate::node) fn start_directory(&mut self) -> Result {
+        let Some(directory) = self.directory.clone() else { return Ok(()) };
+        let Some(first) = directory.own_first_members() else { return Ok(()) };
+        // A witness needs the state too, to start its groups.
+        let first = directory.membership_of(&Origin::Members(without_witnesses(&first)));
+        let mut config = LogConfig::new(self.settings.id, directory_id(), first);
+        config.reads_from = self.draw()? >> 1;
+        config.election_timeout = self.settings.get(&ELECTION_TIMEOUT);
+        config.heartbeat = self.settings.get(&HEARTBEAT);
+        config.rests = self.settings.get(&REST);
+        let name = (DIRECTORY.to_owned(), directory_id());
+        let log = self.start_on_one_slot::<Directory, Raft>(config, name, None)?;
+        directory.log.set(log.clone()).ok();
+        crate::runtime::spawn(follow_state(directory, log));
+        Ok(())
+    }
+}
+
+impl LocalDirectory {
+    async fn send(&self, command: &Command) -> Result {
+        let (log, _) = self.log.get().ok_or_else(|| Error::stopping(Outcome::NotApplied))?;
+        log.apply(command).deadline(ANSWER_TIMEOUT).await
+    }
+
+    /// Returns the status of this node's replica, if it has one.
+    pub(crate) fn status(&self) -> Option<consensus_core::Status> {
+        Some(self.log.get()?.1.read().0)
+    }
+}
+
+impl Shared {
+    /// Returns the members of the cluster as this node's groups have them, or else its peer table.
+    pub(crate) fn known_members(&self) -> Membership {
+        let table = &self.identity.peer_table;
+        let groups = table.memberships();
+        if !groups.is_empty() {
+            return members_of_groups(&groups).unwrap_or_default();
+        }
+        let (removed, peers): (Vec<_>, Vec<_>) =
+            table.peers().into_iter().partition(|(_, peer)| peer.removed);
+        let voters: Members = peers.iter().map(|(id, _)| *id).chain([self.id]).collect();
+        let members = Membership::from(voters).with_retired(removed.iter().map(|(id, _)| *id));
+        peers
+            .into_iter()
+            .fold(members, |members, (id, peer)| members.with_contact(id, peer.contact))
+    }
+
+    /// Returns whether this node's view of the members counts for the founding.
+    fn may_found(&self, directory: &LocalDirectory) -> bool {
+        // A replica that reads its log passes through old memberships.
+        let is_current = |group: &Arc<dyn crate::node::Group>| {
+            let status = group.status().1;
+            group.has_caught_up() || status.last.0 == 0 || !status.membership.is_member(self.id)
+        };
+        !directory.is_founded()
+            && !self.is_starting()
+            && self.check_membership().is_ok()
+            && self.groups().values().all(is_current)
+    }
+
+    /// Answers a peer's question for origins.
+    pub(in crate::node) fn origins(&self, groups: &[GroupId]) -> Origins {
+        let Some(directory) = &self.directory else { return Origins::default() };
+        // A later member may have copied from a removed node. A state proves that it has not.
+        let is_first = directory.own_first_members().is_some_and(|it| it.is_member(self.id));
+        let is_sure = is_first || directory.state().is_some();
+        let groups = groups.iter().filter(|group| **group != directory_id() || is_sure);
+        let known = groups.filter_map(|id| Some((*id, lock(&directory.origins).get(id)?.clone())));
+        Origins {
+            known: known.collect(),
+            waiting: lock(&directory.waiting).keys().copied().collect(),
+            view: self.may_found(directory).then(|| self.known_members()),
+        }
+    }
+
+    /// Waits until the directory has all nodes enrolled, if all are up and know of directories.
+    /// A member that leaves before that would take its votes as an acceptor with it.
+    pub(crate) async fn await_directory(&self, until: Instant) {
+        let Some(directory) = &self.directory else { return };
+        let answers = |node: NodeId| {
+            let has_feature = self.identity.features.has(node, Feature::Directory) == Some(true);
+            node == self.id || has_feature && self.identity.failure_detector.is_present(node)
+        };
+        while Instant::now() < until
+            && !directory.state().is_some_and(|state| state.is_complete())
+            && self.known_members().members().all(answers)
+        {
+            sleep(BUSY_PAUSE).await;
+        }
+    }
+
+    /// Makes an operator's change in the directory. Returns whether its log and the acceptors have
+    /// followed before `until`, and this node has started all groups that the directory has.
+    pub(crate) async fn change_directory(&self, change: &Change, until: Instant) -> bool {
+        let Some(directory) = self.directory.as_ref().filter(|it| it.is_founded()) else {
+            return true;
+        };
+        while Instant::now() < until {
+            let state = directory.state().filter(|state| !state.members().is_empty());
+            if let Some((state, log)) = state.zip(directory.status()) {
+                // The directory refuses only a change of a node that it does not have.
+                if let Ok(Some(command)) = state.change(change) {
+                    directory.send(&command).await.ok();
+                } else if !log.membership.is_joint()
+                    && lock(&directory.waiting).keys().all(|it| state.origin(*it).is_none())
+                    && state.next_change(&log.membership).is_none()
+                    && (!state.acceptors().is_closed() || !self.hears_awaited_acceptor(&state))
+                {
+                    return true;
+                }
+            }
+            sleep(BUSY_PAUSE).await;
+        }
+        false
+    }
+
+    fn hears_awaited_acceptor(&self, state: &Directory) -> bool {
+        let is_up = |node| node == self.id || self.identity.failure_detector.is_present(node);
+        state.acceptors().awaited().any(is_up)
+    }
+
+    /// Returns the number of the set of acceptors, if too few of them are left to replace it.
+    pub(crate) fn lost_acceptors(&self) -> Option<u64> {
+        let state = self.directory.as_ref()?.state()?;
+        (state.lacks_acceptors() && !self.hears_awaited_acceptor(&state))
+            .then(|| state.acceptors().number())
+    }
+
+    /// Replaces a set of acceptors with the votes of those that are left.
+    pub(crate) async fn accept_loss(&self, set: u64) -> Result {
+        let Some(directory) = &self.directory else { return Ok(()) };
+        directory.send(&Command::AcceptLoss(set)).await?;
+        tracing::warn!(node = %self.id, set, "an operator has accepted the loss of acceptors");
+        let until = Instant::now() + ANSWER_TIMEOUT;
+        while self.lost_acceptors() == Some(set) && Instant::now() < until {
+            sleep(BUSY_PAUSE).await;
+        }
+        Ok(())
+    }
+}

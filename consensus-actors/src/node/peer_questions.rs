@@ -1,0 +1,108 @@
+//! What a node asks its peers about the cluster: the origins of groups, decisions, and diagnoses.
+
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use consensus_core::{GroupId, NodeId, codec::DecodeError, decisions::Name};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::{sync::Semaphore, time::timeout};
+
+use super::Shared;
+use crate::{
+    runtime,
+    transport::{FRAME_BYTES_MAX, Feature, GroupReceiver, Item, ReplyTo},
+};
+
+/// How many questions a node works on at once. It drops further ones.
+const QUESTIONS_MAX: usize = 1_024;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) enum Question {
+    /// Answered with the origins that the peer knows.
+    Origins(Vec<GroupId>),
+    /// Answered with [`Forwarded`](super::deciding::Forwarded).
+    Decide { name: Name, value: Option<Bytes> },
+    /// Answered with a text of JSON.
+    Diagnosis,
+}
+
+/// Returns the id under which the questions are sent. No group has this name.
+pub(super) fn address() -> GroupId {
+    GroupId::named("/questions")
+}
+
+impl Shared {
+    /// Returns the peers that are up, and whose release knows these questions.
+    pub(crate) fn answering_peers(&self) -> Vec<NodeId> {
+        let (features, detector) = (&self.identity.features, &self.identity.failure_detector);
+        let answers = |peer: &NodeId| {
+            detector.is_present(*peer) && features.has(*peer, Feature::Directory) == Some(true)
+        };
+        features.peers().filter(answers).collect()
+    }
+
+    /// Asks all of these peers at once. Returns the answers that arrive within `limit`.
+    pub(crate) async fn ask_peers<A: DeserializeOwned + 'static>(
+        self: &Arc<Self>,
+        question: &Question,
+        limit: Duration,
+    ) -> Vec<(NodeId, A)> {
+        let ask = |peer| {
+            let (node, question) = (Arc::clone(self), question.clone());
+            async move { Some((peer, timeout(limit, node.questions.ask(peer, &question)).await.ok()??)) }
+        };
+        let answers = runtime::join_all(self.answering_peers().into_iter().map(ask)).await;
+        answers.into_iter().flatten().collect()
+    }
+
+    async fn answer(self: Arc<Self>, question: Question, reply_to: ReplyTo) {
+        match question {
+            Question::Origins(groups) => reply_to.send(&self.origins(&groups)),
+            Question::Decide { name, value } => {
+                reply_to.send(&self.decide_for_peer(name, value).await);
+            }
+            Question::Diagnosis => {
+                let text = super::diagnosis::of_node(&self).await.to_string();
+                if text.len() < FRAME_BYTES_MAX * 3 / 4 {
+                    reply_to.send(&text);
+                }
+            }
+        }
+    }
+}
+
+/// Receives the questions and answers of peers.
+pub(super) struct QuestionInput {
+    /// The reference is weak, because the node holds its receivers.
+    node: Weak<Shared>,
+    permits: Arc<Semaphore>,
+}
+
+impl QuestionInput {
+    pub(super) fn new(node: &Arc<Shared>) -> Self {
+        Self { node: Arc::downgrade(node), permits: Arc::new(Semaphore::new(QUESTIONS_MAX)) }
+    }
+}
+
+impl GroupReceiver for QuestionInput {
+    fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
+        let Some(node) = self.node.upgrade() else { return Ok(()) };
+        for item in items {
+            if let Some((question, reply_to)) = node.questions.receive(from, item)?
+                && let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned()
+            {
+                let answer = Arc::clone(&node).answer(question, reply_to);
+                runtime::spawn(async move {
+                    answer.await;
+                    drop(permit);
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn set_presence(&self, _: NodeId, _: bool) {}
+}

@@ -1,0 +1,157 @@
+//! Whether a node can serve its groups, judged without a request to any peer.
+
+use std::time::Duration;
+
+use consensus_core::{GroupId, NodeId, sorted::SortedMap};
+
+use super::{Group, Shared};
+use crate::{
+    config::table::{CLOCK_ERROR_MAX, PHASE2},
+    group::sharding::family_of,
+    sync::lock,
+    transport::{PeerHealth, REMOVED, Standing},
+};
+
+impl Shared {
+    /// Returns why the node does not serve all its groups, or the group or family `only`.
+    pub(crate) fn unready_reason(&self, only: Option<&str>) -> Option<String> {
+        if self.request_gate.is_closed() {
+            return Some("the node is stopping".to_owned());
+        }
+        let mut groups = self.groups().clone();
+        groups.retain(|name, _| only.is_none_or(|it| name == it || family_of(name) == Some(it)));
+        if groups.is_empty() && (only.is_some() || self.is_starting()) {
+            let which = if only.is_some() { "no such group" } else { "no group" };
+            return Some(format!("{which} is hosted yet"));
+        }
+        let mut logs = groups.iter().filter(|(_, group)| !group.is_eventual());
+        if let Some((name, reason)) =
+            logs.find_map(|(name, it)| Some((name, it.release().stopped?)))
+        {
+            return Some(format!("this node has stopped applying commands to {name}: {reason}"));
+        }
+        match self.identity.peer_table.standing() {
+            Standing::Member => {}
+            Standing::Waiting => return Some(self.identity.waiting_message()),
+            Standing::Removed => return Some(REMOVED.to_owned()),
+            Standing::Refused(it) | Standing::Copy(it) | Standing::OldDisk(it) => return Some(it),
+        }
+        // A new group begins when enough nodes are updated, so it must not hold up the update.
+        groups.retain(|name, group| only.is_some() || !self.is_pending(name, &**group));
+        // A witness never gets the data of an eventual group.
+        let is_witness = |group: &dyn Group| group.status().1.membership.is_witness(self.id);
+        groups.retain(|_, it| only.is_some() || !(it.is_eventual() && is_witness(&**it)));
+        if groups.is_empty() && !self.hears_majority() {
+            return Some("fewer than a majority of the nodes can be reached".to_owned());
+        }
+        let names = |test: &dyn Fn(&dyn Group) -> bool| {
+            let found = groups.iter().filter(|(_, group)| test(&***group));
+            let found: Vec<&str> = found.map(|(name, _)| name.as_str()).collect();
+            (!found.is_empty()).then(|| found.join(", "))
+        };
+        let peers = self.identity.reports.health();
+        let clocks = groups.iter().find_map(|(name, it)| self.clock_obstacle(name, &**it, &peers));
+        // An eventual group needs no leader.
+        let leaderless = names(&|it| !it.is_eventual() && it.status().1.leader.is_none());
+        let full = "the disk is full: free space; until then, other nodes lead its groups";
+        clocks
+            .or_else(|| Some(format!("no leader known for {}", leaderless?)))
+            .or_else(|| self.records.is_disk_full().then(|| full.to_owned()))
+            .or_else(|| groups.iter().find_map(|(name, it)| self.obstacle(name, &**it, &peers)))
+            .or_else(|| {
+                Some(format!("this node has not copied {}", names(&|it| self.lacks_data(it))?))
+            })
+            .or_else(|| {
+                let behind =
+                    groups.iter().filter(|(_, it)| !it.is_eventual() && !it.has_caught_up());
+                let behind = behind.map(|(name, it)| format!("{name} (at {})", it.status().2));
+                let behind = behind.collect::<Vec<_>>().join(", ");
+                (!behind.is_empty())
+                    .then(|| format!("the state is behind that of the leader: {behind}"))
+            })
+    }
+
+    /// Returns whether a group was added to a running cluster, and has not begun.
+    pub(crate) fn is_pending(&self, name: &str, group: &dyn Group) -> bool {
+        let status = group.status().1;
+        let is_member = status.membership.is_member(self.id);
+        let has_begun = status.last.0 > 0 || status.leader.is_some() && group.has_caught_up();
+        !has_begun && group.is_added_later() && (is_member || self.is_waiting(name))
+    }
+
+    /// Returns whether a group waits for its first members.
+    pub(crate) fn is_waiting(&self, name: &str) -> bool {
+        self.directory.as_ref().is_some_and(|it| it.is_waiting(GroupId::named(name)))
+    }
+
+    fn hears_majority(&self) -> bool {
+        let members = self.known_members();
+        let is_up = |it: &NodeId| *it == self.id || self.identity.failure_detector.is_present(*it);
+        members.voters().voters().filter(is_up).count() >= members.voters().majority()
+    }
+
+    fn lacks_data(&self, group: &dyn Group) -> bool {
+        group.eventual().map(|data| data.status()).is_some_and(|status| {
+            let is_new = !status.is_counted && status.voters.contains(&self.id);
+            !status.is_replica || is_new || status.is_catching_up
+        })
+    }
+
+    /// Returns why a group cannot commit although it may have a leader.
+    pub(super) fn obstacle(
+        &self,
+        name: &str,
+        group: &dyn Group,
+        peers: &SortedMap<NodeId, PeerHealth>,
+    ) -> Option<String> {
+        let (status, byzantine) = (group.status().1, group.byzantine());
+        let voters = status.membership.voters();
+        if group.is_eventual() || voters.is_empty() {
+            return None;
+        }
+        let phase2 = || lock(&self.settings).group(name).find(&PHASE2).map(|it| it as usize);
+        let quorum = byzantine.as_ref().map(|it| it.verifier.keyring().quorum());
+        let quorum = quorum.or_else(phase2).unwrap_or_else(|| voters.majority());
+        let is_full = |node: &NodeId| match peers.get(node) {
+            Some(peer) => peer.is_disk_full,
+            None => *node == self.id && self.records.is_disk_full(),
+        };
+        // The leader may hear a node that a follower does not hear.
+        let counts_silence = byzantine.is_some()
+            || status.leader == Some(self.id)
+            || voters.voters().any(|it| is_full(&it));
+        let is_silent =
+            |it: &NodeId| counts_silence && self.identity.failure_detector.is_silent(*it);
+        let able = voters.voters().filter(|node| !is_full(node) && !is_silent(node)).count();
+        if able >= quorum {
+            return self.clock_obstacle(name, group, peers);
+        }
+        Some(format!(
+            "{name} cannot commit: it needs {quorum} voters that are up and have room on their \
+             disks, and has {able}"
+        ))
+    }
+
+    /// Returns a message if no node of a PBFT group has a quorum of clocks close to its own.
+    fn clock_obstacle(
+        &self,
+        name: &str,
+        group: &dyn Group,
+        peers: &SortedMap<NodeId, PeerHealth>,
+    ) -> Option<String> {
+        let quorum = group.byzantine()?.verifier.keyring().quorum();
+        let limit = lock(&self.settings).group(name).get(&CLOCK_ERROR_MAX);
+        let up = peers.iter().filter(|(peer, _)| self.identity.failure_detector.is_present(**peer));
+        let offsets: Vec<i64> = up.map(|(_, peer)| peer.clock_offset_ms).chain([0]).collect();
+        let can_lead = |primary: &i64| {
+            let is_close = |it: &&i64| Duration::from_millis(it.abs_diff(*primary)) <= limit;
+            offsets.iter().filter(is_close).count() >= quorum
+        };
+        (offsets.len() >= quorum && !offsets.iter().any(can_lead)).then(|| {
+            format!(
+                "{name} cannot commit: fewer than {quorum} nodes have clocks that agree within \
+                 {limit:?}"
+            )
+        })
+    }
+}

@@ -1,0 +1,105 @@
+"""What `doctor` and `/readyz` say about faults of other nodes, and how a node handles signals."""
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+
+from cluster import EXAMPLES, OPS, Case, cli, eventually, kill, run, start
+
+
+def await_finding(node, text):
+    return eventually(lambda: text in (said := node.cli("doctor", code=None)) and said)
+
+
+def await_unready(node, text):
+    eventually(lambda: text in node.request("/readyz")[1])
+
+
+class Doctor(Case):
+    def pbft_cluster(self, seed=None):
+        if not seed:
+            cli("keys", "generate", "keys")
+        return start(self.cluster(4, seed, program="counter", protocol="pbft", keys=Path("keys").resolve()))
+
+    def test_clocks_that_stop_pbft(self):
+        first, _, *wrong = self.pbft_cluster()
+        first.call("add", "hits", by=1)
+        for node in wrong:
+            (node.home / "clock-is-behind").touch()
+        await_unready(first, "clocks")
+        self.assertIn("hits cannot commit", await_finding(first, "the clock of node 4 is 60."))
+        for node in wrong:
+            (node.home / "clock-is-behind").unlink()
+        self.assertEqual(first.call("add", "hits", by=1), 2)
+        await_finding(first, "no findings")
+        applied = first.status("hits")["applied"]
+        first.cli("doctor")
+        self.assertEqual(first.status("hits")["applied"], applied)
+
+    def test_the_runbook_for_a_pbft_node_without_its_disk(self):
+        first, *_, lost = nodes = self.pbft_cluster()
+        await_finding(first, "no findings")
+        first.call("add", "hits", by=5)
+        lost.kill()
+        shutil.rmtree(lost.data)
+        lost.start()
+        for node in first, lost:
+            said = await_finding(node, "counts as faulty: see docs/protocols/pbft.md#a-node-has-lost-its-disk")
+            self.assertNotRegex(said, "`replace|`recover")
+        section = (OPS.parent / "docs/protocols/pbft.md").read_text().split("### A node has lost its disk")[1]
+        script = re.search(r"```sh\n(.*?)```", section, re.DOTALL)[1].replace("n1:4701", first.http)
+        run("bash", "-ec", script, env={"PATH": f"{EXAMPLES}:{os.environ['PATH']}"})
+        kill(nodes)
+        first, second, *_ = self.pbft_cluster("restored")
+        await_finding(first, "no findings")
+        second.kill()
+        self.assertEqual(first.call("add", "hits", by=1), 6)
+
+    def test_joiners_that_are_refused(self):
+        (member,) = start(self.cluster(1))
+        other_cluster, other_protocol = self.node(2), self.node(3)
+        other_cluster.start(join=member.peer, listen=other_cluster.peer, cluster="other")
+        other_protocol.start(join=member.peer, listen=other_protocol.peer, protocol="multi_paxos")
+        await_unready(other_cluster, "check --cluster")
+        said = await_finding(member, "start it with --protocol raft")
+        self.assertIn('n2 belongs to cluster "other"', said)
+        self.assertNotIn("`add 3", said)
+        self.assertNotIn("`recover", other_protocol.cli("doctor", code=1))
+
+    def test_full_disks_of_the_peers_and_a_lost_majority(self):
+        first, *others = start(self.cluster())
+        first.cli("transfer-leader", "shop", 1)
+        for node in others:
+            (node.home / "disk-is-full").touch()
+        first.request("/v1/groups/shop/commands/add", {"by": 1}, headers={"Consensus-Deadline": "500ms"})
+        await_unready(first, "not ready")
+        self.assertNotIn("`recover", await_finding(first, "the disk of node 3 is full"))
+        kill(others)
+        self.assertNotIn("`replace", await_finding(first, "`recover DIR`"))
+
+
+class Signals(Case):
+    def test_process_1_ends_while_it_starts(self):
+        os.mkfifo("config")
+        parent = subprocess.Popen(["unshare", "--pid", "--kill-child", *self.node(1).command(), "--config=config"])
+        self.addCleanup(parent.kill)
+        with open("config", "w"):
+            child = Path(f"/proc/{parent.pid}/task/{parent.pid}/children").read_text()
+            os.kill(int(child), signal.SIGTERM)
+            self.assertEqual(parent.wait(20), 0)
+
+    def test_a_program_ends_before_it_runs_its_node(self):
+        node = self.cluster(program="agree", shutdown_grace="200ms")[0]
+        node.start()
+        eventually(lambda: node.request("/livez"))
+        node.process.terminate()
+        node.process.communicate(timeout=20)
+        self.assertEqual(node.process.returncode, 0)
+
+    def test_a_hangup_ends_no_node(self):
+        (node,) = start(self.cluster(1))
+        node.process.send_signal(signal.SIGHUP)
+        self.assertEqual(node.call("add", by=1), 1)
