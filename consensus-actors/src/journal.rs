@@ -43,7 +43,7 @@ pub(crate) use records::Records;
 pub(crate) use released::with_room;
 use writer::SharedJournal;
 
-use crate::abort::AbortOnPanic;
+use crate::{abort::AbortOnPanic, transport::directory_id};
 
 /// Receives notifications about a group's records in the journal.
 pub(crate) trait Durability: Send + Sync {
@@ -134,6 +134,7 @@ pub(crate) struct JournalActor {
     /// The newest segment for which groups were asked to make room. They are asked once for each
     /// segment.
     segment_asked_for: Option<u64>,
+    directory_asked_for: Option<u64>,
 }
 
 impl JournalActor {
@@ -146,6 +147,7 @@ impl JournalActor {
             waiting_messages: 0,
             is_commit_scheduled: false,
             segment_asked_for: None,
+            directory_asked_for: None,
         }
     }
 
@@ -218,6 +220,18 @@ impl JournalActor {
         }
     }
 
+    /// Asks the directory to make room as soon as it alone needs the oldest segment. It is nearly
+    /// always idle, so every node would otherwise keep the maximum number of segments.
+    fn move_directory(&mut self) {
+        let Some((segment, holders)) = self.shared.writer().holders(0) else { return };
+        if holders == [directory_id()]
+            && self.directory_asked_for.replace(segment) != Some(segment)
+            && let Some(directory) = self.groups.get(&directory_id())
+        {
+            directory.make_room();
+        }
+    }
+
     fn report_full(&mut self, full: bool) {
         if self.shared.set_full(full) == full {
             return;
@@ -282,7 +296,10 @@ impl Handler<Compact> for JournalActor {
         let _guard = AbortOnPanic("journal");
         let released = self.shared.writer().release(compact.group, compact.before);
         match released {
-            Ok(()) => self.make_room(),
+            Ok(()) => {
+                self.make_room();
+                self.move_directory();
+            }
             Err(_) => ctx.terminate(),
         }
     }
