@@ -92,3 +92,14 @@ class Directory(Case):
             decide(node, number, "v" * 1_000_000)
         numbers = sorted(int(it.stem, 16) for it in node.data.glob("journal/*.journal"))
         self.assertEqual((numbers[0], len(numbers) > 9), (1, True))
+
+    def test_a_group_of_one_founder_does_not_hold_up_a_replacement(self):
+        """One founder never starts, so there is no directory when another one hosts a new group."""
+        first, second, _ = self.cluster()
+        start([first, second])
+        first.kill()
+        first.env["EXTRA_GROUP"] = "vault"
+        start([first])
+        third = self.join(4, first, "replace", 3, env=first.env)
+        self.assertEqual(third.call("add", "vault", by=1), 1)
+        self.assertEqual(third.status("vault")["members"], [1, 2, 4])

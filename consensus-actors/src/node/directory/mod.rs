@@ -40,6 +40,8 @@ pub(crate) struct LocalDirectory {
     pub(super) store: IdentityStore,
     /// Empty on a node that has joined.
     founders: Membership,
+    /// Whether the node has started without the data of any group.
+    is_new: bool,
     origins: Mutex<SortedMap<GroupId, Origin>>,
     waiting: Mutex<SortedMap<GroupId, WaitingGroup>>,
     pub(super) log: OnceLock<Started<Directory>>,
@@ -56,7 +58,7 @@ struct WaitingGroup {
 impl LocalDirectory {
     /// `with_data` are the groups of which this node has records or a seed.
     pub(super) fn new(identity: Identity, store: IdentityStore, with_data: Vec<GroupId>) -> Self {
-        let file = store.read();
+        let (file, is_new) = (store.read(), with_data.is_empty());
         let mut origins: SortedMap<_, _> =
             with_data.into_iter().map(|group| (group, Origin::Founders)).collect();
         origins.extend(file.first_members.into_iter().map(|(id, it)| (id, Origin::Members(it))));
@@ -64,6 +66,7 @@ impl LocalDirectory {
             identity,
             store,
             founders: first_membership(&file.founders),
+            is_new,
             origins: Mutex::new(origins),
             waiting: Mutex::default(),
             log: OnceLock::new(),
@@ -89,11 +92,17 @@ impl LocalDirectory {
         }
     }
 
-    /// Returns the membership with which this node starts a group; `None` if it must wait for it.
-    pub(super) fn first_members(&self, group: GroupId) -> Option<Membership> {
+    /// Returns whether this node may still start a new group with the founders.
+    fn may_use_founders(&self) -> bool {
         let peers = self.identity.peer_table.peers();
         let is_unchanged = peers.iter().all(|(id, it)| self.founders.is_member(*id) && !it.removed);
-        if is_unchanged && !self.founders.is_empty() && !self.is_founded() {
+        is_unchanged && !self.founders.is_empty() && !self.is_founded()
+    }
+
+    /// Returns the membership with which this node starts a group; `None` if it must wait for it.
+    /// Only a new cluster does not wait until a majority hosts the group.
+    pub(super) fn first_members(&self, group: GroupId) -> Option<Membership> {
+        if self.is_new && self.may_use_founders() {
             lock(&self.origins).entry(group).or_insert(Origin::Founders);
         }
         lock(&self.origins).get(&group).map(|origin| self.membership_of(origin))
@@ -149,8 +158,9 @@ impl LocalDirectory {
 
 /// Receives the items of a group that waits for its origin.
 ///
-/// A peer of an earlier release cannot be asked. But if its roles write to a node that has joined,
-/// the group has added that node.
+/// A peer of an earlier release cannot be asked. If its roles write to this node, the group has
+/// begun with the founders. Only a founder of a changed cluster gets messages of a group that waits
+/// for founders that are gone.
 pub(super) struct WaitingInput {
     pub(super) directory: std::sync::Weak<LocalDirectory>,
     pub(super) receiver: Arc<dyn GroupReceiver>,
@@ -159,7 +169,7 @@ pub(super) struct WaitingInput {
 impl GroupReceiver for WaitingInput {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         if let Some(directory) = self.directory.upgrade()
-            && directory.founders.is_empty()
+            && (directory.founders.is_empty() || directory.may_use_founders())
             && directory.identity.features.has(from, Feature::Directory) == Some(false)
             && let Some(item) = items.iter().find(|item| item.kind == Kind::Message)
         {

@@ -114,6 +114,14 @@ async fn find_origins(
             found.extend(known.into_iter().filter(is_valid));
             views.extend(view.map(|view| (peer, view)));
         }
+        if directory.may_use_founders() {
+            for group in lock(&directory.waiting).keys() {
+                let peers = hosts.values().filter(|groups| groups.contains(group)).count();
+                if peers + 1 >= directory.founders.voters().majority() {
+                    found.entry(*group).or_insert(Origin::Founders);
+                }
+            }
+        }
         if let Some(first) = founding.found(&views).filter(|_| node.may_found(directory)) {
             tracing::debug!(node = %node.id, members = first.describe(), "founds the directory");
             found.insert(directory_id(), Origin::Members(first));
