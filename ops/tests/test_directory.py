@@ -1,8 +1,9 @@
 """Clusters that outlive their founders. `test_operators.py` does the same under load."""
 
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from cluster import OPS, Case, cli, eventually, kill, run, start
+from cluster import EXAMPLES, OPS, Case, cli, eventually, kill, run, start
 
 
 def decide(node, name, value):
@@ -103,3 +104,18 @@ class Directory(Case):
         third = self.join(4, first, "replace", 3, env=first.env)
         self.assertEqual(third.call("add", "vault", by=1), 1)
         self.assertEqual(third.status("vault")["members"], [1, 2, 4])
+
+    def test_a_call_waits_until_its_eventual_group_has_begun(self):
+        first, second = nodes = start(self.cluster(2, program="counter"))
+        kill(nodes)
+        first.program = second.program = EXAMPLES / "mixed"
+        first.start()
+        eventually(lambda: first.request("/v1/groups/notes")[0] == 200)
+        path = "/v1/groups/carts/keys/ann/commands/put"
+        with ThreadPoolExecutor() as pool:
+            put = pool.submit(first.get, path, {"name": "pen"}, headers={"Consensus-Deadline": "20s"})
+            late = first.request(path, {"name": "ink"}, headers={"Consensus-Deadline": "300ms"})
+            self.assertEqual(late[1]["outcome"], "not_applied")
+            second.start()
+            put.result()
+        self.assertEqual(first.query("show", "carts/keys/ann")[0], ["pen"])

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use consensus_core::{
     GroupId, NodeId, Ticket, Time,
     codec::Encode,
-    eventual::{Effect, Failure, Input, Level, Metadata, Replica},
+    eventual::{Effect, Failure, Input, Level, Metadata, Replica, Request},
 };
 use tokio::sync::oneshot;
 
@@ -34,6 +34,9 @@ use crate::{
 
 /// The interval at which the status is published.
 const STATUS_EVERY: Duration = Duration::from_millis(100);
+
+/// The maximum number of calls that wait until a new group has begun.
+const EARLY_CALLS_MAX: usize = 8_192;
 
 /// What the actor needs of its node.
 pub(crate) struct Services {
@@ -60,6 +63,8 @@ pub(crate) struct EventualReplica {
     published_at: Time,
     /// Whether the cluster refuses this node. Its writes would reach no other replica.
     is_excluded: bool,
+    /// The calls that wait until the group has begun, with their deadlines; `None` once it has.
+    early: Option<Vec<(Time, Request, Caller)>>,
     idle: Vec<oneshot::Sender<()>>,
 }
 
@@ -69,6 +74,7 @@ impl EventualReplica {
         let shared =
             Arc::new(Shared { calls: Some(Vec::new()).into(), status: core.status().into() });
         let actor = Self {
+            early: core.status().voters.is_empty().then(Vec::new),
             core,
             services,
             shared: Arc::clone(&shared),
@@ -80,6 +86,42 @@ impl EventualReplica {
             idle: Vec::new(),
         };
         (actor, shared)
+    }
+
+    fn start_calls(&mut self, waiting: Vec<(Request, Caller)>) {
+        let mut calls = Vec::with_capacity(waiting.len());
+        for (request, caller) in waiting {
+            if self.is_excluded {
+                caller.answer(&self.services.group, Err(Failure::NoReplica));
+            } else if let Some(early) = self.early.as_mut().filter(|it| it.len() < EARLY_CALLS_MAX)
+                && self.services.peer_table.standing() == Standing::Member
+            {
+                early.push((self.services.clock.now() + request.timeout, request, caller));
+            } else {
+                self.ticket = Ticket(self.ticket.0 + 1);
+                self.callers.insert(self.ticket, caller);
+                calls.push((self.ticket, request));
+            }
+        }
+        // If peers must store the change too, this thread stays free to send it to them.
+        let is_awaited = calls.iter().all(|(_, request)| request.level == Level::One);
+        self.step(vec![Input::Calls(calls)], is_awaited);
+    }
+
+    /// Ends the early calls whose deadlines have passed. Starts the others if the group has begun.
+    fn review_early_calls(&mut self, has_begun: bool) {
+        let Some(early) = &mut self.early else { return };
+        let now = self.services.clock.now();
+        for (_, _, caller) in early.extract_if(.., |(deadline, ..)| *deadline <= now) {
+            caller.answer(&self.services.group, Err(Failure::NoReplica));
+        }
+        if let Some(early) = self.early.take_if(|_| has_begun) {
+            let calls = early.into_iter().map(|(deadline, mut request, caller)| {
+                request.timeout = deadline.since(now);
+                (request, caller)
+            });
+            self.start_calls(calls.collect());
+        }
     }
 
     /// Steps the core. `is_awaited` says whether only the disk delays an answer.
@@ -199,19 +241,7 @@ impl Handler<Wake> for EventualReplica {
     fn handle(&mut self, _: Wake, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
         let waiting = lock(&self.shared.calls).as_mut().map(mem::take).unwrap_or_default();
-        let mut calls = Vec::with_capacity(waiting.len());
-        for (request, caller) in waiting {
-            if self.is_excluded {
-                caller.answer(&self.services.group, Err(Failure::NoReplica));
-                continue;
-            }
-            self.ticket = Ticket(self.ticket.0 + 1);
-            self.callers.insert(self.ticket, caller);
-            calls.push((self.ticket, request));
-        }
-        // If peers must store the change too, this thread stays free to send it to them.
-        let is_awaited = calls.iter().all(|(_, request)| request.level == Level::One);
-        self.step(vec![Input::Calls(calls)], is_awaited);
+        self.start_calls(waiting);
     }
 }
 
@@ -221,7 +251,11 @@ impl Handler<Step> for EventualReplica {
     fn handle(&mut self, Step(inputs): Step, _: &mut Self::Context) {
         let _guard = AbortOnPanic("eventual replica");
         let is_awaited = inputs.iter().any(|input| matches!(input, Input::Receive(..)));
+        let has_begun = inputs
+            .iter()
+            .any(|it| matches!(it, Input::Metadata(_, members) if !members.voters.is_empty()));
         self.step(inputs, is_awaited);
+        self.review_early_calls(has_begun);
     }
 }
 
