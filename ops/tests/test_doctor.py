@@ -69,6 +69,13 @@ class Doctor(Case):
         self.assertNotIn("`add 3", said)
         self.assertNotIn("`recover", other_protocol.cli("doctor", code=1))
 
+    def test_one_group_with_too_few_voters(self):
+        first = start(self.cluster())[0]
+        first.cli("demote", 3, "--group=shop", "--yes")
+        await_finding(first, "`add ID --group shop`")
+        first.cli("add", 3, "--group=shop", "--yes")
+        await_finding(first, "no findings")
+
     def test_full_disks_of_the_peers_and_a_lost_majority(self):
         first, *others = start(self.cluster())
         first.cli("transfer-leader", "shop", 1)

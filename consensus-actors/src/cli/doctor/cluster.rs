@@ -27,6 +27,11 @@ fn members(node: &Value) -> impl Iterator<Item = &Value> + Clone {
     items(&node["diagnosis"]["members"], "members")
 }
 
+fn voters<'a>(node: &'a Value, group: &str) -> impl Iterator<Item = &'a Value> + Clone {
+    let votes = move |role: &Value| role["group"] == group && role["role"] != "learner";
+    members(node).filter(move |member| items(member, "groups").any(votes))
+}
+
 fn find_group<'a>(node: &'a Value, name: &str) -> Option<&'a Value> {
     items(node, "groups").find(|group| group["name"] == name)
 }
@@ -174,6 +179,16 @@ impl<'a> Cluster<'a> {
         }
         if status["directory"]["acceptors_lost"] == true {
             out.add(ACCEPTORS_LOST, "read docs/decisions.md, then run `accept-loss`");
+        } else if status["standing"] == "member"
+            && items(&status["directory"], "awaited_acceptors").next().is_some()
+        {
+            out.add(
+                "decisions and Paxos Commit wait for the votes of their former acceptors",
+                format!(
+                    "keep the nodes {} running, or start them",
+                    status["directory"]["awaited_acceptors"]
+                ),
+            );
         }
     }
 
@@ -216,6 +231,15 @@ impl<'a> Cluster<'a> {
                 false => "start another node with --join, and run `add ID ADDRESS`",
             };
             out.add("with fewer than three voters, one failure stops the cluster", fix);
+        } else if node["standing"] == "member" && self.can_change_members() {
+            for name in items(node, "groups").map(|group| plain_text(&group["name"])) {
+                if matches!(voters(node, &name).count(), 1 | 2) {
+                    out.add(
+                        format!("with fewer than three voters, one failure stops {name}"),
+                        format!("`add ID --group {name}`"),
+                    );
+                }
+            }
         }
     }
 
@@ -249,7 +273,7 @@ impl<'a> Cluster<'a> {
         if is_pending(node, name) {
             out.add(
                 format!("{name} has no leader, because it is new and has not begun"),
-                SAME_RELEASE,
+                format!("{SAME_RELEASE}, and start or replace those that are down"),
             );
         } else if items(probe, "removed").any(|removed| removed == id) {
             out.add(
@@ -279,14 +303,11 @@ impl<'a> Cluster<'a> {
 
     /// Advises a recovery only if no node that is up may see a leader, or may elect one.
     fn leaderless_fix(&self, name: &str, group: &Value) -> String {
-        let votes = |member: &&Value| {
-            items(member, "groups").any(|it| it["group"] == name && it["role"] != "learner")
-        };
         let mut up = self.nodes.iter().flat_map(|it| members(it)).filter(|it| it["up"] == true);
         if up.any(|member| self.node(&member["id"]).is_none()) {
             return "start the missing nodes, and run `doctor` on the others".to_owned();
         }
-        let voters = members(self.nodes[0]).filter(votes);
+        let voters = voters(self.nodes[0], name);
         let down = voters.clone().filter(|member| member["up"] == false).count() as u64;
         let tolerated = group["pbft"]["faulty_max"].as_u64();
         if down <= tolerated.unwrap_or_else(|| (voters.count() as u64).saturating_sub(1) / 2) {
