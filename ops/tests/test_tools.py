@@ -145,3 +145,8 @@ class Tools(Case):
         self.assertGreaterEqual(seen[6][1] - seen[5][1], 1)
         self.assertEqual(node.log().count("cannot export traces"), 1)
         self.assertIn("the collector answered 401", node.log())
+
+
+class Flags(Case):
+    def test_a_setting_that_is_named_twice_is_refused(self):
+        self.assertIn("deadline twice", cli("config", "show", "--set=deadline=1s", "--set=deadline=2s", code=2))

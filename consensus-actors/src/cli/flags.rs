@@ -86,7 +86,14 @@ impl FromArgMatches for Settings {
                 self.0.flags.push(Flag::ForKey(key, text.clone()));
             }
         }
+        let mut keys = Vec::new();
         for text in matches.get_many::<String>("set").into_iter().flatten() {
+            let key = text.split('=').next().unwrap_or_default().trim();
+            if keys.contains(&key) {
+                let message = format!("--set names {key} twice; leave one out\n");
+                return Err(clap::Error::raw(clap::error::ErrorKind::ArgumentConflict, message));
+            }
+            keys.push(key);
             self.0.flags.push(Flag::Set(text.clone()));
         }
         Ok(())
