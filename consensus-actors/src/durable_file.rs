@@ -116,7 +116,7 @@ impl Draft {
         }
         create_durably(parent_of(path))?;
         let target = follow_links(path).last().expect("it begins with the path");
-        let name = target.with_added_extension(format!("{:08x}.part", getrandom::u32()?));
+        let name = target.with_file_name(format!("{:016x}.part", getrandom::u64()?));
         let mut options = File::options();
         options.read(true).write(true).mode(mode);
         let mut drafts = lock(&DRAFTS);

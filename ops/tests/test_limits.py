@@ -49,6 +49,14 @@ class Disk(Case):
 
 
 class Memory(Case):
+    def test_snapshot_without_room_for_a_large_stack(self):
+        (node,) = start(self.cluster(1, program="large"))
+        limit = memory(node, "VmData") + (50 << 20)
+        resource.prlimit(node.process.pid, resource.RLIMIT_DATA, (limit, limit))
+        node.call("fill", "shelf", count=1000, **{"from": 0})
+        node.cli("snapshot", "save", "shelf")
+        node.cli("backup", "save", "b" * 255)
+
     def test_state_is_not_copied_without_room(self):
         nodes = start(self.cluster(program="large", digest_every="1s"))
         items = 60_000

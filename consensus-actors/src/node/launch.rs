@@ -274,12 +274,19 @@ fn snapshot_disks(data: PathBuf) -> SnapshotDisks {
 
 /// Runs a long job on a thread of its own. Ends the process if the thread cannot be started.
 pub(crate) fn run_on_new_thread(job: Box<dyn FnOnce() + Send>) {
-    let thread = std::thread::Builder::new().name("consensus-snapshot".to_owned());
-    // The stack must suffice for the most deeply nested state that can be read back.
-    let spawned = thread.stack_size(STATE_STACK_BYTES).spawn(|| {
-        let _guard = AbortOnPanic("snapshot");
-        job();
-    });
+    let spawn = |stack_bytes: usize| {
+        let (sender, job) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
+        let thread = std::thread::Builder::new().name("consensus-snapshot".to_owned());
+        let spawned = thread.stack_size(stack_bytes).spawn(move || {
+            let _guard = AbortOnPanic("snapshot");
+            job.recv().map(|job| job()).ok();
+        });
+        spawned.map(|_| sender)
+    };
+    // The stack must suffice for the most deeply nested state that can be read back. A resource
+    // limit counts all of it, and may leave room only for a stack that suffices for usual states.
+    let spawned = spawn(STATE_STACK_BYTES).or_else(|_| spawn(STATE_STACK_BYTES / 16));
+    let spawned = spawned.map(|sender| drop(sender.send(job)));
     if let Err(error) = spawned {
         tracing::error!(%error, "cannot start a thread for a snapshot");
         std::process::abort();
