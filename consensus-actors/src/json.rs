@@ -17,6 +17,11 @@ pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     serde_json::from_slice(&json)
 }
 
+/// Reads any value as [`read`] does, in one pass.
+pub(crate) fn read_value(json: &[u8]) -> serde_json::Result<Value> {
+    serde_json::from_slice(&without_mark(json)).map(|Json(value)| value)
+}
+
 /// Removes a byte order mark. Converts UTF-16, which Windows PowerShell writes, to UTF-8.
 pub(crate) fn without_mark(text: &[u8]) -> Cow<'_, [u8]> {
     let (rest, unit): (_, fn([u8; 2]) -> u16) = match text {

@@ -3,6 +3,7 @@
 mod streams;
 
 use std::{
+    fmt::Display,
     fs::File,
     io::{self, BufWriter},
     path::{Path, PathBuf},
@@ -95,7 +96,7 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     let stream = open_output(file).map_err(failure(file))?;
     let uses_stdout = is_standard_output(file);
     let node = target.address()?;
-    let unreachable = |error| Error::new(Code::Unreachable, http::no_node_message(&node, &error));
+    let unreachable = |error| Error::new(Code::Unreachable, stopped_message(&node, error));
     // A node that hangs is noticed here, long before the limit for the whole backup.
     http::get(&node, "/v1/status", &[])?;
     let request = node.agent(PATIENCE).post(node.url("/v1/backup"));
@@ -111,10 +112,7 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     let mut download = Download { body: response.body_mut().as_reader(), ended: None };
     let write = |out: &mut FileWriter<'_>| {
         copy(&mut download, out).map_err(|error| match download.ended {
-            Some(reason) => io::Error::other(format!(
-                "the node at {node} has stopped, or the connection was lost ({reason}); see its \
-                 log, and save again from any node"
-            )),
+            Some(reason) => io::Error::other(stopped_message(&node, reason)),
             None => error,
         })
     };
@@ -127,6 +125,13 @@ fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitC
     let contents = saved.map_err(|error| failure(file)(error).with_prefix(prefix))?;
     print_contents(&contents, target.output, if uses_stdout { warn } else { say });
     Ok(ExitCode::SUCCESS)
+}
+
+fn stopped_message(node: impl Display, reason: impl Display) -> String {
+    format!(
+        "the node at {node} has stopped, or the connection was lost ({reason}); see its log, and \
+         save again from any node"
+    )
 }
 
 /// Checks and copies all parts, and shows the progress.

@@ -68,7 +68,7 @@ impl Kind {
     pub(super) fn parse(self, text: &str) -> Option<Value> {
         match self {
             Self::Duration => text.into_duration().ok().map(round_up).map(Value::Duration),
-            Self::Size => parse_size::parse_size(text).ok().map(Value::Size),
+            Self::Size => parse_size(text).map(Value::Size),
             Self::Count => text.parse().ok().map(Value::Count),
             Self::Switch => text.parse().ok().map(Value::Switch),
             Self::Text | Self::Path | Self::Address | Self::Addresses => {
@@ -78,6 +78,14 @@ impl Kind {
             Self::Peers => None,
         }
     }
+}
+
+fn parse_size(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    // The library would read `6 4MB` as 64 MB, and round `1.5` to 2 bytes.
+    let is_unclear = number.trim().contains(' ')
+        || number.contains('.') && matches!(unit.trim(), "" | "B" | "b");
+    parse_size::parse_size(text).ok().filter(|_| !is_unclear)
 }
 
 /// The value of a setting.
@@ -315,6 +323,9 @@ mod tests {
             (Kind::Duration, "1us", "1ms"),
         ] {
             assert_eq!(kind.parse(typed).unwrap().to_string(), plain);
+        }
+        for unclear in ["6 4MB", "1.5", "1.5 B"] {
+            assert_eq!(Kind::Size.parse(unclear), None, "{unclear}");
         }
     }
 }

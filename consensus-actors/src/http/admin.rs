@@ -1,7 +1,7 @@
 //! Operators' requests to a group.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use consensus_core::{Index, NodeId, Outcome, client::Admin};
+use consensus_core::{Index, NodeId, client::Admin};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -35,16 +35,12 @@ pub(super) async fn transfer(
     let names = group_names(&node, &group);
     let groups: Vec<_> = names.iter().map(|name| node.group(name)).collect::<Result<_>>()?;
     // All transfers run at once, so that one deadline holds for the request.
-    let tasks: Vec<_> = groups
-        .iter()
-        .map(|it| actix_rt::spawn(it.admin(Admin::Transfer { to }, deadline)))
-        .collect();
-    let mut results = Vec::new();
-    for (name, task) in names.into_iter().zip(tasks) {
-        let replied = task.await.map_err(|_| Error::stopping(Outcome::Unknown)).flatten();
-        results.push((name, replied.map(|it| json!({ "leader": it.reply }))));
-    }
-    answer_for_groups(&group, results)
+    let transfers = groups.iter().map(|it| it.admin(Admin::Transfer { to }, deadline));
+    let results = crate::runtime::join_all(transfers)
+        .await
+        .into_iter()
+        .map(|replied| Ok(json!({ "leader": replied?.reply })));
+    answer_for_groups(&group, names.into_iter().zip(results).collect())
 }
 
 /// Returns the groups of a family. Any other name stands for itself.

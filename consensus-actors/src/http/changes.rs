@@ -288,7 +288,7 @@ async fn check_change(
     {
         check_new_node(node, new_node, address).await?;
     }
-    let is_up = |id: NodeId| id == node.id || node.identity.failure_detector.is_present(id);
+    let is_up = |id: NodeId| node.identity.is_up(id);
     let affect = |(name, members, group): (String, _, Option<Arc<dyn Group>>)| {
         let (effect, place) =
             (change_request.effect(&members, is_up), format!("{change_request}: "));

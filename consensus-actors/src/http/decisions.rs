@@ -1,7 +1,7 @@
 //! `/v1/decisions/{name}`: values that the cluster decides on once.
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::deadline;
 use crate::{
@@ -21,7 +21,7 @@ pub(super) async fn decide(
     let body = body.map_err(|error| {
         Error::new(Code::TooLarge, format!("the body cannot be read ({error}); send less"))
     })?;
-    let value: Value = crate::json::read(&body).map_err(|error| {
+    let value = crate::json::read_value(&body).map_err(|error| {
         let message = format!("the body is not JSON: {error}; send the value: 16 or \"eu\"");
         Error::new(Code::MalformedBody, message)
     })?;

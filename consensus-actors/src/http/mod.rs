@@ -287,7 +287,7 @@ fn read_parameters<T>(
 }
 
 fn json_body(body: &[u8]) -> Result<serde_json::Map<String, Value>> {
-    let value: Value = crate::json::read(body).map_err(|error| {
+    let value = crate::json::read_value(body).map_err(|error| {
         let message =
             format!("the body is not JSON: {error}; send an object of arguments: {{\"by\":1}}");
         Error::new(Code::MalformedBody, message)

@@ -15,7 +15,15 @@ pub(super) async fn take(
     let mut results = Vec::new();
     // One at a time, since each may need memory for a copy of its state.
     for name in group_names(&node, &group) {
-        let taken = async { node.group(&name)?.take_snapshot().await }.await;
+        let taken = async {
+            let group = node.group(&name)?;
+            // Under PBFT a snapshot needs a quorum. Without one, this read fails at its deadline.
+            if group.byzantine().is_some() {
+                group.read_index().await?;
+            }
+            group.take_snapshot().await
+        }
+        .await;
         let taken =
             taken.map(|it| json!({ "group": name, "index": it.id.index.0, "term": it.id.term }));
         results.push((name, taken));

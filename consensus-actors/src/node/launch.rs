@@ -56,7 +56,6 @@ use std::{
 use actix::{Actor, Addr, Arbiter};
 use consensus_core::{
     GroupId, NodeId,
-    encoding::STATE_STACK_BYTES,
     identity::{Greeting, Process},
     journal::Recovered,
     sorted::SortedMap,
@@ -283,10 +282,7 @@ pub(crate) fn run_on_new_thread(job: Box<dyn FnOnce() + Send>) {
         });
         spawned.map(|_| sender)
     };
-    // The stack must suffice for the most deeply nested state that can be read back. A resource
-    // limit counts all of it, and may leave room only for a stack that suffices for usual states.
-    let spawned = spawn(STATE_STACK_BYTES).or_else(|_| spawn(STATE_STACK_BYTES / 16));
-    let spawned = spawned.map(|sender| drop(sender.send(job)));
+    let spawned = crate::runtime::with_state_stack(spawn).map(|sender| drop(sender.send(job)));
     if let Err(error) = spawned {
         tracing::error!(%error, "cannot start a thread for a snapshot");
         std::process::abort();

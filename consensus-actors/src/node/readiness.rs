@@ -86,7 +86,7 @@ impl Shared {
 
     fn hears_majority(&self) -> bool {
         let members = self.known_members();
-        let is_up = |it: &NodeId| *it == self.id || self.identity.failure_detector.is_present(*it);
+        let is_up = |it: &NodeId| self.identity.is_up(*it);
         members.voters().voters().filter(is_up).count() >= members.voters().majority()
     }
 

@@ -4,7 +4,6 @@ use std::{fs, io, path::Path, thread};
 
 use consensus_core::{
     GroupId, StateMachine,
-    encoding::STATE_STACK_BYTES,
     replica::Replica,
     snapshot::{CHUNK_BYTES_MAX, Cut, Draft, Store},
 };
@@ -44,8 +43,8 @@ pub(super) fn first_state<S: StateMachine>(
         }
     };
     thread::scope(|scope| {
-        let worker =
-            thread::Builder::new().stack_size(STATE_STACK_BYTES).spawn_scoped(scope, provide)?;
+        let spawn = |bytes| thread::Builder::new().stack_size(bytes).spawn_scoped(scope, provide);
+        let worker = crate::runtime::with_state_stack(spawn)?;
         worker.join().map_err(|_| io::Error::other("reading the state panics"))?
     })
 }

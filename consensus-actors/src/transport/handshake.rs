@@ -182,6 +182,11 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
+    /// Returns whether `node` is this node, or a peer that is present.
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
+        node == self.node || self.failure_detector.is_present(node)
+    }
+
     /// Returns the features that this node names: those of its build, the description of its disk,
     /// and whether it is in service.
     fn features(&self) -> Vec<String> {

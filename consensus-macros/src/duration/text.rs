@@ -25,5 +25,6 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
     if is_ambiguous || !is_bounded {
         return None;
     }
-    humantime::parse_duration(text).ok()
+    let zero = if text.starts_with('.') { "0" } else { "" };
+    humantime::parse_duration(&format!("{zero}{text}")).ok()
 }

@@ -4,7 +4,7 @@ use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
-    Change, GroupId, LogConfig, Members, Membership, NodeId, Outcome,
+    Change, ChangeError, GroupId, LogConfig, Members, Membership, NodeId, Outcome,
     client::{Admin, Ask},
     directory::{Command, Directory, Founding, Origin, members_of_groups, without_witnesses},
     raft::Raft,
@@ -60,7 +60,7 @@ pub(in crate::node) async fn run(node: Arc<Shared>, directory: Arc<LocalDirector
     }
 }
 
-/// Does what is due. Returns whether more is left to do.
+/// Looks up origins, and sends the commands that are due. Returns whether more is left to do.
 async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<bool> {
     let hosts = find_origins(node, directory).await?;
     if directory.log.get().is_none() && directory.is_founded() {
@@ -244,11 +244,9 @@ impl Shared {
         let is_sure = is_first || directory.state().is_some();
         let groups = groups.iter().filter(|group| **group != directory_id() || is_sure);
         let known = groups.filter_map(|id| Some((*id, lock(&directory.origins).get(id)?.clone())));
-        Origins {
-            known: known.collect(),
-            waiting: lock(&directory.waiting).keys().copied().collect(),
-            view: self.may_found(directory).then(|| self.known_members()),
-        }
+        let known = known.collect();
+        let waiting = lock(&directory.waiting).keys().copied().collect();
+        Origins { known, waiting, view: self.may_found(directory).then(|| self.known_members()) }
     }
 
     /// Waits until the directory has all nodes enrolled, if all are up and know of directories.
@@ -276,10 +274,14 @@ impl Shared {
         while Instant::now() < until {
             let state = directory.state().filter(|state| !state.members().is_empty());
             if let Some((state, log)) = state.zip(directory.status()) {
-                // The directory refuses only a change of a node that it does not have.
-                if let Ok(Some(command)) = state.change(change) {
-                    directory.send(&command).await.ok();
-                } else if !log.membership.is_joint()
+                let command = match state.change(change) {
+                    Err(ChangeError::NotAMember { .. } | ChangeError::Retired { .. }) => Ok(None),
+                    command => command,
+                };
+                if let Ok(Some(command)) = &command {
+                    directory.send(command).await.ok();
+                } else if command.is_ok()
+                    && !log.membership.is_joint()
                     && lock(&directory.waiting).keys().all(|it| state.origin(*it).is_none())
                     && state.next_change(&log.membership).is_none()
                     && (!state.acceptors().is_closed() || !self.hears_awaited_acceptor(&state))
@@ -293,8 +295,7 @@ impl Shared {
     }
 
     fn hears_awaited_acceptor(&self, state: &Directory) -> bool {
-        let is_up = |node| node == self.id || self.identity.failure_detector.is_present(node);
-        state.acceptors().awaited().any(is_up)
+        state.acceptors().awaited().any(|node| self.identity.is_up(node))
     }
 
     /// Returns the number of the set of acceptors, if too few of them are left to replace it.
