@@ -177,10 +177,11 @@ class Tls(Case):
         for key in p521, rsa.generate_private_key(65537, 1024):
             certificates.store("tls/node-1", certificates.make("n", issuer, ["node-1"], key=key))
             self.assertIn("tls.key: this kind of key is not supported", run(*command, code=2))
-        issuer = certificates.make("root", key=p521)
-        Path("tls/node-1/ca.crt").write_bytes(issuer[1].public_bytes(certificates.PEM))
-        certificates.store("tls/node-1", certificates.make("n", issuer, ["node-1"]))
-        self.assertIn("issuer's kind of key", run(*command, code=2))
+        for key in p521, rsa.generate_private_key(65537, 1024):
+            issuer = certificates.make("root", key=key)
+            Path("tls/node-1/ca.crt").write_bytes(b"caf\xe9\n" + issuer[1].public_bytes(certificates.PEM))
+            certificates.store("tls/node-1", certificates.make("n", issuer, ["node-1"]))
+            self.assertIn("issuer's kind of key", run(*command, code=2))
 
     def test_a_node_does_not_start_exposed_or_with_wrong_files(self):
         cli("tls", "init")

@@ -74,7 +74,10 @@ pub(crate) fn read_secret(path: &Path) -> Result<SecretKey> {
     if is_exposed(mode, groups.any(|group| group.as_raw() == metadata.gid())) {
         return Err(Error::of_file(
             path,
-            format!("other users have access to this key (mode {mode:o}); run `chmod 600` on it"),
+            format!(
+                "other users have access to this key (mode {mode:o}); run `chmod 600` on it, or \
+                 give it mode 440 and a group of this process"
+            ),
         ));
     }
     if text.contains("-----BEGIN") {

@@ -16,10 +16,7 @@ use super::{
     certificate::{Summary, unix_time},
     expiry,
 };
-use crate::{
-    durable_file::read_text,
-    error::{Error, Result},
-};
+use crate::error::{Error, Result};
 
 // These are the names in a Kubernetes secret of cert-manager.
 pub(crate) const CA_FILE: &str = "ca.crt";
@@ -54,8 +51,15 @@ pub(super) fn fingerprint(directory: &Path) -> u64 {
     })
 }
 
+/// Reads a PEM file. The text between its blocks may have any encoding.
+fn read_pem(path: &Path) -> Result<String> {
+    let bytes =
+        fs::read(path).map_err(|error| Error::of_file(path, format_args!("{error}; {ADVICE}")))?;
+    Ok(String::from_utf8_lossy(&bytes).replace('\u{feff}', "").trim().to_owned())
+}
+
 pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
-    let text = read_text(path, ADVICE)?;
+    let text = read_pem(path)?;
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     read.ok().filter(|all| Summary::of(all).is_some()).ok_or_else(|| {
         Error::of_file(path, "it is not a certificate in PEM format; convert it or copy it again")
@@ -63,9 +67,16 @@ pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'stati
 }
 
 fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<CertifiedKey> {
-    let unsupported =
-        || Error::of_file(path, format_args!("this kind of key is not supported; use {KEY_KINDS}"));
-    let text = read_text(path, ADVICE)?;
+    let unsupported = || {
+        Error::of_file(
+            path,
+            format_args!(
+                "this kind of key is not supported; use {KEY_KINDS}. To convert an ECDSA key, run \
+                 `openssl ec -param_enc named_curve -conv_form uncompressed`"
+            ),
+        )
+    };
+    let text = read_pem(path)?;
     if text.contains("BEGIN DSA PRIVATE KEY") {
         return Err(unsupported());
     }
@@ -75,7 +86,13 @@ fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<Certifie
     let key = provider().key_provider.load_private_key(key).map_err(|_| unsupported())?;
     let key = CertifiedKey::new(chain, key);
     key.keys_match().map_err(|error| {
-        Error::of_file(path, format_args!("{error}; copy the key together with its certificate"))
+        Error::of_file(
+            path,
+            format_args!(
+                "{error}; copy the key together with its certificate, which must be the first in \
+                 {CERTIFICATE_FILE}"
+            ),
+        )
     })?;
     Ok(key)
 }
@@ -87,7 +104,7 @@ impl Credentials {
             [CA_FILE, CERTIFICATE_FILE, KEY_FILE].map(|it| directory.join(it));
         let (authorities, chain) = (read_certificates(&ca_path)?, read_certificates(&path)?);
         let summary = Summary::of(&chain).expect("the chain was parsed before");
-        let expires = expiry::of_chain(&chain, &authorities);
+        let expires = expiry::of_chain(&chain, &authorities, unix_time());
         let key = Arc::new(read_key(&key_path, chain)?);
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities);
@@ -109,6 +126,10 @@ impl Credentials {
                 ) => format!(
                     "its issuer's kind of key or signature is not supported; use {KEY_KINDS}, and \
                      SHA-256 or SHA-384"
+                ),
+                rustls::Error::InvalidCertificate(CertificateError::BadSignature) => format!(
+                    "its signature is not that of an authority in {CA_FILE}, or its issuer's kind \
+                     of key is not supported; copy the right {CA_FILE}, or use {KEY_KINDS}"
                 ),
                 _ => format!(
                     "{error}; it must be valid for clients, and issued by an authority in {CA_FILE}"

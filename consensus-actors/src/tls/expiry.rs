@@ -8,15 +8,26 @@ use x509_parser::{
     parse_x509_certificate,
 };
 
-/// Returns when the last path from the holder of `chain` to a trusted authority expires. Without
-/// such a path, returns when the holder's certificate does.
+/// Returns the time from `now` on after which no valid path leads from the holder of `chain` to a
+/// trusted authority. Without such a path, returns when the holder's certificate expires.
 ///
 /// A path includes the authority, and the trusted authorities above it. rustls ignores their
 /// lifetimes, but other HTTPS clients do not.
-pub(super) fn of_chain(chain: &[CertificateDer<'_>], authorities: &[CertificateDer<'_>]) -> i64 {
+pub(super) fn of_chain(
+    chain: &[CertificateDer<'_>],
+    authorities: &[CertificateDer<'_>],
+    now: i64,
+) -> i64 {
     let files = Files { chain: parse(chain), authorities: parse(authorities) };
     let holder = files.chain.first().expect("the chain was parsed before");
-    files.path_end(holder, &[]).unwrap_or_else(|| end(holder))
+    let mut paths = files.lifetimes(holder, &[]);
+    paths.sort_unstable();
+    let Some(&(_, first)) = paths.first() else { return end(holder) };
+    // A path that is not valid yet counts only if it follows another one without a gap.
+    paths.iter().fold(
+        first,
+        |until, &(start, end)| if start <= now.max(until + 1) { until.max(end) } else { until },
+    )
 }
 
 /// Returns when the next certificate expires that is still valid at `now`.
@@ -30,24 +41,24 @@ struct Files<'a> {
 }
 
 impl<'a> Files<'a> {
-    /// Returns the end of the longest-lived path from `certificate`. `below` is the path so far.
-    fn path_end(
+    /// Returns the start and end of each path from `certificate`. `below` is the path so far.
+    fn lifetimes(
         &self,
         certificate: &X509Certificate<'a>,
         below: &[&X509Certificate<'a>],
-    ) -> Option<i64> {
+    ) -> Vec<(i64, i64)> {
         let path = [below, &[certificate]].concat();
         let is_trusted = self.authorities.contains(certificate);
         let intermediates = self.chain.iter().filter(|_| !is_trusted);
-        let above = intermediates
+        let own = (certificate.validity().not_before.timestamp(), end(certificate));
+        let paths: Vec<_> = intermediates
             .chain(&self.authorities)
             .filter(|issuer| !path.iter().any(|it| has_same_holder(it, issuer)))
             .filter(|issuer| has_issued(issuer, certificate))
-            .filter_map(|issuer| self.path_end(issuer, &path));
-        match above.max() {
-            Some(above) => Some(above.min(end(certificate))),
-            None => is_trusted.then(|| end(certificate)),
-        }
+            .flat_map(|issuer| self.lifetimes(issuer, &path))
+            .map(|(start, end)| (start.max(own.0), end.min(own.1)))
+            .collect();
+        if paths.is_empty() && is_trusted { vec![own] } else { paths }
     }
 }
 
@@ -98,6 +109,7 @@ mod tests {
 
     fn holder(name: &str) -> Holder {
         let mut parameters = CertificateParams::default();
+        parameters.not_before = UNIX_EPOCH.into();
         parameters.distinguished_name.push(DnType::CommonName, name);
         (parameters, KeyPair::generate().unwrap())
     }
@@ -130,7 +142,19 @@ mod tests {
             let chain: Vec<_> =
                 [(node, middle, 80)].iter().chain(&intermediates).map(issue).collect();
             let authorities: Vec<_> = authorities.iter().map(issue).collect();
-            assert_eq!(of_chain(&chain, &authorities), expected);
+            assert_eq!(of_chain(&chain, &authorities, 0), expected);
+        }
+    }
+
+    // Goal: a renewed issuer that is not valid yet does not hide the gap before it.
+    #[test]
+    fn a_gap_between_issuers_counts() {
+        let [node, mut middle, root] = ["node", "middle", "root"].map(holder);
+        let (own, old) = (issue(&(&node, &middle, 80)), issue(&(&middle, &root, 10)));
+        for (start, now, expected) in [(20, 5, 10), (11, 5, 70), (20, 15, 10), (20, 20, 70)] {
+            middle.0.not_before = (UNIX_EPOCH + Duration::from_secs(start)).into();
+            let chain = [own.clone(), issue(&(&middle, &root, 70)), old.clone()];
+            assert_eq!(of_chain(&chain, &[issue(&(&root, &root, 90))], now), expected);
         }
     }
 }
