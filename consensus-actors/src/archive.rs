@@ -13,17 +13,14 @@ use std::{
 
 use actix::{Actor, Addr, Arbiter, Context, Handler, Message};
 use consensus_core::{
-    GroupId, NodeId, StateMachine,
+    GroupId, NodeId,
     journal::{Disk, DiskError},
-    replica::{self, RestoreError},
-    snapshot::{
-        CHUNK_BYTES_MAX, Cut, Draft, Manifest, Order, Reader, Report, Saved, SnapshotError,
-        SnapshotId, Store,
-    },
+    replica::{AnyReplica, RestoreError, StateType},
+    snapshot::{Cut, Manifest, Order, Reader, Report, Saved, SnapshotError, SnapshotId, Store},
     sorted::SortedMap,
 };
 
-use crate::{abort::AbortOnPanic, group::replica::StateView};
+use crate::abort::AbortOnPanic;
 
 /// The directory with a group's snapshots.
 pub(crate) type SnapshotDisk = Box<dyn Disk + Send>;
@@ -50,10 +47,15 @@ pub(crate) trait SnapshotListener: Send + Sync {
 }
 
 /// Receives a replica that was restored from a snapshot, or the reason why it was not.
-pub(crate) type OnRestored<S> = Box<dyn FnOnce(Result<replica::Replica<S>, String>) + Send>;
+pub(crate) type OnRestored = Box<dyn FnOnce(Result<Box<AnyReplica>, String>) + Send>;
+
+/// Writes a state as a snapshot, and checks that it can be read back.
+pub(crate) type SaveState =
+    Box<dyn FnOnce(&mut dyn Disk) -> Result<Manifest, SnapshotError> + Send>;
 
 /// The snapshots of one group.
 struct SnapshotDir {
+    state: &'static StateType,
     name: Arc<str>,
     store: Store<SnapshotDisk>,
     keep: usize,
@@ -145,11 +147,13 @@ fn verify(disk: SnapshotDisk, manifest: &Manifest) -> io::Result<()> {
 }
 
 /// Restores a replica from a snapshot.
-fn restore<S: StateMachine>(
+fn restore(
+    state: &'static StateType,
     disk: SnapshotDisk,
     manifest: &Manifest,
-) -> Result<replica::Replica<S>, RestoreError> {
-    Reader::new(disk, manifest.clone()).restore()
+) -> Result<Box<AnyReplica>, RestoreError> {
+    let mut replica = state.replica(manifest.group);
+    Reader::new(disk, manifest.clone()).load(&mut replica).map(|()| replica)
 }
 
 /// The log message for a replica that has lost its state and waits for a snapshot of a peer.
@@ -168,16 +172,20 @@ fn is_intact(disks: &SnapshotDisks, manifest: &Manifest) -> bool {
 }
 
 /// Registers a group and restores the snapshot that its log begins after.
-pub(crate) struct Open<S: StateMachine> {
+pub(crate) struct Open {
     pub(crate) group: GroupId,
     pub(crate) name: Arc<str>,
     pub(crate) keep: usize,
+    pub(crate) state: &'static StateType,
     pub(crate) reports: Arc<dyn Reports>,
     pub(crate) listener: Arc<dyn SnapshotListener>,
     /// The snapshot position that the log begins after.
     pub(crate) cut: Option<Cut>,
-    pub(crate) on_restored: OnRestored<S>,
+    pub(crate) on_restored: OnRestored,
 }
+
+/// Forgets a group. Its snapshots stay on the disk.
+pub(crate) struct Close(pub(crate) GroupId);
 
 /// Carries out a snapshot order of a group's protocol.
 pub(crate) struct SnapshotJob(pub(crate) GroupId, pub(crate) Order);
@@ -190,19 +198,18 @@ pub(crate) struct Skip(pub(crate) GroupId);
 pub(crate) struct Discard(pub(crate) GroupId);
 
 /// Writes a snapshot of a replica.
-pub(crate) struct Save<S: StateMachine> {
+pub(crate) struct Save {
     pub(crate) group: GroupId,
-    pub(crate) cut: Cut,
-    pub(crate) replica: StateView<S>,
+    pub(crate) save: SaveState,
     /// Called when the work has ended. The argument is `None` if it failed.
     pub(crate) done: Box<dyn FnOnce(Option<Saved>) + Send>,
 }
 
 /// Restores a replica from a snapshot, to replace the current one.
-pub(crate) struct Restore<S: StateMachine> {
+pub(crate) struct Restore {
     pub(crate) group: GroupId,
     pub(crate) snapshot: SnapshotId,
-    pub(crate) on_restored: OnRestored<S>,
+    pub(crate) on_restored: OnRestored,
 }
 
 /// Sent by a worker that has written a snapshot, or failed to.
@@ -221,7 +228,7 @@ struct Verified {
     damaged: Vec<SnapshotId>,
 }
 
-impl<S: StateMachine> Message for Open<S> {
+impl Message for Open {
     type Result = ();
 }
 
@@ -233,15 +240,19 @@ impl Message for Discard {
     type Result = ();
 }
 
+impl Message for Close {
+    type Result = ();
+}
+
 impl Message for Skip {
     type Result = ();
 }
 
-impl<S: StateMachine> Message for Save<S> {
+impl Message for Save {
     type Result = ();
 }
 
-impl<S: StateMachine> Message for Restore<S> {
+impl Message for Restore {
     type Result = ();
 }
 
@@ -257,12 +268,12 @@ impl Actor for Archive {
     type Context = Context<Self>;
 }
 
-impl<S: StateMachine> Handler<Open<S>> for Archive {
+impl Handler<Open> for Archive {
     type Result = ();
 
-    fn handle(&mut self, open: Open<S>, ctx: &mut Self::Context) {
+    fn handle(&mut self, open: Open, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
-        let Open { group, name, keep, reports, listener, cut, on_restored } = open;
+        let Open { group, state, name, keep, reports, listener, cut, on_restored } = open;
         let opened = (self.disks)(group).map_err(|error| error.to_string());
         let opened =
             opened.and_then(|disk| Store::open(disk, group).map_err(|error| error.to_string()));
@@ -283,7 +294,7 @@ impl<S: StateMachine> Handler<Open<S>> for Archive {
         let covered = cut.as_ref().map(|cut| cut.index).unwrap_or_default();
         let manifests: Vec<_> =
             store.manifests().filter(|it| it.cut.index >= covered).cloned().collect();
-        let dir = SnapshotDir { name: Arc::clone(&name), store, keep, reports, listener };
+        let dir = SnapshotDir { state, name: Arc::clone(&name), store, keep, reports, listener };
         dir.publish_list();
         self.groups.insert(group, dir);
         let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
@@ -294,7 +305,7 @@ impl<S: StateMachine> Handler<Open<S>> for Archive {
                 let is_log_start = cut.as_ref() == Some(&manifest.cut);
                 let read = disks(group).map_err(RestoreError::from).and_then(|disk| {
                     if is_log_start {
-                        return restore::<S>(disk, &manifest).map(Some);
+                        return restore(state, disk, &manifest).map(Some);
                     }
                     Ok(verify(disk, &manifest).map(|()| None)?)
                 });
@@ -331,6 +342,14 @@ impl<S: StateMachine> Handler<Open<S>> for Archive {
             }
             archive.do_send(Verified { group, is_lost, intact, damaged });
         }));
+    }
+}
+
+impl Handler<Close> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, Close(group): Close, _: &mut Self::Context) {
+        self.groups.remove(&group);
     }
 }
 
@@ -382,18 +401,17 @@ impl Handler<Skip> for Archive {
     }
 }
 
-impl<S: StateMachine> Handler<Save<S>> for Archive {
+impl Handler<Save> for Archive {
     type Result = ();
 
-    fn handle(&mut self, save: Save<S>, ctx: &mut Self::Context) {
+    fn handle(&mut self, save: Save, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
         let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
         (self.workers)(Box::new(move || {
-            let Save { group, cut, replica, done } = save;
+            let Save { group, save, done } = save;
             let write = move || -> Result<Manifest, String> {
-                let disk = disks(group).map_err(|error| error.to_string())?;
-                let draft = Draft::begin(disk, group, cut, CHUNK_BYTES_MAX);
-                draft.and_then(|draft| replica.save(draft)).map_err(|error| error.to_string())
+                let mut disk = disks(group).map_err(|error| error.to_string())?;
+                save(&mut *disk).map_err(|error| error.to_string())
             };
             archive.do_send(Written { group, written: write(), done });
         }));
@@ -428,20 +446,20 @@ impl Handler<Written> for Archive {
     }
 }
 
-impl<S: StateMachine> Handler<Restore<S>> for Archive {
+impl Handler<Restore> for Archive {
     type Result = ();
 
-    fn handle(&mut self, order: Restore<S>, _: &mut Self::Context) {
+    fn handle(&mut self, order: Restore, _: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
         let Restore { group, snapshot, on_restored } = order;
         let Some(dir) = self.groups.get(&group) else { return };
         let manifest = dir.store.manifests().find(|it| it.id() == snapshot).cloned();
         let (disks, name) = (Arc::clone(&self.disks), Arc::clone(&dir.name));
-        let reports = Arc::clone(&dir.reports);
+        let (reports, state) = (Arc::clone(&dir.reports), dir.state);
         (self.workers)(Box::new(move || {
             let read = || {
                 let manifest = manifest.ok_or_else(|| io::Error::other("it is gone"))?;
-                match restore::<S>(disks(group)?, &manifest) {
+                match restore(state, disks(group)?, &manifest) {
                     // With damaged bytes, an error about the state type or version means nothing.
                     Err(error) if !is_intact(&disks, &manifest) => {
                         Err(io::Error::other(format!("it is damaged: {error}")).into())

@@ -20,6 +20,7 @@ use consensus_core::{
     decisions::{Control, Decisions, Name, Named},
     directory::{DecisionVote, Voting},
     fast_paxos, paxos,
+    server::ProtocolOutput,
     snapshot::Order,
 };
 use tokio::sync::oneshot;
@@ -27,7 +28,7 @@ use tokio::sync::oneshot;
 use crate::{
     clock::TickReceiver,
     group::{
-        role::{Decision, EffectSink, Hosted, RoleActor, RoleContext},
+        role::{EffectSink, Hosted, RoleActor, RoleContext},
         role_slot::{InputSink, RoleSlot},
     },
     journal::{Durability, Records},
@@ -381,24 +382,24 @@ impl<R: DecisionRole> EffectSink<Decisions<R>> for DecisionEffectSink {
         send_all(&self.links, &mut self.arena, self.waiters.group, messages);
     }
 
-    fn decide(&mut self, decisions: Vec<Decision>) {
+    fn deliver(&mut self, decisions: Vec<ProtocolOutput>) {
         for decision in decisions {
             match decision {
-                Decision::Apply(decided) => {
+                ProtocolOutput::Apply(decided) => {
                     for decided in decided {
                         let ticket = decided.ticket.expect("a decision is told to who asks");
                         self.waiters.answer(ticket, Ok(decided.command));
                     }
                 }
-                Decision::Answer { ticket, error } => self.waiters.answer(ticket, Err(error)),
+                ProtocolOutput::Answer { ticket, error } => self.waiters.answer(ticket, Err(error)),
                 // Decisions have no leader, no reads at an index and no snapshots.
-                Decision::ReadReady { .. }
-                | Decision::Done { .. }
-                | Decision::TakeSnapshot(_)
-                | Decision::DeclineSnapshot
-                | Decision::Notice(_)
-                | Decision::RestoreSnapshot(_)
-                | Decision::Route { .. } => {}
+                ProtocolOutput::ReadReady { .. }
+                | ProtocolOutput::Done { .. }
+                | ProtocolOutput::TakeSnapshot(_)
+                | ProtocolOutput::DeclineSnapshot
+                | ProtocolOutput::Notice(_)
+                | ProtocolOutput::RestoreSnapshot(_)
+                | ProtocolOutput::Route { .. } => {}
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::{
     error::{Code, Error, Result},
     group::sharding::{group_name, group_of},
     lock::Schemas,
-    node::{Hosting, Node},
+    node::{Group, Hosting, HostingPlan, Node},
     replicated::{KeyedState, Replicated},
     transaction::{Home, Transaction},
 };
@@ -146,25 +146,42 @@ impl<S: KeyedState> IntoFuture for HostingFamily<S> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move {
-            let Self { node, name, groups, configure, .. } = self;
-            let host = node.clone();
-            let hosting = move |name: String| match &configure {
-                Some(configure) => configure(host.host(name)),
-                None => host.host(name),
-            };
-            let protocol = hosting(name.clone()).chosen_protocol()?;
-            let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
-            protocol.machine_of::<S>().map_err(unfit)?;
-            let count = node.shared.found_family(&name, (groups, protocol)).await?;
-            let mut clients = Vec::with_capacity(count);
-            for number in 0..count.max(1) {
-                clients.push(hosting(group_name(&name, number, count)).await?);
-            }
-            node.shared.transactions.add_family(&name, count);
-            Ok(Family::of_groups(clients))
+        let Self { node, name, groups, configure, .. } = self;
+        let host = node.clone();
+        let plan = move |name: String| match &configure {
+            Some(configure) => configure(host.host(name)).plan,
+            None => host.host::<Keyed<S>>(name).plan,
+        };
+        let hosted = host_family(node, name, groups, Box::new(plan));
+        Box::pin(async {
+            Ok(Family::of_groups(hosted.await?.iter().map(|it| Client::of_group(it)).collect()))
         })
     }
+}
+
+type HostedGroups = Pin<Box<dyn Future<Output = Result<Vec<Arc<Group>>>> + Send>>;
+
+/// The future is boxed here, so that a program does not compile it again.
+#[inline(never)]
+fn host_family(
+    node: Node,
+    name: String,
+    groups: Option<u64>,
+    plan: Box<dyn Fn(String) -> HostingPlan + Send>,
+) -> HostedGroups {
+    Box::pin(async move {
+        let whole = plan(name.clone());
+        let protocol = whole.chosen_protocol()?;
+        let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
+        protocol.machine_of(whole.kind.name, whole.kind.merge).map_err(unfit)?;
+        let count = node.shared.found_family(&name, (groups, protocol)).await?;
+        let mut hosted = Vec::with_capacity(count);
+        for number in 0..count.max(1) {
+            hosted.push(plan(group_name(&name, number, count)).host().await?);
+        }
+        node.shared.groups.add_family(&name, count);
+        Ok(hosted)
+    })
 }
 
 // Without this attribute, the compiler suggests this type whenever a type is not replicated.

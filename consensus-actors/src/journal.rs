@@ -63,7 +63,8 @@ pub(crate) trait Durability: Send + Sync {
 /// Registers the receiver of notifications about a group's records.
 pub(crate) struct Register {
     pub(crate) group: GroupId,
-    pub(crate) durability: Arc<dyn Durability>,
+    /// `None` removes the receiver.
+    pub(crate) durability: Option<Arc<dyn Durability>>,
 }
 
 /// Makes records durable, in order.
@@ -267,7 +268,10 @@ impl Handler<Register> for JournalActor {
 
     fn handle(&mut self, register: Register, _: &mut Self::Context) {
         let _guard = AbortOnPanic("journal");
-        self.groups.insert(register.group, register.durability);
+        match register.durability {
+            Some(durability) => self.groups.insert(register.group, durability),
+            None => self.groups.remove(&register.group),
+        };
     }
 }
 

@@ -6,10 +6,17 @@
 
 use std::path::Path;
 
-use consensus_core::{Cx, StateMachine, divergence::StateDigest, eventual::Machine};
+use consensus_core::{
+    Cx, StateMachine, divergence::StateDigest, eventual::Machine, replica::StateType,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{client::Client, group::protocols::Protocol, lock, simulation::Sim};
+use crate::{
+    client::Client,
+    group::{hosted::HostedType, named_call::encode_call, protocols::Protocol, replica::Replica},
+    lock,
+    simulation::Sim,
+};
 
 /// A state machine that a node can host.
 #[diagnostic::on_unimplemented(
@@ -68,6 +75,33 @@ pub trait Replicated: StateMachine {
     /// Creates a simulation of the state machine: `Counter::simulate().check()`.
     fn simulate() -> Sim<Self> {
         Sim::new()
+    }
+}
+
+impl HostedType {
+    pub(crate) const fn of<S: Replicated>() -> &'static Self {
+        &const {
+            Self {
+                state: StateType::of::<S>(),
+                name: S::NAME,
+                protocol: S::PROTOCOL,
+                settings: S::SETTINGS,
+                has_keys: S::HAS_KEYS,
+                keeps_sagas: S::KEEPS_SAGAS,
+                merge: S::MERGE,
+                trusted_field: S::TRUSTED_FIELD,
+                digest: |state| state.typed::<S>().state_digest(),
+                schema: lock::state_schema::<S>,
+                encode_command: encode_call::<S::Command>,
+                encode_query: encode_call::<S::Query>,
+                add_schemas: |arguments, replies| {
+                    arguments.add_arguments::<S::Command>(true);
+                    arguments.add_arguments::<S::Query>(false);
+                    S::add_reply_schemas(replies);
+                },
+                launch: Replica::<S>::launch,
+            }
+        }
     }
 }
 

@@ -36,6 +36,8 @@ pub mod releases;
 pub mod replica;
 pub mod role;
 pub mod saga;
+#[doc(hidden)]
+pub mod server;
 pub mod sim;
 pub mod snapshot;
 #[doc(hidden)]

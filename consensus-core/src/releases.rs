@@ -46,7 +46,7 @@ use crate::{
     encoding::read_value,
     keyed::without_key,
     members::NodeId,
-    replica::{GroupCommand, Program, Versions},
+    replica::{GroupCommand, Program, StateType, Versions},
     sorted::SortedMap,
     state_machine::{StateMachine, operation_name},
 };
@@ -72,7 +72,11 @@ pub struct Release {
 impl Release {
     /// Returns the release of this program for `S`.
     pub fn of<S: StateMachine>(program: Program) -> Self {
-        let known = S::INTERFACE.commands.iter().filter(|command| program.knows(command.name));
+        Self::of_type(StateType::of::<S>(), program)
+    }
+
+    pub(crate) fn of_type(state: &StateType, program: Program) -> Self {
+        let known = state.interface.commands.iter().filter(|command| program.knows(command.name));
         let commands = known.map(|command| {
             let arguments = command.arguments.iter().map(|argument| argument.name.to_owned());
             (command.name.to_owned(), arguments.collect())
@@ -80,7 +84,7 @@ impl Release {
         Self {
             versions: Versions::known(program.version()),
             commands: commands.collect(),
-            fields: fields::<S>(program),
+            fields: fields(state, program),
             is_stopped: false,
         }
     }
@@ -90,7 +94,12 @@ impl Release {
     ///
     /// `knows` returns whether its program has a command of `S`, with all arguments.
     pub fn unsaid<S: StateMachine>(knows: impl Fn(&str) -> bool) -> Self {
-        let mut release = Self::of::<S>(Program::of::<S>());
+        Self::assumed(StateType::of::<S>(), knows)
+    }
+
+    /// Returns the same as [`Self::unsaid`], for any type.
+    pub fn assumed(state: &StateType, knows: impl Fn(&str) -> bool) -> Self {
+        let mut release = Self::of_type(state, state.program);
         release.versions = Versions::FIRST;
         release.fields.clear();
         release.commands.retain(|command, _| knows(command));
@@ -329,11 +338,11 @@ impl Releases {
 /// A later version sets fields that are not in this list to their defaults. So the list must not
 /// contain declared names if fields are encoded under other ones: an old field would be treated as
 /// new.
-fn fields<S: StateMachine>(program: Program) -> Vec<String> {
-    let written = S::default_fields();
+fn fields(state: &StateType, program: Program) -> Vec<String> {
+    let written = (state.default_fields)();
     let is_same =
-        written.len() == S::FIELDS.len() && written.iter().all(|it| S::FIELDS.contains(it));
-    let known = if is_same { program.fields::<S>() } else { &[] };
+        written.len() == state.fields.len() && written.iter().all(|it| state.fields.contains(it));
+    let known = if is_same { program.fields_of(state) } else { &[] };
     known.iter().map(|field| (*field).to_owned()).collect()
 }
 

@@ -13,8 +13,10 @@ use std::{
 
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Index, LogProtocol, Membership, StateMachine, Token, codec::Encode,
-    replica::Replica, snapshot::Cut,
+    Decided, GroupId, Index, LogProtocol, Membership, StateMachine, Token,
+    codec::Encode,
+    replica::{AnyReplica, StateType},
+    snapshot::Cut,
 };
 use serde::{Deserialize, Serialize};
 
@@ -142,13 +144,16 @@ impl Seed {
     }
 
     /// Builds the first state of a group. All founders get the same one.
-    pub(crate) fn build<S: StateMachine>(&self, group: GroupId) -> io::Result<Replica<S>> {
+    pub(crate) fn build(
+        &self,
+        state: &'static StateType,
+        group: GroupId,
+    ) -> io::Result<Box<AnyReplica>> {
         let mut parts = read_parts(&self.file_of(group))?;
-        let mut replica = match parts.peek()? {
-            Part::State(_) => Replica::restore(group, &mut BufReader::new(&mut parts))
-                .map_err(io::Error::other)?,
-            _ => Replica::new(group),
-        };
+        let mut replica = state.replica(group);
+        if let Part::State(_) = parts.peek()? {
+            replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
+        }
         let mut entries = Vec::new();
         while let Some(part) = parts.next_part()? {
             match part {

@@ -16,7 +16,7 @@ use crate::error::{Code, Error, Result};
 
 /// The maximum size of an encoded command or query, with the key of its state. It must fit into a
 /// log entry, and the entry into a frame.
-pub const COMMAND_BYTES_MAX: usize = 1 << 20;
+pub const COMMAND_BYTES_MAX: usize = consensus_core::server::COMMAND_BYTES_MAX;
 
 thread_local! {
     /// The buffer in which commands and queries are encoded, before they are copied to a buffer of

@@ -64,9 +64,9 @@ pub(crate) mod encoding;
 pub(crate) mod pending_call;
 pub(crate) mod remote;
 
-mod key_sink;
+pub(crate) mod key_sink;
 
-use std::sync::Arc;
+use std::{marker::PhantomData, sync::Arc};
 
 use actix::{Addr, ArbiterHandle, Context, ResponseFuture};
 use consensus_core::{
@@ -86,10 +86,11 @@ use crate::{
         remote::Connecting,
     },
     error::{Code, Error, Result},
-    group::replica::{Inbox, Replica},
+    group::hosted::Group,
+    group::replica::{Inbox, Replica, ReplicaHandle},
     replicated::{Command, Query, Replicated},
     trace::Parent,
-    transaction::{Home, HostedGroupInfo, Transaction},
+    transaction::{Home, Transaction},
 };
 
 /// A client of a group. It is cheap to clone, and can be used from any thread and any runtime.
@@ -105,12 +106,13 @@ pub struct Client<S: StateMachine> {
     /// client.
     sink: Arc<dyn CallSink>,
     /// The inbox of the replica in this process. `None` if the client is remote.
-    inbox: Option<Arc<Inbox<S>>>,
+    inbox: Option<Arc<Inbox>>,
+    state: PhantomData<fn() -> S>,
 }
 
 impl<S: StateMachine> Clone for Client<S> {
     fn clone(&self) -> Self {
-        Self { sink: Arc::clone(&self.sink), inbox: self.inbox.clone() }
+        Self { sink: Arc::clone(&self.sink), inbox: self.inbox.clone(), state: PhantomData }
     }
 }
 
@@ -122,8 +124,7 @@ impl<S: StateMachine> std::fmt::Debug for Client<S> {
 
 impl<S: StateMachine> From<Addr<Replica<S>>> for Client<S> {
     fn from(addr: Addr<Replica<S>>) -> Self {
-        let inbox = Arc::new(Inbox::new(addr));
-        Self { sink: Arc::clone(&inbox) as _, inbox: Some(inbox) }
+        Self::of_inbox(Arc::new(Inbox::new(ReplicaHandle::new(addr))))
     }
 }
 
@@ -169,19 +170,20 @@ impl<S: StateMachine> Client<S> {
     }
 
     /// Creates the client of a hosted group.
-    pub(crate) fn of_group(addr: Addr<Replica<S>>, group: HostedGroupInfo) -> Self {
-        let inbox = Arc::new(Inbox::new(addr).of_group(group));
-        Self { sink: Arc::clone(&inbox) as _, inbox: Some(inbox) }
+    pub(crate) fn of_group(group: &Group) -> Self {
+        match group.eventual {
+            Some(_) => Self::of_sink(group.sink()),
+            None => Self::of_inbox(Arc::clone(&group.log.inbox)),
+        }
+    }
+
+    pub(crate) fn of_inbox(inbox: Arc<Inbox>) -> Self {
+        Self { sink: Arc::clone(&inbox) as _, inbox: Some(inbox), state: PhantomData }
     }
 
     /// Creates the client of one state of a family.
     pub(crate) fn for_key(group: &Client<Keyed<S>>, key: String) -> Self {
-        Self::of_sink(group.with_key(&key).sink)
-    }
-
-    /// Returns a client that puts `key` before each operation.
-    pub(crate) fn with_key(&self, key: &str) -> Self {
-        Self::of_sink(Arc::new(KeySink::new(Arc::clone(&self.sink), key)))
+        Self::of_sink(Arc::new(KeySink::new(group.sink(), &key)))
     }
 
     /// Returns the receiver of calls.
@@ -196,7 +198,7 @@ impl<S: StateMachine> Client<S> {
 
     /// Creates a client without a replica of a log in this process.
     pub(crate) fn of_sink(sink: Arc<dyn CallSink>) -> Self {
-        Self { sink, inbox: None }
+        Self { sink, inbox: None, state: PhantomData }
     }
 
     /// Returns the address of this node's replica, which accepts the group's commands and queries
@@ -206,8 +208,8 @@ impl<S: StateMachine> Client<S> {
     /// If the client is remote, because the replicas then run in other processes, or if it is for a
     /// key of a family, because a replica then holds many keys. Also for an eventual group.
     pub fn addr(&self) -> Addr<Replica<S>> {
-        match &self.inbox {
-            Some(inbox) => inbox.replica().clone(),
+        match self.inbox.as_ref().and_then(|inbox| inbox.replica().address()) {
+            Some(address) => address.clone(),
             None => panic!(
                 "there is no replica in this process for a remote client, for a key of a family, \
                  or for an eventual group: call the client's methods"
@@ -266,10 +268,6 @@ impl<S: StateMachine> Client<S> {
     where
         S: Mergeable,
     {
-        self.start_delete()
-    }
-
-    pub(crate) fn start_delete<R>(&self) -> Call<R> {
         self.start(Ok(Ask::Command(bytes::Bytes::new()))).with_eventual(|it| it.is_delete = true)
     }
 

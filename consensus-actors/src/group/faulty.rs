@@ -10,11 +10,12 @@ use consensus_core::{
     client::{Attempt, Response},
     codec::Encode,
     pbft::Reply,
+    server::ProtocolOutput,
     sim::{Faults, FaultyReplica},
     snapshot::Order,
 };
 
-use super::role::{Decision, EffectSink, HostedLog};
+use super::role::{EffectSink, HostedLog};
 
 fn is_faulty(node: NodeId) -> bool {
     env::var("FAULTY_NODE").is_ok_and(|id| id.parse() == Ok(node.number()))
@@ -72,8 +73,8 @@ impl<P: HostedLog> EffectSink<P> for FaultySink<P> {
         self.sink.persist(records, awaited)
     }
 
-    fn decide(&mut self, decisions: Vec<Decision>) {
-        self.sink.decide(decisions);
+    fn deliver(&mut self, outputs: Vec<ProtocolOutput>) {
+        self.sink.deliver(outputs);
     }
 
     fn order(&mut self, order: Order) {

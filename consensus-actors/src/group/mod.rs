@@ -4,22 +4,25 @@
 //!   actors
 //! * `role.rs`, `role_slot.rs`: the actor of a role, and the delivery of inputs while roles change
 //! * `split_roles.rs`, `placement.rs`: roles that run in several actors
-//! * `replica.rs`: the actor that applies commands and answers calls
+//! * `registry.rs`: all groups and families of the node; `hosted.rs`: one group, as tools use it
+//! * `replica/`: the actor that runs the group's server
 //! * `wiring.rs`: the connections between the roles and the peers, the clock, the disk and the
 //!   replica
 //! * `sharding.rs`: which group of a family has a key
 //! * `status.rs`: the state of the group, for operators and clients
 
-pub(crate) mod backlog;
-mod decision_queue;
 #[cfg(feature = "mutants")]
 pub(crate) mod faulty;
 pub(crate) mod files;
+pub(crate) mod hosted;
 pub(crate) mod multi_paxos;
+pub(crate) mod named_call;
+mod output_queue;
 pub(crate) mod pbft;
 pub(crate) mod placement;
 pub(crate) mod protocols;
 pub(crate) mod raft;
+pub(crate) mod registry;
 pub(crate) mod replica;
 pub(crate) mod role;
 pub(crate) mod role_slot;

@@ -1,17 +1,8 @@
 //! Multi-Paxos's roles as actors. By default, one actor has all roles of a node.
 
-use actix::ArbiterHandle;
-use consensus_core::{LogConfig, colocated_roles::Colocated, multi_paxos::MultiPaxos};
+use consensus_core::{colocated_roles::Colocated, multi_paxos::MultiPaxos};
 
-use crate::{
-    error::Result,
-    group::{
-        placement::Placement,
-        role::{Hosted, HostedLog, RoleActor, RoleContext},
-    },
-    node::{GroupName, NodeActor, StartGroup, Started},
-    replicated::Replicated,
-};
+use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
 /// The actor with all three roles. They exchange messages without a mailbox.
 pub(crate) type Roles = RoleActor<MultiPaxos, Colocated>;
@@ -25,18 +16,3 @@ impl Hosted for MultiPaxos {
 }
 
 impl HostedLog for MultiPaxos {}
-
-impl StartGroup for MultiPaxos {
-    fn start_group<S: Replicated>(
-        node: &mut NodeActor,
-        config: LogConfig,
-        placement: Placement,
-        name: GroupName,
-        arbiter: Option<ArbiterHandle>,
-    ) -> Result<Started<S>> {
-        match placement.parts() {
-            [] => node.start_on_one_slot::<S, Self>(config, name, arbiter),
-            parts => node.start_on_several_slots((config, parts), name, arbiter),
-        }
-    }
-}

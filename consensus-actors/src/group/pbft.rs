@@ -3,12 +3,10 @@
 use consensus_core::{
     Input,
     pbft::{self, Config, Control, Pbft, Request, Role, Signer, State},
+    server::ProtocolOutput,
 };
 
-use crate::{
-    group::role::{Decision, Hosted, HostedLog, RoleActor, RoleContext},
-    node::StartGroup,
-};
+use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
 /// The actor of the replica that proposes.
 pub(crate) type Primary = RoleActor<Pbft, pbft::Primary>;
@@ -28,8 +26,12 @@ impl Hosted for Pbft {
         }
     }
 
-    fn take_notices(state: &mut State) -> Vec<Decision> {
-        state.take_notices().into_iter().map(|notice| Decision::Notice(Box::new(notice))).collect()
+    fn take_notices(state: &mut State) -> Vec<ProtocolOutput> {
+        state
+            .take_notices()
+            .into_iter()
+            .map(|notice| ProtocolOutput::Notice(Box::new(notice)))
+            .collect()
     }
 }
 
@@ -42,5 +44,3 @@ impl HostedLog for Pbft {
         Input::Control(Control::Request(request))
     }
 }
-
-impl StartGroup for Pbft {}

@@ -9,7 +9,7 @@ use consensus_core::{
     sim::{Faults, eventual_faults},
 };
 
-use crate::{Replicated, keys::NODES_MIN};
+use crate::keys::NODES_MIN;
 
 /// Generates [`Protocol`] and `with_protocol!` from a list of protocols. The first argument is a
 /// dollar sign, which the generated macro needs.
@@ -88,16 +88,19 @@ impl Protocol {
         }
     }
 
-    /// Returns the mergeable form of `S` if the protocol needs it, or an error if there is none.
-    pub(crate) fn machine_of<S: Replicated>(self) -> Result<Option<Machine>, String> {
-        match S::MERGE {
+    /// Returns the mergeable form of a state if the protocol needs it, or an error if there is none.
+    pub(crate) fn machine_of(
+        self,
+        name: &str,
+        merge: Option<Machine>,
+    ) -> Result<Option<Machine>, String> {
+        match merge {
             _ if self != Self::Eventual => Ok(None),
             Some(machine) => Ok(Some(machine)),
             None => Err(format!(
-                "eventual needs a state that can be merged, and {:?} is not one; use another \
+                "eventual needs a state that can be merged, and {name:?} is not one; use another \
                  protocol, or give it fields of `consensus_actors::eventual` and mark it \
-                 `#[replica(protocol = eventual)]`",
-                S::NAME
+                 `#[replica(protocol = eventual)]`"
             )),
         }
     }

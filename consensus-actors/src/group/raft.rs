@@ -2,10 +2,7 @@
 
 use consensus_core::raft::{self, Raft, Role};
 
-use crate::{
-    group::role::{Hosted, HostedLog, RoleActor, RoleContext},
-    node::StartGroup,
-};
+use crate::group::role::{Hosted, HostedLog, RoleActor, RoleContext};
 
 /// The actor of a replica that neither leads nor campaigns.
 pub(crate) type Follower = RoleActor<Raft, raft::Follower>;
@@ -33,5 +30,3 @@ impl Hosted for Raft {
 }
 
 impl HostedLog for Raft {}
-
-impl StartGroup for Raft {}

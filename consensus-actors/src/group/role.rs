@@ -21,12 +21,12 @@ use consensus_core::{
     codec::{Decode, Encode},
     pbft::{Request, Signer},
     role::{Role, Seated, advance},
+    server::ProtocolOutput,
     snapshot::Order,
 };
 use tracing::Span;
 
-pub(crate) use super::decision_queue::Decision;
-use super::decision_queue::DecisionQueue;
+use super::output_queue::OutputQueue;
 use crate::{
     abort::AbortOnPanic,
     clock::NodeClock,
@@ -35,14 +35,14 @@ use crate::{
 
 /// A process whose roles run as actors.
 pub(crate) trait Hosted: Seated<Message: Encode + Decode, Record: Encode + Decode> {
-    /// Whether entries without a ticket may wait in the [`DecisionQueue`].
+    /// Whether entries without a ticket may wait in the [`OutputQueue`].
     const COLLECTS_ENTRIES: bool = false;
 
     /// Starts the actor of `role`, which takes over `context`.
     fn start(role: Self::Role, context: Box<RoleContext<Self>>, first: bool);
 
     /// Removes the outputs for the replica that only this protocol has.
-    fn take_notices(_: &mut Self::State) -> Vec<Decision> {
+    fn take_notices(_: &mut Self::State) -> Vec<ProtocolOutput> {
         Vec::new()
     }
 }
@@ -68,8 +68,8 @@ pub(crate) trait EffectSink<P: Seated>: 'static {
     fn persist(&mut self, records: &[(Token, P::Record)], awaited: bool) -> Option<Token>;
     /// Sends messages to peers, in order.
     fn send(&mut self, messages: Drain<'_, (Address, P::Message)>);
-    /// Hands decisions to the replica, in order.
-    fn decide(&mut self, decisions: Vec<Decision>);
+    /// Hands outputs to the replica, in order.
+    fn deliver(&mut self, outputs: Vec<ProtocolOutput>);
     /// Sends an order to read, store or remove snapshots.
     fn order(&mut self, order: Order);
     /// Releases records that are no longer needed.
@@ -85,7 +85,7 @@ pub(crate) struct RoleContext<P: Hosted> {
     clock: NodeClock,
     sink: Box<dyn EffectSink<P>>,
     effects: Effects<P>,
-    decisions: DecisionQueue,
+    outputs: OutputQueue,
     durable: Token,
     /// Messages that wait until their record is durable, in ascending order of tokens.
     deferred: VecDeque<(Token, Address, P::Message)>,
@@ -126,7 +126,7 @@ impl<P: Hosted> RoleContext<P> {
             clock,
             sink,
             effects,
-            decisions: DecisionQueue::default(),
+            outputs: OutputQueue::default(),
             durable,
             deferred,
             labels,
@@ -147,15 +147,15 @@ impl<P: Hosted> RoleContext<P> {
     /// Publishes the status, and whether ticks are needed.
     fn publish(&mut self, status: Status) {
         self.sink.publish(status);
-        self.slot.set_at_rest(P::is_idle(&self.state) && self.decisions.is_empty());
+        self.slot.set_at_rest(P::is_idle(&self.state) && self.outputs.is_empty());
     }
 
     /// Carries out the effects of a batch, with one message to the journal, one to each peer and
     /// one to the replica. Returns the last token if all records are already durable.
     fn release(&mut self, now: Time) -> Option<Token> {
-        let Self { records, messages, decisions, .. } = self;
+        let Self { records, messages, outputs, .. } = self;
         let mut orders = Vec::new();
-        P::take_notices(&mut self.state).into_iter().for_each(|notice| decisions.push(notice));
+        P::take_notices(&mut self.state).into_iter().for_each(|notice| outputs.push(notice));
         let mut compact = None;
         while let Some((token, ..)) = self.deferred.front()
             && *token <= self.durable
@@ -175,20 +175,22 @@ impl<P: Hosted> RoleContext<P> {
                     }
                     Some(_) | None => messages.push((to, message)),
                 },
-                Effect::Apply(decided) => decisions.push_entries(now, decided),
+                Effect::Apply(decided) => outputs.push_entries(now, decided),
                 Effect::ReadReady { ticket, at } => {
-                    decisions.push(Decision::ReadReady { ticket, at });
+                    outputs.push(ProtocolOutput::ReadReady { ticket, at });
                 }
                 Effect::Answer { ticket, error } => {
-                    decisions.push(Decision::Answer { ticket, error });
+                    outputs.push(ProtocolOutput::Answer { ticket, error });
                 }
-                Effect::Done { ticket } => decisions.push(Decision::Done { ticket }),
-                Effect::Route { leader } => decisions.push(Decision::Route { leader }),
+                Effect::Done { ticket } => outputs.push(ProtocolOutput::Done { ticket }),
+                Effect::Route { leader } => outputs.push(ProtocolOutput::Route { leader }),
                 Effect::Compact { before } => compact = Some(before),
-                Effect::Snapshot(Order::Take(cut)) => decisions.push(Decision::TakeSnapshot(cut)),
-                Effect::Snapshot(Order::Decline) => decisions.push(Decision::DeclineSnapshot),
+                Effect::Snapshot(Order::Take(cut)) => {
+                    outputs.push(ProtocolOutput::TakeSnapshot(cut))
+                }
+                Effect::Snapshot(Order::Decline) => outputs.push(ProtocolOutput::DeclineSnapshot),
                 Effect::Snapshot(Order::Restore(snapshot)) => {
-                    decisions.push(Decision::RestoreSnapshot(snapshot));
+                    outputs.push(ProtocolOutput::RestoreSnapshot(snapshot));
                 }
                 Effect::Snapshot(order) => orders.push(order),
             }
@@ -208,9 +210,9 @@ impl<P: Hosted> RoleContext<P> {
         }
         // If the records are durable, another step follows at once. It sends the answers that wait
         // for them, so that a follower answers before it applies.
-        let waits = durable.is_some() || decisions.can_wait(now);
-        if !(decisions.is_empty() || P::COLLECTS_ENTRIES && waits) {
-            self.sink.decide(decisions.take());
+        let waits = durable.is_some() || outputs.can_wait(now);
+        if !(outputs.is_empty() || P::COLLECTS_ENTRIES && waits) {
+            self.sink.deliver(outputs.take());
         }
         orders.into_iter().for_each(|order| self.sink.order(order));
         durable

@@ -12,6 +12,7 @@ use consensus_core::{
     Address, Index, Input, NodeId, Process, RecoverError, Status, Token,
     colocated_roles::{ColocatedRoles, Entry, Roles},
     record_mux::{FIRST, RecordMux},
+    server::ProtocolOutput,
     snapshot::Order,
 };
 use tokio::sync::oneshot;
@@ -21,7 +22,7 @@ use crate::{
     clock::NodeClock,
     group::{
         placement::Part,
-        role::{Decision, EffectSink, HostedLog, Labels, RoleContext},
+        role::{EffectSink, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         threads::start_on,
     },
@@ -251,8 +252,8 @@ where
         send_all(&self.channels.links, &mut self.arena, self.channels.group, others);
     }
 
-    fn decide(&mut self, decisions: Vec<Decision>) {
-        self.channels.decide(decisions);
+    fn deliver(&mut self, outputs: Vec<ProtocolOutput>) {
+        self.channels.deliver(outputs);
     }
 
     fn order(&mut self, order: Order) {

@@ -11,7 +11,7 @@ use std::{
 
 use consensus_core::{
     Index, Membership, NodeId, Status, Time, WallTime, divergence::Verdict, pbft::Verifier,
-    replica::Versions, snapshot::Manifest, sorted::SortedMap,
+    replica::Versions, server::TransactionStatus, snapshot::Manifest, sorted::SortedMap,
 };
 use tokio::sync::broadcast;
 
@@ -53,17 +53,6 @@ pub(crate) struct ByzantineStatus {
     pub(crate) verifier: Verifier,
     /// The evidence against each faulty replica, with its file.
     pub(crate) evidence: Vec<(EvidenceFile, Option<PathBuf>)>,
-}
-
-/// What the transactions of a group do, as far as this node knows.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct TransactionStatus {
-    /// The number of transactions for which the group waits for the decision.
-    pub(crate) in_doubt: usize,
-    /// Since when it waits for the oldest of them.
-    pub(crate) oldest: Option<WallTime>,
-    /// The number of requests that wait for locks on this node.
-    pub(crate) waiting: usize,
 }
 
 /// The releases of a group's members, as far as this node knows them.

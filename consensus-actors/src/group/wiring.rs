@@ -5,13 +5,12 @@ use std::{any::Any, sync::Arc, vec::Drain};
 
 use actix::Addr;
 use consensus_core::{
-    GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Read, Status, Submission,
-    Ticket, Token,
-    client::{Admin, Attempted, Response},
+    GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Status, Token,
+    client::{Attempted, Response},
     codec::{Decode, DecodeError},
     encoding::read_value,
-    pbft,
     releases::Release,
+    server::{self, ProtocolInput, ProtocolOutput},
     snapshot::{Order, Report},
 };
 use tokio::sync::oneshot;
@@ -20,50 +19,33 @@ use crate::{
     archive::{Archive, Reports, SnapshotJob},
     clock::{NodeClock, TickReceiver},
     group::{
-        replica::{
-            Decisions, Origin, PeerDigest, PeerReachable, PeerRelease, ProtocolHandle, Replica,
-            Requests, Responses, Tick, TraceContext,
-        },
-        role::{Decision, EffectSink, Hosted, HostedLog},
+        replica::{Mail, Origin, ProtocolHandle, ReplicaHandle},
+        role::{EffectSink, Hosted, HostedLog},
         role_slot::{InputSink, RoleSlot},
         status::GroupStatus,
     },
     journal::{Durability, Records},
-    replicated::Replicated,
     transport::{Arena, GroupReceiver, Item, Kind, Links, PeerTable, send_all},
 };
 
 impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
-    fn submit(&self, submissions: Vec<Submission>) {
-        self.send([Input::Submit(submissions)]);
+    fn pass(&self, input: ProtocolInput) {
+        self.send([match input {
+            ProtocolInput::Submit(submissions) => Input::Submit(submissions),
+            ProtocolInput::SubmitSigned(request) => C::Process::signed_request(*request),
+            ProtocolInput::Read(reads) => C::Process::read(reads),
+            ProtocolInput::Admin(ticket, admin) => C::Process::admin(ticket, admin),
+            ProtocolInput::Resign(ticket) => C::Process::resign(ticket),
+            ProtocolInput::Behind(is_behind) => C::Process::behind(is_behind),
+        }]);
     }
 
     fn has_inputs(&self) -> bool {
         InputSink::has_inputs(self)
     }
 
-    fn submit_signed(&self, request: pbft::Request) {
-        self.send([C::Process::signed_request(request)]);
-    }
-
-    fn admin(&self, requests: Vec<(Ticket, Admin)>) {
-        self.send(requests.into_iter().map(|(ticket, admin)| C::Process::admin(ticket, admin)));
-    }
-
-    fn resign(&self, ticket: Ticket) {
-        self.send([C::Process::resign(ticket)]);
-    }
-
-    fn read(&self, reads: Vec<Read>) {
-        self.send([C::Process::read(reads)]);
-    }
-
     fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>) {
         InputSink::request_follower_progress(self, answer);
-    }
-
-    fn behind(&self, behind: bool) {
-        self.send([C::Process::behind(behind)]);
     }
 
     fn take_snapshot(&self) {
@@ -97,12 +79,12 @@ pub(crate) struct Channels {
     pub(crate) group: GroupId,
     pub(crate) archive: Addr<Archive>,
     pub(crate) links: Links,
-    pub(crate) replica: actix::Recipient<Decisions>,
+    pub(crate) replica: ReplicaHandle,
 }
 
 impl Channels {
-    pub(crate) fn decide(&self, decisions: Vec<Decision>) {
-        self.replica.do_send(Decisions(decisions));
+    pub(crate) fn deliver(&self, outputs: Vec<ProtocolOutput>) {
+        self.replica.post(Mail::Outputs(outputs));
     }
 
     pub(crate) fn order(&self, order: Order) {
@@ -146,8 +128,8 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
         send_all(&self.channels.links, &mut self.arena, self.channels.group, messages);
     }
 
-    fn decide(&mut self, decisions: Vec<Decision>) {
-        self.channels.decide(decisions);
+    fn deliver(&mut self, outputs: Vec<ProtocolOutput>) {
+        self.channels.deliver(outputs);
     }
 
     fn order(&mut self, order: Order) {
@@ -164,14 +146,14 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
 }
 
 /// Delivers messages from peers and ticks to a group.
-pub(crate) struct GroupInput<C, S: Replicated> {
+pub(crate) struct GroupInput<C> {
     pub(crate) slot: Arc<C>,
     pub(crate) clock: NodeClock,
-    pub(crate) replica: Addr<Replica<S>>,
+    pub(crate) replica: ReplicaHandle,
     pub(crate) group_status: Arc<GroupStatus>,
 }
 
-impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInput<C, S> {
+impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         let (mut inputs, mut requests, mut responses) = (Vec::new(), Vec::new(), Vec::new());
         for item in items {
@@ -186,14 +168,17 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
                 Kind::Response => responses.push(Response::decode_all(item.bytes)?),
                 Kind::Release => {
                     let mut bytes = item.bytes;
-                    self.replica.do_send(PeerRelease(from, Release::decode(&mut bytes)?));
+                    self.replica.input(server::Input::PeerRelease(
+                        from,
+                        Release::decode(&mut bytes)?.into(),
+                    ));
                 }
                 Kind::Digest => {
                     let report =
                         read_value(&item.bytes).map_err(|_| DecodeError::Invalid("digest"))?;
-                    self.replica.do_send(PeerDigest(from, report));
+                    self.replica.input(server::Input::PeerDigest(from, report));
                 }
-                Kind::Trace => self.replica.do_send(TraceContext(item.bytes)),
+                Kind::Trace => self.replica.run(move |it| it.on_trace_context(&item.bytes)),
                 Kind::ClusterInfo | Kind::Report | Kind::Fragment => {
                     return Err(DecodeError::Invalid("item of a peer"));
                 }
@@ -203,10 +188,10 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
             self.slot.send(inputs);
         }
         if !requests.is_empty() {
-            self.replica.do_send(Requests(Origin::Peer(from), requests));
+            self.replica.post(Mail::Requests(Origin::Peer(from), requests));
         }
         if !responses.is_empty() {
-            self.replica.do_send(Responses(responses));
+            self.replica.post(Mail::Responses(responses));
         }
         Ok(())
     }
@@ -223,18 +208,18 @@ impl<C: InputSink<Process: HostedLog>, S: Replicated> GroupReceiver for GroupInp
     fn set_presence(&self, peer: NodeId, present: bool) {
         self.slot.send([C::Process::presence(peer, present)]);
         if present {
-            self.replica.do_send(PeerReachable(peer));
+            self.replica.run(move |it| it.on_peer_reachable(peer));
         }
     }
 }
 
-impl<C: InputSink<Process: HostedLog>, S: Replicated> TickReceiver for GroupInput<C, S> {
+impl<C: InputSink<Process: HostedLog>> TickReceiver for GroupInput<C> {
     fn tick(&self) {
         if !self.slot.is_at_rest() {
             self.slot.send([C::Process::tick(|| self.clock.wall())]);
         }
         if self.group_status.has_calls() {
-            self.replica.do_send(Tick);
+            self.replica.post(Mail::Tick);
         }
     }
 }

@@ -45,7 +45,7 @@ pub(super) async fn transfer(
 
 /// Returns the groups of a family. Any other name stands for itself.
 pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
-    let groups = node.transactions.groups_of_family(name).unwrap_or(0);
+    let groups = node.groups.family_size(name).unwrap_or(0);
     (0..groups.max(1)).map(|number| group_name(name, number, groups)).collect()
 }
 

@@ -18,6 +18,9 @@ use crate::{
 /// How long a request waits for a change. After that, the answer says that the change continues.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How often a promotion is requested again while the learner catches up.
+const CATCH_UP_POLL: Duration = Duration::from_millis(50);
+
 /// How long a change waits for a directory that is about to be founded.
 const FOUNDING_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -173,7 +176,7 @@ pub(super) async fn accept_loss(
 struct AffectedGroup {
     name: String,
     /// `None` for the directory, which is changed after all groups.
-    group: Option<Arc<dyn Group>>,
+    group: Option<Arc<Group>>,
     /// The effect on the group's quorum. `None` if the change has already been made.
     effect: Option<Effect>,
 }
@@ -230,7 +233,7 @@ async fn carry_out(
     if let Some(error) = refused {
         return Err(error);
     }
-    if all_done && (arguments.group.is_none() || node.groups().len() == 1) {
+    if all_done && (arguments.group.is_none() || node.groups.all().len() == 1) {
         all_done = node.change_directory(&change_request.change(), until).await;
         // A group may have begun meanwhile, with the former members. The next request changes it.
         let groups = affected_groups(node, &change_request, None)?;
@@ -261,7 +264,15 @@ impl AffectedGroup {
             }
             // A change that this node has applied may not be committed yet, so it is requested in
             // any case.
-            Ok(group.admin(change, Some(timeout)).await?.reply)
+            let until = Instant::now() + crate::duration::bounded(timeout);
+            loop {
+                match group.admin(change.clone(), Some(timeout)).await {
+                    Err(error) if error.code() == Code::CatchingUp && Instant::now() < until => {
+                        tokio::time::sleep(CATCH_UP_POLL).await;
+                    }
+                    answer => return Ok(answer?.reply),
+                }
+            }
         })
     }
 }
@@ -289,7 +300,7 @@ async fn check_change(
         check_new_node(node, new_node, address).await?;
     }
     let is_up = |id: NodeId| node.identity.is_up(id);
-    let affect = |(name, members, group): (String, _, Option<Arc<dyn Group>>)| {
+    let affect = |(name, members, group): (String, _, Option<Arc<Group>>)| {
         let (effect, place) =
             (change_request.effect(&members, is_up), format!("{change_request}: "));
         let effect = effect.map_err(|error| Error::of_change(&error, &name).with_prefix(&place))?;
@@ -313,17 +324,17 @@ fn affected_groups(
     node: &Shared,
     change_request: &MembershipRequest,
     only: Option<&str>,
-) -> Result<Vec<(String, Arc<dyn Group>)>> {
-    let mut all = Vec::from_iter(node.groups().clone());
+) -> Result<Vec<(String, Arc<Group>)>> {
+    let mut all = Vec::from_iter(node.groups.all());
     // A group that waits for its first members will begin with the changed ones.
     all.retain(|(name, _)| !node.is_waiting(name));
     let removed = change_request.removed_member();
-    let has_removed = |group: &Arc<dyn Group>| {
+    let has_removed = |group: &Arc<Group>| {
         removed.is_some_and(|node| group.status().1.membership.is_member(node))
     };
     let Some(only) = only else {
         // A node that was added to some groups only can still be removed.
-        let knows = |group: &Arc<dyn Group>| {
+        let knows = |group: &Arc<Group>| {
             has_removed(group)
                 || removed.is_some_and(|it| group.status().1.membership.is_retired(it))
         };
@@ -405,10 +416,12 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
              was not started with --join; start it with --join and an empty data directory"
         ));
     }
-    let is_beyond_first =
-        |group: &Arc<dyn Group>| group.release().versions.framework > Versions::FIRST.framework;
+    let is_beyond_first = |group: &Arc<Group>| {
+        group.log.status.release().versions.framework > Versions::FIRST.framework
+    };
     let has_directory = node.directory.as_ref().is_some_and(|it| it.is_founded());
-    if info.is_of_first_release() && (has_directory || node.groups().values().any(is_beyond_first))
+    if info.is_of_first_release()
+        && (has_directory || node.groups.all().values().any(is_beyond_first))
     {
         return refused(format!(
             "{id} at {address} runs the first release of this framework, which does not know the \
@@ -453,7 +466,7 @@ pub(super) async fn unfit_to_join(node: &Shared) -> serde_json::Map<String, Valu
 }
 
 /// Returns the role of each member in a group.
-pub(super) fn member_roles(group: &dyn Group) -> Vec<Value> {
+pub(super) fn member_roles(group: &Group) -> Vec<Value> {
     let (_, status, _) = group.status();
     let part = |member: NodeId| {
         let role = members::role(&status.membership, member);

@@ -46,7 +46,7 @@ pub(super) async fn metrics(
     let recorder = PrometheusBuilder::new().build_recorder();
     let gauges = Gauges { recorder: &recorder, labels: Vec::new() };
     read_node(&node, &connections, &gauges);
-    let groups = node.groups().clone();
+    let groups = node.groups.all();
     groups
         .iter()
         .for_each(|(name, group)| read_group(&node, &**group, &gauges.with("group", name)));
@@ -113,16 +113,20 @@ fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) 
     }
 }
 
-fn read_group(node: &Shared, group: &dyn Group, gauges: &Gauges<'_>) {
+fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
     let (_, status, applied) = group.status();
     gauges.set("has_leader", "Whether a leader is known.", status.leader.is_some());
     gauges.set("is_leader", "Whether this node leads.", status.leader == Some(node.id));
     gauges.set("term", "The term, ballot or view.", status.term as f64);
     gauges.set("committed_index", "The last committed index.", status.committed.0 as f64);
     gauges.set("applied_index", "The last applied index.", applied.0 as f64);
-    let bytes = group.snapshots().last().map_or(0, |it| it.length);
+    let bytes = group.log.status.snapshots().last().map_or(0, |it| it.length);
     gauges.set("snapshot_bytes", "The size of the latest snapshot.", bytes as f64);
-    gauges.set("stopped", "Whether the replica has stopped.", group.release().stopped.is_some());
+    gauges.set(
+        "stopped",
+        "Whether the replica has stopped.",
+        group.log.status.release().stopped.is_some(),
+    );
     let (transactions, oldest) = group.transaction_status();
     gauges.set(
         "transactions_in_doubt",
@@ -135,7 +139,7 @@ fn read_group(node: &Shared, group: &dyn Group, gauges: &Gauges<'_>) {
         oldest.unwrap_or_default().as_secs_f64(),
     );
     let (index, verdict) =
-        group.comparison().unwrap_or_else(|| (Default::default(), Verdict::Agrees));
+        group.log.status.comparison().unwrap_or_else(|| (Default::default(), Verdict::Agrees));
     gauges.set("compared_index", "The index of the last comparison of states.", index.0 as f64);
     let data = group.eventual().map(|data| data.status());
     let differs = verdict != Verdict::Agrees || data.as_ref().is_some_and(|it| it.mismatches > 0);
@@ -147,7 +151,7 @@ fn read_group(node: &Shared, group: &dyn Group, gauges: &Gauges<'_>) {
     }
 }
 
-async fn read_as_leader(node: &Shared, (name, group): (&str, &dyn Group), gauges: &Gauges<'_>) {
+async fn read_as_leader(node: &Shared, (name, group): (&str, &Group), gauges: &Gauges<'_>) {
     let status = group.status().1;
     for (peer, matched) in group.followers().await.unwrap_or_default() {
         // A follower that has not answered lacks at least the log after the snapshot.

@@ -245,7 +245,7 @@ async fn call_query(
     let group = node.group_of(group, state)?;
     node.check_membership()?;
     let mut arguments = url_arguments(request)?;
-    let queries = group.interface().queries;
+    let queries = group.kind.state.interface.queries;
     let operation = queries.iter().find(|operation| operation.name == name);
     let eventual = levels::of_read(request, operation, &mut arguments)?;
     let reading = match eventual.level {

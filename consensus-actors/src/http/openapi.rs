@@ -41,10 +41,11 @@ fn describe_node(node: &Shared) -> Value {
     {
         document.add((route.method, route.path), route.name.to_owned(), describe_route(route));
     }
-    let groups = node.groups().clone();
-    let by_name = groups.iter().filter(|(_, group)| !group.keeps_sagas()).map(|(name, group)| {
-        (family_of(name).filter(|it| node.is_family(it)).unwrap_or(name), group)
-    });
+    let groups = node.groups.all();
+    let by_name =
+        groups.iter().filter(|(_, group)| !group.kind.keeps_sagas).map(|(name, group)| {
+            (family_of(name).filter(|it| node.is_family(it)).unwrap_or(name), group)
+        });
     for (name, group) in by_name.collect::<SortedMap<_, _>>() {
         document.add_group(name, node.is_family(name), &**group);
     }
@@ -86,10 +87,11 @@ impl Document {
         self.paths.entry(path.to_owned()).or_default().insert(method.to_lowercase(), operation);
     }
 
-    fn add_group(&mut self, name: &str, is_family: bool, group: &dyn Group) {
+    fn add_group(&mut self, name: &str, is_family: bool, group: &Group) {
         const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'_').remove(b'-');
-        group.add_schemas(&mut self.arguments, &mut self.replies);
-        let (interface, key) = (group.interface(), if is_family { "/keys/{key}" } else { "" });
+        (group.kind.add_schemas)(&mut self.arguments, &mut self.replies);
+        let (interface, key) =
+            (group.kind.state.interface, if is_family { "/keys/{key}" } else { "" });
         for (method, kind, operations) in
             [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]
         {

@@ -18,7 +18,7 @@ pub(super) async fn take(
         let taken = async {
             let group = node.group(&name)?;
             // Under PBFT a snapshot needs a quorum. Without one, this read fails at its deadline.
-            if group.byzantine().is_some() {
+            if group.log.status.byzantine().is_some() {
                 group.read_index().await?;
             }
             group.take_snapshot().await
@@ -37,7 +37,8 @@ pub(super) async fn list(
     group: web::Path<String>,
 ) -> Result<HttpResponse> {
     let results = group_names(&node, &group).into_iter().map(|name| {
-        let snapshots = node.group(&name).map(|it| it.snapshots().iter().map(describe).collect());
+        let snapshots =
+            node.group(&name).map(|it| it.log.status.snapshots().iter().map(describe).collect());
         (name, snapshots.map(|all: Vec<Value>| json!({ "snapshots": all })))
     });
     answer_for_groups(&group, results.collect())

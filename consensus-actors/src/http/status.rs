@@ -45,7 +45,7 @@ pub(super) async fn config(node: web::Data<Shared>) -> HttpResponse {
 
 /// Lists the groups by name.
 pub(super) async fn groups(node: web::Data<Shared>) -> HttpResponse {
-    let groups = node.groups();
+    let groups = node.groups.all();
     HttpResponse::Ok().json(json!({ "groups": groups.keys().collect::<Vec<_>>() }))
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn group(
     name: web::Path<String>,
 ) -> Result<HttpResponse> {
     let group = node.group_or_family(&name)?;
-    let interface = group.interface();
+    let interface = group.kind.state.interface;
     let describe = |operations: &[consensus_core::Operation], are_queries: bool| -> Vec<Value> {
         let describe = |operation: &consensus_core::Operation| {
             let arguments: Vec<SortedMap<&str, &str>> = operation
@@ -66,7 +66,7 @@ pub(super) async fn group(
             let mut described =
                 json!({ "name": operation.name, "arguments": arguments, "doc": operation.doc });
             if are_queries {
-                let level = group.read_level(operation.name).to_string();
+                let level = (group.kind.state.read_level)(operation.name).to_string();
                 described["read"] = if group.is_eventual() { "one".into() } else { level.into() };
             }
             described

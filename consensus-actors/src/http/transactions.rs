@@ -77,9 +77,12 @@ pub(super) async fn run(
         };
         let named = NamedCall { state, name: &it.call, arguments, eventual: Default::default() };
         let call = node.group_of(&it.group, state).and_then(|group| {
-            let is_command = group.interface().queries.iter().all(|query| query.name != it.call);
+            let is_command =
+                group.kind.state.interface.queries.iter().all(|query| query.name != it.call);
             node.authorize(&super::auth::principal(&request), &it.group, (&it.call, is_command))?;
-            group.planned(named)
+            group
+                .transaction_call(named)
+                .map(|ask| transaction::PlannedCall::Group { sink: group.sink(), ask })
         });
         planned.push(call.map_err(|error| error.with_prefix(&format!("call {}: ", position + 1)))?);
     }
@@ -102,8 +105,8 @@ struct Found {
 }
 
 async fn find(node: &Shared, only: Option<TransactionId>) -> Vec<Found> {
-    let groups: Vec<(String, Arc<dyn Group>)> =
-        node.groups().iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect();
+    let groups: Vec<(String, Arc<Group>)> =
+        node.groups.all().iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect();
     let mut found = Vec::new();
     for (name, group) in groups {
         let Ok(report) = group.transactions().await else { continue };
@@ -121,7 +124,7 @@ async fn find(node: &Shared, only: Option<TransactionId>) -> Vec<Found> {
 
 fn describe(node: &Shared, Found { group, unfinished, age }: &Found) -> Value {
     let name = |id: &GroupId| {
-        let name = node.transactions.group_name(*id);
+        let name = node.groups.name(*id);
         name.map_or_else(|| format!("{id:?}"), |name| name.to_string())
     };
     let decision = |decision: &Decision| match decision {

@@ -32,7 +32,14 @@ impl Records {
     /// Registers the receiver of notifications about a group's records.
     pub(crate) fn register(&self, group: GroupId, durability: Arc<dyn Durability>) {
         if let Self::Durable { journal, .. } = self {
-            journal.do_send(Register { group, durability });
+            journal.do_send(Register { group, durability: Some(durability) });
+        }
+    }
+
+    /// Removes that receiver. The journal keeps the group's records.
+    pub(crate) fn unregister(&self, group: GroupId) {
+        if let Self::Durable { journal, .. } = self {
+            journal.do_send(Register { group, durability: None });
         }
     }
 

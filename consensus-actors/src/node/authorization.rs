@@ -61,7 +61,7 @@ impl Shared {
     ) -> Result {
         principal.require(match is_command {
             // These commands can give up a saga.
-            true if self.group(group).is_ok_and(|it| it.keeps_sagas()) => Role::Operate,
+            true if self.group(group).is_ok_and(|it| it.kind.keeps_sagas) => Role::Operate,
             true => Role::Write,
             false => Role::Read,
         })?;
@@ -99,8 +99,14 @@ impl Shared {
         }
         let group = self.group(name)?;
         let operations = match group.is_eventual() {
-            true => requests::eventual_operation(request, group.interface()).map(|it| vec![it]),
-            false => requests::operations(request, group.interface(), group.byzantine().is_some()),
+            true => {
+                requests::eventual_operation(request, group.kind.state.interface).map(|it| vec![it])
+            }
+            false => requests::operations(
+                request,
+                group.kind.state.interface,
+                group.log.status.byzantine().is_some(),
+            ),
         };
         match operations {
             Some(operations) => {

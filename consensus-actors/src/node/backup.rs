@@ -59,7 +59,7 @@ impl Drop for Scratch {
     }
 }
 
-type Groups = SortedMap<String, Arc<dyn Group>>;
+type Groups = SortedMap<String, Arc<Group>>;
 
 /// The states of all groups.
 pub(crate) struct Backup {
@@ -98,7 +98,7 @@ impl Shared {
             ));
         }
         let _turn = self.backup_peers.turn.lock().await;
-        let groups = self.groups().clone();
+        let groups = self.groups.all();
         groups.iter().try_for_each(|(name, group)| self.check_group(name, &**group))?;
         pull_eventual_data(&groups).await?;
         check_room_for_records(&groups).await?;
@@ -137,8 +137,10 @@ impl Shared {
         Ok(Backup { header, states, decisions })
     }
 
-    fn check_group(&self, name: &str, group: &dyn Group) -> Result {
-        if group.release().stopped.is_some() || group.status().1.membership.is_witness(self.id) {
+    fn check_group(&self, name: &str, group: &Group) -> Result {
+        if group.log.status.release().stopped.is_some()
+            || group.status().1.membership.is_witness(self.id)
+        {
             return Err(refusal(format!(
                 "this node has no current state of {name:?}; ask another"
             )));
@@ -285,7 +287,11 @@ async fn copy_states(
             Some(data) => seed_commands(&data.records().await?),
             None => Vec::new(),
         };
-        states.push((name.clone(), *index, group.copy_at(*index, additions).await.ok()?));
+        states.push((
+            name.clone(),
+            *index,
+            group.log.replica().copy_at(*index, additions).await.ok()?,
+        ));
     }
     Some(states)
 }

@@ -52,17 +52,22 @@ impl ClientAcceptor for Shared {
             };
             Refusal { ground, reason: error.message().to_owned() }
         })?;
-        if let Some(reason) =
-            find_key_mismatch(greeting, group.byzantine().as_ref().map(|it| it.verifier.keyring()))
-        {
+        if let Some(reason) = find_key_mismatch(
+            greeting,
+            group.log.status.byzantine().as_ref().map(|it| it.verifier.keyring()),
+        ) {
             return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
         }
         if group.is_eventual() && !greeting.knows_eventual() {
             let reason = "the group is an eventual one; build the client from its mergeable type";
             return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
         }
-        let accepted = group.interface().accepted(|operation| group.optional_arguments(operation));
-        match find_mismatch(greeting, group.machine(), group.interface(), &accepted) {
+        let accepted = group
+            .kind
+            .state
+            .interface
+            .accepted(|operation| (group.kind.state.optional_arguments)(operation));
+        match find_mismatch(greeting, group.kind.name, group.kind.state.interface, &accepted) {
             Some(reason) => Err(Refusal { ground: Ground::OtherType, reason }),
             None => Ok(Arc::new(AuthorizedEndpoint {
                 node: self,

@@ -29,7 +29,7 @@ pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<Value> {
 
 /// Returns the status of a node, with its view of the members and of what can commit.
 pub(super) async fn of_node(node: &Shared) -> Value {
-    let (groups, health) = (node.groups().clone(), node.identity.reports.health());
+    let (groups, health) = (node.groups.all(), node.identity.reports.health());
     let probes = groups.iter().map(|(name, group)| probe(node, name, &**group, &health));
     let probes: serde_json::Map<_, _> = runtime::join_all(probes).await.into_iter().collect();
     let (detector, features) = (&node.identity.failure_detector, &node.identity.features);
@@ -63,7 +63,7 @@ pub(crate) static PROGRAM_RELEASE: std::sync::OnceLock<&str> = std::sync::OnceLo
 fn probe(
     node: &Shared,
     name: &str,
-    group: &dyn Group,
+    group: &Group,
     health: &SortedMap<NodeId, PeerHealth>,
 ) -> impl Future<Output = (String, Value)> + use<> {
     let status = group.status().1;
@@ -71,8 +71,9 @@ fn probe(
     let is_served = status.leader.is_some() && status.membership.is_member(node.id);
     let obstacle = node.obstacle(&name, group, health);
     // A leader of the first release does not know the query.
-    let can_read =
-        is_served && obstacle.is_none() && group.framework_version() >= TRANSACTIONS_FROM;
+    let can_read = is_served
+        && obstacle.is_none()
+        && group.log.status.versions().framework >= TRANSACTIONS_FROM;
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
     let removed: Vec<NodeId> = status.membership.retired().collect();
     async move {

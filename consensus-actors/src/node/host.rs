@@ -10,14 +10,9 @@ use consensus_core::{
     GroupId, Index, LogConfig, LogProtocol, Members, Membership, NodeId, journal::Recovered,
     pbft::ByzantineConfig,
 };
+use tokio::sync::oneshot;
 
-use super::{
-    AcceptorSets, Shared,
-    directory::LocalDirectory,
-    group::{Group, HostedGroup},
-    start_eventual::StartedEventual,
-    start_group::{StartGroup, Started},
-};
+use super::{AcceptorSets, Shared, directory::LocalDirectory, start_group::NewGroup};
 use crate::{
     Client, Placement, Protocol,
     abort::AbortOnPanic,
@@ -34,7 +29,13 @@ use crate::{
         },
     },
     error::{Code, Error, Result},
-    group::{protocols::with_protocol, threads::GroupThreads},
+    eventual::inbox::Inbox,
+    group::{
+        hosted::{Group, HostedType, Log},
+        protocols::with_protocol,
+        registry::Groups,
+        threads::GroupThreads,
+    },
     journal::Records,
     keys::Keys,
     recorder::Metrics,
@@ -46,18 +47,25 @@ use crate::{
 /// A group about to be hosted: `.await` hosts it and returns its typed client.
 #[must_use = "a group is hosted once this is awaited"]
 pub struct Hosting<S> {
+    pub(crate) plan: HostingPlan,
+    state: PhantomData<fn() -> S>,
+}
+
+/// A [`Hosting`] of any state machine.
+pub(crate) struct HostingPlan {
     shared: Arc<Shared>,
     name: String,
+    pub(crate) kind: &'static HostedType,
     /// The settings of the group that are set in code.
     layers: Result<Layers>,
     /// The arbiter that the state runs on, if it is set in code.
     arbiter: Option<ArbiterHandle>,
-    state: PhantomData<fn() -> S>,
 }
 
 impl<S: Replicated> Hosting<S> {
     pub(super) fn new(shared: Arc<Shared>, name: String) -> Self {
-        Self { shared, name, layers: Ok(Layers::default()), arbiter: None, state: PhantomData }
+        let (kind, layers) = (HostedType::of::<S>(), Ok(Layers::default()));
+        Self { plan: HostingPlan { shared, name, kind, layers, arbiter: None }, state: PhantomData }
     }
 
     /// Sets the deadline of calls that have none of their own. Overrides flags, environment and
@@ -75,7 +83,7 @@ impl<S: Replicated> Hosting<S> {
     /// Runs the group's state on this arbiter. Other states may run there too, and so may actors
     /// that call the group often.
     pub fn on_arbiter(mut self, arbiter: ArbiterHandle) -> Self {
-        self.arbiter = Some(arbiter);
+        self.plan.arbiter = Some(arbiter);
         self
     }
 
@@ -100,12 +108,39 @@ impl<S: Replicated> Hosting<S> {
         self.set(&SNAPSHOT_STANDBY, true)
     }
 
+    fn set<T: Typed>(mut self, setting: &'static Setting<T>, value: T) -> Self {
+        if let Ok(layers) = &mut self.plan.layers
+            && let Err(error) = layers.set_for_group(&self.plan.name, setting, value)
+        {
+            self.plan.layers = Err(error);
+        }
+        self
+    }
+}
+
+impl<S> std::fmt::Debug for Hosting<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Hosting").field("name", &self.plan.name).finish_non_exhaustive()
+    }
+}
+
+impl<S: Replicated> IntoFuture for Hosting<S> {
+    type Output = Result<S::Client>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let hosted = self.plan.host();
+        Box::pin(async move { Ok(Client::of_group(&*hosted.await?).into()) })
+    }
+}
+
+impl HostingPlan {
     /// Returns the settings that the code and the state's attribute set.
     fn all_layers(&self) -> Result<Layers> {
         let (mut layers, name) = (self.layers.clone()?, &self.name);
-        layers.set_from_attribute(name, S::SETTINGS)?;
-        if S::PROTOCOL != Protocol::Raft {
-            layers.set_from_attribute(name, &[(PROTOCOL.key.name, S::PROTOCOL.name())])?;
+        layers.set_from_attribute(name, self.kind.settings)?;
+        if self.kind.protocol != Protocol::Raft {
+            layers.set_from_attribute(name, &[(PROTOCOL.key.name, self.kind.protocol.name())])?;
         }
         Ok(layers)
     }
@@ -117,30 +152,12 @@ impl<S: Replicated> Hosting<S> {
         Ok(settings.group(&self.name).get(&PROTOCOL))
     }
 
-    fn set<T: Typed>(mut self, setting: &'static Setting<T>, value: T) -> Self {
-        if let Ok(layers) = &mut self.layers
-            && let Err(error) = layers.set_for_group(&self.name, setting, value)
-        {
-            self.layers = Err(error);
-        }
-        self
-    }
-}
-
-impl<S> std::fmt::Debug for Hosting<S> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Hosting").field("name", &self.name).finish_non_exhaustive()
-    }
-}
-
-impl<S: Replicated> IntoFuture for Hosting<S> {
-    type Output = Result<S::Client>;
-    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
-
-    fn into_future(self) -> Self::IntoFuture {
+    /// The future is boxed here, so that a program does not compile it again.
+    #[inline(never)]
+    pub(crate) fn host(self) -> Pin<Box<dyn Future<Output = Result<Arc<Group>>> + Send>> {
         Box::pin(async move {
             let layers = self.all_layers();
-            let Self { shared, name, arbiter, .. } = self;
+            let Self { shared, name, kind, arbiter, .. } = self;
             if name.is_empty()
                 || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
             {
@@ -151,34 +168,28 @@ impl<S: Replicated> IntoFuture for Hosting<S> {
                 return Err(Error::new(Code::Config, message));
             }
             let layers = layers?;
-            let host = Host::<S> {
-                name: name.clone(),
+            let host = Host {
+                new: NewGroup { name: name.clone(), kind, arbiter },
                 layers: layers.clone(),
-                arbiter,
-                state: PhantomData,
             };
             let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
-            let started = shared.actor.send(host).await.map_err(|_| stopped())??;
+            let Started { protocol, log, eventual } =
+                shared.actor.send(host).await.map_err(|_| stopped())??;
             shared.configure(&name, layers)?;
-            let protocol = shared.protocol_of(&name);
-            let (label, identity) = ((name.clone(), protocol), shared.identity.clone());
-            let (client, group): (Client<S>, Arc<dyn Group>) = match started {
-                StartedGroup::Log(log) => {
-                    let client = log.0.clone();
-                    (
-                        client.clone(),
-                        Arc::new(HostedGroup::new(label, (client, None), log, identity)),
-                    )
-                }
-                StartedGroup::Eventual(StartedEventual { inbox, log, seeded }) => {
-                    seeded.await.ok();
-                    let client = Client::of_sink(Arc::clone(&inbox) as _);
-                    let calls = (client.clone(), Some(inbox));
-                    (client, Arc::new(HostedGroup::new(label, calls, log, identity)))
-                }
-            };
-            shared.groups().insert(name, group);
-            Ok(S::Client::from(client))
+            let (eventual, seeded) = eventual.unzip();
+            if let Some(seeded) = seeded {
+                seeded.await.ok();
+            }
+            let group = Arc::new(Group {
+                name,
+                kind,
+                protocol,
+                log,
+                eventual,
+                identity: shared.identity.clone(),
+            });
+            shared.groups.publish(Arc::clone(&group));
+            Ok(group)
         })
     }
 }
@@ -215,7 +226,7 @@ pub(crate) struct NodeActor {
     pub(super) network: Arc<dyn Network>,
     pub(super) reports: Reports,
     pub(super) threads: GroupThreads,
-    pub(super) hosted: Vec<RunningGroup>,
+    pub(super) groups: Arc<Groups>,
     pub(super) acceptors: Arc<AcceptorSets>,
     pub(super) directory: Option<Arc<LocalDirectory>>,
     /// The groups of which the node had records when it started.
@@ -225,28 +236,22 @@ pub(crate) struct NodeActor {
     pub(super) commit_roles: Vec<Arc<dyn RoleRequests>>,
 }
 
-/// A group that this node hosts.
-pub(super) struct RunningGroup {
-    pub(super) id: GroupId,
-    pub(super) name: String,
-    /// Ends the actors of its roles.
-    pub(super) end_actors: Box<dyn FnOnce()>,
-}
-
-struct Host<S> {
-    name: String,
+struct Host {
+    new: NewGroup,
     layers: Layers,
-    arbiter: Option<ArbiterHandle>,
-    state: PhantomData<fn() -> S>,
 }
 
-enum StartedGroup<S: Replicated> {
-    Log(Started<S>),
-    Eventual(StartedEventual),
+/// A group that has started.
+pub(super) struct Started {
+    pub(super) protocol: Protocol,
+    pub(super) log: Log,
+    /// The data of an eventual group. The receiver is ready when it has what a restored cluster
+    /// begins with.
+    pub(super) eventual: Option<(Arc<Inbox>, oneshot::Receiver<()>)>,
 }
 
-impl<S: Replicated> Message for Host<S> {
-    type Result = Result<StartedGroup<S>>;
+impl Message for Host {
+    type Result = Result<Started>;
 }
 
 /// Ends the groups' actors.
@@ -288,39 +293,33 @@ impl Actor for NodeActor {
     type Context = Context<Self>;
 }
 
-impl<S: Replicated> Handler<Host<S>> for NodeActor {
-    type Result = Result<StartedGroup<S>>;
+impl Handler<Host> for NodeActor {
+    type Result = Result<Started>;
 
-    fn handle(&mut self, host: Host<S>, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, Host { new, layers }: Host, _: &mut Self::Context) -> Self::Result {
         let _guard = AbortOnPanic("node");
-        let name = host.name;
-        let group = GroupId::named(&name);
-        if let Some(other) = self.hosted.iter().find(|hosted| hosted.id == group) {
-            let message = format!(
-                "this node already hosts a group {:?}; use another name than {name:?}",
-                other.name
-            );
-            return Err(Error::new(Code::GroupExists, message));
-        }
-        self.settings.add(&name, host.layers)?;
+        let (name, group) = (new.name.clone(), GroupId::named(&new.name));
+        self.groups.check_free(&name)?;
+        self.settings.add(&name, layers)?;
         let mut config = self.log_config(&name, group)?;
         let invalid =
             |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
-        config.byzantine = self.byzantine_config::<S>(&name, group).map_err(invalid)?;
+        config.byzantine = self.byzantine_config(new.kind, &name, group).map_err(invalid)?;
         let settings = self.settings.group(&name);
         let (placement, protocol) = (settings.get(&PLACEMENT), settings.get(&PROTOCOL));
-        let machine = protocol.machine_of::<S>().map_err(invalid)?;
+        let machine = protocol.machine_of(new.kind.name, new.kind.merge).map_err(invalid)?;
         self.check_eventual_data(&name, group, protocol)?;
         if let Some(machine) = machine {
-            let started =
-                self.start_eventual((machine, S::HAS_KEYS), config, (name, group), host.arbiter);
-            return started.map(StartedGroup::Eventual);
+            return self.start_eventual(machine, config, new);
         }
-        with_protocol!(protocol, P => {
-            self.begin_at_seed::<P>(&mut config).map_err(invalid)?;
-            P::start_group::<S>(self, config, placement, (name, group), host.arbiter)
-        })
-        .map(StartedGroup::Log)
+        with_protocol!(protocol, P => self.begin_at_seed::<P>(&mut config)).map_err(invalid)?;
+        let log = match placement.parts() {
+            parts @ [_, ..] if protocol == Protocol::MultiPaxos => {
+                self.start_on_several_slots(config, parts, new)?
+            }
+            _ => with_protocol!(protocol, P => self.start_on_one_slot::<P>(config, new))?,
+        };
+        Ok(Started { protocol, log, eventual: None })
     }
 }
 
@@ -329,7 +328,7 @@ impl Handler<Shutdown> for NodeActor {
 
     fn handle(&mut self, _: Shutdown, _: &mut Self::Context) {
         let _guard = AbortOnPanic("node");
-        self.hosted.drain(..).for_each(|group| (group.end_actors)());
+        self.groups.stop_all();
         self.acceptors.close();
         self.commit_roles.iter().for_each(|roles| roles.close());
     }
@@ -372,8 +371,9 @@ impl NodeActor {
     }
 
     /// Returns the keys and checks of a group, if its protocol needs them.
-    fn byzantine_config<S: Replicated>(
+    fn byzantine_config(
         &self,
+        kind: &HostedType,
         name: &str,
         group: GroupId,
     ) -> Result<Option<ByzantineConfig>, String> {
@@ -386,8 +386,9 @@ impl NodeActor {
             "pbft needs keys; run `keys generate DIR` and start four nodes or more with `--keys \
              DIR`, or try it with `dev --protocol pbft`",
         )?;
-        protocol.check_group(self.founders.len() as u64, S::TRUSTED_FIELD)?;
-        let mut config = ByzantineConfig::new::<S>(keys.signer(&self.settings.cluster, group));
+        protocol.check_group(self.founders.len() as u64, kind.trusted_field)?;
+        let mut config =
+            ByzantineConfig::of_type(kind.state, keys.signer(&self.settings.cluster, group));
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
         Ok(Some(config))
     }

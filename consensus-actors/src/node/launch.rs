@@ -87,6 +87,7 @@ use crate::{
     durable_file::create_durably,
     error::{Code, Error, Result},
     group::files::{read_names, snapshot_directory},
+    group::registry::Groups,
     http,
     journal::{FileDisk, JournalActor, Records, end_process},
     keys::Keys,
@@ -338,7 +339,10 @@ pub(crate) fn assemble(
     let mut tasks = connect_to_peers(&links, &network, &identity, join);
     let clock = Clock::launch(time.clone(), tick);
     clock.do_send(clock::Register(Arc::new(identity.failure_detector.clone())));
-    let transactions = Arc::new(TransactionServices::default());
+    let groups =
+        Arc::new(Groups::new(identity.failure_detector.clone(), records.clone(), archive.clone()));
+    clock.do_send(clock::Register(Arc::clone(&groups) as _));
+    let transactions = Arc::new(TransactionServices::new(&groups));
     let (write_pause, metrics) = (Arc::default(), Metrics::new(http.is_some()));
     records.record_syncs_in(metrics.fsync());
     Coordinator::launch(&transactions, Arc::clone(&write_pause));
@@ -361,7 +365,7 @@ pub(crate) fn assemble(
         links,
         dispatch: dispatch.clone(),
         threads: Default::default(),
-        hosted: Vec::new(),
+        groups: Arc::clone(&groups),
         acceptors: Arc::new(AcceptorSets::new(deps.seed.clone())),
         directory: deps.directory.clone(),
         earlier_groups: deps.earlier_groups,
@@ -391,7 +395,7 @@ pub(crate) fn assemble(
         client_limit: ConnectionLimit::default(),
         records,
         settings: Mutex::new(settings),
-        groups: Mutex::new(SortedMap::new()),
+        groups,
         sagas: Mutex::new(SortedMap::new()),
         transactions,
         all_hosted: AtomicBool::new(false),

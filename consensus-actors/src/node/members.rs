@@ -15,8 +15,8 @@ use crate::{
 
 /// Returns the members with their groups, and the state of this node's contact with each.
 pub(crate) async fn describe_members(node: &Shared) -> Value {
-    let hosted: Vec<(String, Arc<dyn Group>)> = {
-        let groups = node.groups();
+    let hosted: Vec<(String, Arc<Group>)> = {
+        let groups = node.groups.all();
         groups.iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect()
     };
     let mut groups = Vec::with_capacity(hosted.len());

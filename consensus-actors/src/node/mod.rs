@@ -13,14 +13,14 @@ mod directory;
 mod family_file;
 #[cfg(test)]
 mod first_release_data;
-mod group;
+
 mod host;
 mod identity_file;
 pub(crate) mod launch;
 pub(crate) mod members;
 mod membership_request;
 mod missing_journal;
-mod named_call;
+
 mod open_journal;
 mod peer_disk_file;
 mod peer_questions;
@@ -36,12 +36,14 @@ pub(crate) mod status;
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, Mutex,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
 };
 
+pub(crate) use crate::group::hosted::{Group, Replied};
+pub(crate) use crate::group::named_call::{Arguments, NamedCall};
 pub(crate) use acceptors::{AcceptorSets, id_in_set};
 use actix::{Addr, ArbiterHandle};
 pub use builder::NodeBuilder;
@@ -49,27 +51,25 @@ use consensus_core::{NodeId, sorted::SortedMap};
 pub(crate) use deciding::check_decision_name;
 pub use deciding::{Decided, Deciding};
 pub(crate) use family_file::{FILE as FAMILIES_FILE, read_all as read_families};
-pub(crate) use group::{Group, Replied};
 pub use host::Hosting;
-pub(crate) use host::{NodeActor, first_membership};
+pub(crate) use host::{HostingPlan, NodeActor, first_membership};
 pub(crate) use identity_file::{IdentityFile, has_joined};
 pub(crate) use membership_request::{Effect, MemberRole, MembershipRequest};
 pub(crate) use missing_journal::is_empty as is_empty_directory;
-pub(crate) use named_call::{Arguments, NamedCall};
 use peer_questions::Question;
 pub(crate) use shutdown::{RequestGate, RunningRequest};
-pub(crate) use start_group::{GroupName, StartGroup, Started};
+
 use tokio::sync::oneshot;
 
 use crate::{
     backup::{peers::BackupPeers, seed::Seed},
     config::{
         Layers, Settings,
-        table::{DEADLINE, HTTP_HOSTS, PROTOCOL, SHUTDOWN_GRACE},
+        table::{DEADLINE, HTTP_HOSTS, SHUTDOWN_GRACE},
     },
     error::{Code, Error, Result},
     group::{
-        protocols::Protocol,
+        registry::Groups,
         sharding::{group_name, group_of},
     },
     journal::Records,
@@ -108,7 +108,7 @@ pub(crate) struct Shared {
     pub(crate) records: Records,
     /// All settings, including those that code sets for hosted groups.
     settings: Mutex<Settings>,
-    groups: Mutex<SortedMap<String, Arc<dyn Group>>>,
+    pub(crate) groups: Arc<Groups>,
     /// The hosted sagas, by the names of the groups that keep their logs.
     sagas: Mutex<SortedMap<String, Sagas>>,
     pub(crate) transactions: Arc<TransactionServices>,
@@ -239,11 +239,6 @@ impl std::fmt::Debug for Node {
 const STARTING_PERIOD: Duration = Duration::from_secs(10);
 
 impl Shared {
-    /// Returns the hosted groups by name.
-    pub(crate) fn groups(&self) -> MutexGuard<'_, SortedMap<String, Arc<dyn Group>>> {
-        lock(&self.groups)
-    }
-
     /// Returns whether more groups may be hosted soon.
     pub(crate) fn is_starting(&self) -> bool {
         !self.all_hosted.load(Ordering::Acquire) && self.started.elapsed() <= STARTING_PERIOD
@@ -290,11 +285,6 @@ impl Shared {
         lock(&self.settings).clone()
     }
 
-    /// Returns the protocol that replicates a group.
-    fn protocol_of(&self, group: &str) -> Protocol {
-        lock(&self.settings).group(group).get(&PROTOCOL)
-    }
-
     /// Returns the settings in use, and where each comes from.
     pub(crate) fn configuration(&self) -> serde_json::Value {
         lock(&self.settings).json()
@@ -303,7 +293,7 @@ impl Shared {
     /// Warns about settings for groups that are not hosted here. A name may be misspelled, or the
     /// group may be on another node.
     fn warn_of_unhosted(&self) {
-        let groups = self.groups();
+        let groups = self.groups.all();
         let known: Vec<&str> = groups.keys().map(String::as_str).collect();
         for (name, origin) in lock(&self.settings).unknown_groups(&known) {
             let meant = crate::suggest::did_you_mean(&name, known.iter().copied());
@@ -330,13 +320,13 @@ impl Shared {
 
     /// Returns whether the node hosts a family of this name.
     pub(crate) fn is_family(&self, name: &str) -> bool {
-        self.transactions.groups_of_family(name).is_some()
+        self.groups.family_size(name).is_some()
     }
 
     /// Returns the group that has the state with a key. Without a key, returns the group of this
     /// name.
-    pub(crate) fn group_of(&self, name: &str, key: Option<&str>) -> Result<Arc<dyn Group>> {
-        match (self.transactions.groups_of_family(name), key) {
+    pub(crate) fn group_of(&self, name: &str, key: Option<&str>) -> Result<Arc<Group>> {
+        match (self.groups.family_size(name), key) {
             (Some(groups), Some(key)) => {
                 self.group(&group_name(name, group_of(key, groups), groups))
             }
@@ -347,7 +337,7 @@ impl Shared {
                 );
                 Err(Error::new(Code::InvalidArgument, message))
             }
-            (None, Some(_)) if !lock(&self.groups).contains_key(name) => self.group(name),
+            (None, Some(_)) if self.groups.find(name).is_none() => self.group(name),
             (None, Some(_)) => {
                 let message = format!("{name:?} has a single state, so leave out the key");
                 Err(Error::new(Code::InvalidArgument, message))
@@ -357,17 +347,17 @@ impl Shared {
     }
 
     /// Returns a hosted group, or the first group of a family.
-    pub(crate) fn group_or_family(&self, name: &str) -> Result<Arc<dyn Group>> {
-        match self.transactions.groups_of_family(name) {
+    pub(crate) fn group_or_family(&self, name: &str) -> Result<Arc<Group>> {
+        match self.groups.family_size(name) {
             Some(groups) => self.group(&group_name(name, 0, groups)),
             None => self.group(name),
         }
     }
 
     /// Returns a hosted group.
-    pub(crate) fn group(&self, name: &str) -> Result<Arc<dyn Group>> {
-        let groups = self.groups();
-        groups.get(name).cloned().ok_or_else(|| {
+    pub(crate) fn group(&self, name: &str) -> Result<Arc<Group>> {
+        self.groups.find(name).ok_or_else(|| {
+            let groups = self.groups.all();
             let names = groups.keys().map(String::as_str);
             let known = crate::suggest::listed(names.clone());
             let meant = crate::suggest::did_you_mean(name, names);

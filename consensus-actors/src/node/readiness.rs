@@ -18,7 +18,7 @@ impl Shared {
         if self.request_gate.is_closed() {
             return Some("the node is stopping".to_owned());
         }
-        let mut groups = self.groups().clone();
+        let mut groups = self.groups.all();
         groups.retain(|name, _| only.is_none_or(|it| name == it || family_of(name) == Some(it)));
         if groups.is_empty() && (only.is_some() || self.is_starting()) {
             let which = if only.is_some() { "no such group" } else { "no group" };
@@ -26,7 +26,7 @@ impl Shared {
         }
         let mut logs = groups.iter().filter(|(_, group)| !group.is_eventual());
         if let Some((name, reason)) =
-            logs.find_map(|(name, it)| Some((name, it.release().stopped?)))
+            logs.find_map(|(name, it)| Some((name, it.log.status.release().stopped?)))
         {
             return Some(format!("this node has stopped applying commands to {name}: {reason}"));
         }
@@ -39,12 +39,12 @@ impl Shared {
         // A new group begins when enough nodes are updated, so it must not hold up the update.
         groups.retain(|name, group| only.is_some() || !self.is_pending(name, &**group));
         // A witness never gets the data of an eventual group.
-        let is_witness = |group: &dyn Group| group.status().1.membership.is_witness(self.id);
+        let is_witness = |group: &Group| group.status().1.membership.is_witness(self.id);
         groups.retain(|_, it| only.is_some() || !(it.is_eventual() && is_witness(&**it)));
         if groups.is_empty() && !self.hears_majority() {
             return Some("fewer than a majority of the nodes can be reached".to_owned());
         }
-        let names = |test: &dyn Fn(&dyn Group) -> bool| {
+        let names = |test: &dyn Fn(&Group) -> bool| {
             let found = groups.iter().filter(|(_, group)| test(&***group));
             let found: Vec<&str> = found.map(|(name, _)| name.as_str()).collect();
             (!found.is_empty()).then(|| found.join(", "))
@@ -62,8 +62,9 @@ impl Shared {
                 Some(format!("this node has not copied {}", names(&|it| self.lacks_data(it))?))
             })
             .or_else(|| {
-                let behind =
-                    groups.iter().filter(|(_, it)| !it.is_eventual() && !it.has_caught_up());
+                let behind = groups
+                    .iter()
+                    .filter(|(_, it)| !it.is_eventual() && !it.log.status.has_caught_up());
                 let behind = behind.map(|(name, it)| format!("{name} (at {})", it.status().2));
                 let behind = behind.collect::<Vec<_>>().join(", ");
                 (!behind.is_empty())
@@ -72,11 +73,12 @@ impl Shared {
     }
 
     /// Returns whether a group was added to a running cluster, and has not begun.
-    pub(crate) fn is_pending(&self, name: &str, group: &dyn Group) -> bool {
+    pub(crate) fn is_pending(&self, name: &str, group: &Group) -> bool {
         let status = group.status().1;
         let is_member = status.membership.is_member(self.id);
-        let has_begun = status.last.0 > 0 || status.leader.is_some() && group.has_caught_up();
-        !has_begun && group.is_added_later() && (is_member || self.is_waiting(name))
+        let has_begun =
+            status.last.0 > 0 || status.leader.is_some() && group.log.status.has_caught_up();
+        !has_begun && group.log.status.is_added_later() && (is_member || self.is_waiting(name))
     }
 
     /// Returns whether a group waits for its first members.
@@ -90,7 +92,7 @@ impl Shared {
         members.voters().voters().filter(is_up).count() >= members.voters().majority()
     }
 
-    fn lacks_data(&self, group: &dyn Group) -> bool {
+    fn lacks_data(&self, group: &Group) -> bool {
         group.eventual().map(|data| data.status()).is_some_and(|status| {
             let is_new = !status.is_counted && status.voters.contains(&self.id);
             !status.is_replica || is_new || status.is_catching_up
@@ -101,10 +103,10 @@ impl Shared {
     pub(super) fn obstacle(
         &self,
         name: &str,
-        group: &dyn Group,
+        group: &Group,
         peers: &SortedMap<NodeId, PeerHealth>,
     ) -> Option<String> {
-        let (status, byzantine) = (group.status().1, group.byzantine());
+        let (status, byzantine) = (group.status().1, group.log.status.byzantine());
         let voters = status.membership.voters();
         if group.is_eventual() || voters.is_empty() {
             return None;
@@ -136,10 +138,10 @@ impl Shared {
     fn clock_obstacle(
         &self,
         name: &str,
-        group: &dyn Group,
+        group: &Group,
         peers: &SortedMap<NodeId, PeerHealth>,
     ) -> Option<String> {
-        let quorum = group.byzantine()?.verifier.keyring().quorum();
+        let quorum = group.log.status.byzantine()?.verifier.keyring().quorum();
         let limit = lock(&self.settings).group(name).get(&CLOCK_ERROR_MAX);
         let up = peers.iter().filter(|(peer, _)| self.identity.failure_detector.is_present(**peer));
         let offsets: Vec<i64> = up.map(|(_, peer)| peer.clock_offset_ms).chain([0]).collect();

@@ -3,8 +3,8 @@
 use std::{fs, io, path::Path, thread};
 
 use consensus_core::{
-    GroupId, StateMachine,
-    replica::Replica,
+    GroupId,
+    replica::{AnyReplica, AnyState, StateType},
     snapshot::{CHUNK_BYTES_MAX, Cut, Draft, Store},
 };
 
@@ -17,23 +17,26 @@ use crate::{
 ///
 /// If the protocol expects a snapshot at `cut`, the snapshot is written. Otherwise the state is
 /// returned. Once the log begins later, the group's file in the seed is removed.
-pub(super) fn first_state<S: StateMachine>(
+pub(super) fn first_state(
+    state: &'static StateType,
     seed: &Seed,
     data: &Path,
     group: GroupId,
     cut: Option<&Cut>,
-) -> io::Result<Option<Replica<S>>> {
+) -> io::Result<Option<Box<AnyReplica>>> {
     let provide = || match cut {
-        None => seed.build(group).map(Some),
+        None => seed.build(state, group).map(Some),
         Some(cut) if cut.index.0 == seed.first_index => {
             let directory = snapshot_directory(data, group);
             create_durably(&directory)?;
             let (store, _) =
                 Store::open(FileDisk::new(directory), group).map_err(io::Error::other)?;
             if store.manifests().all(|it| it.cut != *cut) {
-                let replica = seed.build::<S>(group)?;
+                let replica = seed.build(state, group)?;
                 let draft = Draft::begin(store.into_disk(), group, cut.clone(), CHUNK_BYTES_MAX);
-                draft.and_then(|it| it.save_and_drop(replica)).map_err(io::Error::other)?;
+                draft
+                    .and_then(|it| it.save_within::<dyn AnyState>(replica, || u64::MAX))
+                    .map_err(io::Error::other)?;
             }
             Ok(None)
         }

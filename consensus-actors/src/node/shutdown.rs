@@ -74,7 +74,7 @@ impl Drop for RunningRequest {
 pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
     let until = Instant::now() + crate::duration::bounded(grace);
     shared.request_gate.close();
-    let groups: Vec<Arc<dyn Group>> = shared.groups().values().cloned().collect();
+    let groups: Vec<Arc<Group>> = shared.groups.all().values().cloned().collect();
     let handed_over: Vec<_> =
         groups.iter().map(|group| crate::runtime::spawn(hand_over(Arc::clone(group)))).collect();
     let finish = async {
@@ -98,7 +98,7 @@ pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration)
 }
 
 /// Hands over the leadership of a group, unless this node does not lead it or no other node can.
-async fn hand_over(group: Arc<dyn Group>) {
+async fn hand_over(group: Arc<Group>) {
     loop {
         match group.resign().await {
             Ok(true) | Err(_) => return,

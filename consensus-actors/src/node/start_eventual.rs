@@ -1,7 +1,6 @@
 //! Starts an eventual group: the replica of its data, and the small Raft log beside it.
 
 use std::{
-    marker::PhantomData,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -16,12 +15,12 @@ use consensus_core::{
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
-    host::{NodeActor, RunningGroup},
+    host::{NodeActor, Started},
     open_journal::journal_config,
-    start_group::{GroupName, Started, damaged_journal_error, other_protocol_error, version_max},
+    start_group::{NewGroup, damaged_journal_error, other_protocol_error, version_max},
 };
 use crate::{
-    Client, Protocol, clock,
+    Client, Protocol,
     config::table::{
         CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, THREADS,
         VERSION_MAX,
@@ -33,16 +32,11 @@ use crate::{
         inbox::Inbox,
         request::Addressee,
     },
-    group::replica::CopyState,
+    group::{
+        hosted::{HostedType, Log},
+        registry::Running,
+    },
 };
-
-/// An eventual group that has started.
-pub(super) struct StartedEventual {
-    pub(super) inbox: Arc<Inbox>,
-    pub(super) log: Started<Metadata>,
-    /// Ready when the replica has the data that a restored cluster begins with, if there is any.
-    pub(super) seeded: oneshot::Receiver<()>,
-}
 
 impl NodeActor {
     /// Checks that a group's data is that of an eventual group if, and only if, its protocol is.
@@ -60,26 +54,29 @@ impl NodeActor {
         if is_other { Err(other_protocol_error(name, protocol)) } else { Ok(()) }
     }
 
-    /// Starts an eventual group. `has_keys` says whether it belongs to a family.
+    /// Starts an eventual group.
     pub(super) fn start_eventual(
         &mut self,
-        (machine, has_keys): (Machine, bool),
+        machine: Machine,
         mut config: LogConfig,
-        (name, id): GroupName,
-        arbiter: Option<ArbiterHandle>,
-    ) -> Result<StartedEventual> {
+        NewGroup { name, kind, arbiter }: NewGroup,
+    ) -> Result<Started> {
+        let id = config.group;
         let invalid =
             |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
         self.begin_at_seed::<Raft>(&mut config).map_err(invalid)?;
         let seed_index = config.restored_index;
         Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
         let recovered = self.recover_data(machine, &name, id)?;
-        let (inbox, log_slot) = self.start_data(recovered, (&name, id, has_keys), arbiter);
-        let log = self.start_on_one_slot::<Metadata, Raft>(config, (name, id), None)?;
-        log_slot.set(log.0.clone()).ok();
+        let (inbox, log_slot) = self.start_data(recovered, (&name, id, kind.has_keys), arbiter);
+        let new =
+            NewGroup { name: name.clone(), kind: HostedType::of::<Metadata>(), arbiter: None };
+        let log =
+            self.start_on_one_slot::<Raft>(config, new).inspect_err(|_| self.groups.stop(&name))?;
+        log_slot.set(Client::of_inbox(Arc::clone(&log.inbox))).ok();
         let (has_seed, seeded) = oneshot::channel();
         crate::runtime::spawn(follow_log(log.clone(), Arc::clone(&inbox), (seed_index, has_seed)));
-        Ok(StartedEventual { inbox, log, seeded })
+        Ok(Started { protocol: Protocol::Eventual, log, eventual: Some((inbox, seeded)) })
     }
 
     /// Starts the replica of the data. Also returns the place for the client of its log.
@@ -122,11 +119,10 @@ impl NodeActor {
         if let Some(durable) = self.records.append(data, &first.collect::<Vec<_>>(), false) {
             inbox.send(Input::Persisted(durable));
         }
-        self.dispatch.add(data, Arc::clone(&inbox) as _);
-        self.failure_detector.report_silent_peers(&*inbox);
-        self.clock.do_send(clock::Register(Arc::clone(&inbox) as _));
+        self.groups.connect(data, Arc::clone(&inbox) as _);
         let end_actors = Box::new(move || actor.do_send(Stop));
-        self.hosted.push(RunningGroup { id: data, name: name.to_owned(), end_actors });
+        let ticks = Arc::clone(&inbox) as _;
+        self.groups.start(data, Running { name: name.into(), sink: None, ticks, end_actors }, None);
         (inbox, log)
     }
 
@@ -163,15 +159,16 @@ impl NodeActor {
 /// Passes the state and the members of the group's log to the replica whenever they change. Drops
 /// `has_seed` once it has passed the state at `seed_index`, or the log cannot be read.
 async fn follow_log(
-    (log, status): Started<Metadata>,
+    log: Log,
     inbox: Arc<Inbox>,
     (seed_index, has_seed): (Index, oneshot::Sender<()>),
 ) {
+    let status = &log.status;
     let (mut applied, mut members) = (status.follow_applied(), status.follow());
     let mut has_seed = Some(has_seed);
     loop {
         let is_seeded = status.read().1 >= seed_index || status.release().stopped.is_some();
-        let Ok(metadata) = log.addr().send(CopyState(PhantomData)).await else { return };
+        let Ok(metadata) = log.replica().copy_state::<Metadata>().await else { return };
         let first = status.first_members().map(Members::from).unwrap_or_default();
         let metadata = metadata.with_first_voters(&first.voters);
         inbox.actor.do_send(Raise(status.versions().framework));

@@ -5,25 +5,15 @@ use std::sync::Arc;
 
 use actix::{Actor, Arbiter, ArbiterHandle};
 use consensus_core::{
-    GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token,
-    client::{Attempt, Patience},
-    codec::Decode,
-    multi_paxos::MultiPaxos,
-    pbft::Signer,
-    replica::Replica as CoreReplica,
+    GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
+    codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, replica::AnyReplica, server,
     snapshot::Cut,
 };
 
-use super::{
-    directory::WaitingInput,
-    host::{NodeActor, RunningGroup},
-    seeding,
-};
+use super::{directory::WaitingInput, host::NodeActor, seeding};
 use crate::{
     Protocol,
     archive::Open,
-    client::Client,
-    clock,
     config::table::{
         DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER, HEURISTIC_DECISION,
         IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, SNAPSHOT_STANDBY, THREADS,
@@ -32,10 +22,10 @@ use crate::{
     error::{Code, Error, Result},
     group::{
         files,
-        placement::{Part, Placement},
-        replica::{
-            ByzantineContext, DigestFn, ProtocolHandle, Replica, ReplicaContext, SnapshotServices,
-        },
+        hosted::{HostedType, Log},
+        placement::Part,
+        registry::Running,
+        replica::{ByzantineContext, Inbox, Mail, ProtocolHandle, ReplicaContext, ReplicaHost},
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         split_roles::{RecoveredParts, SplitRoles},
@@ -43,32 +33,16 @@ use crate::{
         threads::start_on,
         wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
     },
-    lock::state_schema,
-    replicated::Replicated,
-    transaction::HostedGroupInfo,
+    transaction::{HostedGroupInfo, carry_out},
     transport::{Arena, GroupReceiver, directory_id},
 };
 
-/// The group's name, and its number.
-pub(crate) type GroupName = (String, GroupId);
-
-/// What the start of a group returns: its client and its status.
-pub(crate) type Started<S> = (Client<S>, Arc<GroupStatus>);
-
-/// Starts this node's part of a group, for each protocol.
-pub(crate) trait StartGroup: HostedLog {
-    /// Starts the group. If the roles of the protocol can run separately, `placement` says where
-    /// they run.
-    fn start_group<S: Replicated>(
-        node: &mut NodeActor,
-        config: LogConfig,
-        placement: Placement,
-        name: GroupName,
-        arbiter: Option<ArbiterHandle>,
-    ) -> Result<Started<S>> {
-        let _ = placement;
-        node.start_on_one_slot::<S, Self>(config, name, arbiter)
-    }
+/// A group that is about to start.
+pub(super) struct NewGroup {
+    pub(super) name: String,
+    pub(super) kind: &'static HostedType,
+    /// The arbiter that the state runs on, if it is set in code.
+    pub(super) arbiter: Option<ArbiterHandle>,
 }
 
 /// Returns the highest version of the program that the group may be raised to.
@@ -76,10 +50,10 @@ pub(super) fn version_max(set: Option<u64>) -> u32 {
     set.map_or(u32::MAX, |version| u32::try_from(version).unwrap_or(u32::MAX))
 }
 
-/// Returns `None` for a state that takes no part in comparisons, so that it is not copied.
-fn digest_function<S: Replicated>() -> Option<DigestFn<S>> {
-    std::panic::catch_unwind(|| S::default().state_digest()).ok()??;
-    Some(|state| Some((state_schema::<S>(), state.state_digest()?)))
+/// Returns whether a state takes part in comparisons. Otherwise it is not copied for them.
+fn has_digest(kind: &HostedType) -> bool {
+    std::panic::catch_unwind(|| (kind.digest)(kind.state.replica(GroupId(0)).machine()))
+        .is_ok_and(|it| it.is_some())
 }
 
 /// Returns the error for a group whose records in the journal are damaged.
@@ -176,12 +150,12 @@ impl NodeActor {
     }
 
     /// Starts a group whose roles share one slot.
-    pub(crate) fn start_on_one_slot<S: Replicated, P: HostedLog>(
+    pub(super) fn start_on_one_slot<P: HostedLog>(
         &mut self,
         log_config: LogConfig,
-        (name, group): GroupName,
-        arbiter: Option<ArbiterHandle>,
-    ) -> Result<Started<S>> {
+        new: NewGroup,
+    ) -> Result<Log> {
+        let (name, group) = (new.name.clone(), log_config.group);
         let config = configure::<P>(&log_config, &name)?;
         self.check_protocol::<P>(&name, group)?;
         let signer = P::signer(&config);
@@ -193,8 +167,9 @@ impl NodeActor {
         let (records, clock) = (self.records.clone(), self.time.clone());
         self.connect(
             Arc::clone(&slot),
-            (name, group),
-            (arbiter, cut, signer),
+            new,
+            cut,
+            signer,
             move |first, channels, publisher, labels| {
                 let late = configure_late::<P>(log_config, first, &labels.group);
                 let late = late.and_then(|config| P::recover(config, clock.now(), Vec::new()).ok());
@@ -210,12 +185,13 @@ impl NodeActor {
     }
 
     /// Starts a group of Multi-Paxos whose roles have several slots on this node.
-    pub(crate) fn start_on_several_slots<S: Replicated>(
+    pub(super) fn start_on_several_slots(
         &mut self,
-        (log_config, parts): (LogConfig, &'static [Part]),
-        (name, group): GroupName,
-        arbiter: Option<ArbiterHandle>,
-    ) -> Result<Started<S>> {
+        log_config: LogConfig,
+        parts: &'static [Part],
+        new: NewGroup,
+    ) -> Result<Log> {
+        let (name, group) = (new.name.clone(), log_config.group);
         let config = configure::<MultiPaxos>(&log_config, &name)?;
         self.check_protocol::<MultiPaxos>(&name, group)?;
         let records = self.read_records::<MultiPaxos>(&name, group)?;
@@ -227,8 +203,9 @@ impl NodeActor {
         let (records, clock) = (self.records.clone(), self.time.clone());
         self.connect(
             Arc::clone(&slots),
-            (name, group),
-            (arbiter, cut, None),
+            new,
+            cut,
+            None,
             move |first, channels, publisher, labels| {
                 let late = configure_late::<MultiPaxos>(log_config, first, &labels.group);
                 let late = late
@@ -245,19 +222,20 @@ impl NodeActor {
     }
 
     /// Prepares the files of a group. Returns its first state, if the host must provide it.
-    fn prepare_files<S: Replicated>(
+    fn prepare_files(
         &self,
+        kind: &HostedType,
         name: &str,
         group: GroupId,
         cut: Option<&Cut>,
-    ) -> Result<Option<CoreReplica<S>>> {
+    ) -> Result<Option<Box<AnyReplica>>> {
         let Some(data) = &self.data else { return Ok(None) };
         // A node must start on a full disk, and the name is only for `recover` to show.
         files::add_name(data, name).ok();
         let Some(seed) = self.seed.as_ref().filter(|seed| seed.groups.contains(&group)) else {
             return Ok(None);
         };
-        seeding::first_state(seed, data, group, cut).map_err(|error| {
+        seeding::first_state(kind.state, seed, data, group, cut).map_err(|error| {
             let file = seed.file_of(group);
             Error::new(
                 Code::Backup,
@@ -266,50 +244,89 @@ impl NodeActor {
         })
     }
 
-    fn replica_context<S: Replicated>(
-        &mut self,
-        (name, group): (&str, GroupId),
-        protocol: Arc<dyn ProtocolHandle>,
-        signer: Option<Signer>,
-    ) -> Result<ReplicaContext> {
+    fn server_config(&mut self, new: &NewGroup, signer: Option<&Signer>) -> Result<server::Config> {
         let first_attempt = Attempt(self.draw()? >> 2);
-        let group_status = Arc::new(GroupStatus::new(self.time.clone()));
-        let settings = self.settings.group(name);
-        let timeout = settings.get(&ELECTION_TIMEOUT);
-        Ok(ReplicaContext {
+        let settings = self.settings.group(&new.name);
+        let mut config = server::Config::new(
+            self.settings.id,
+            GroupId::named(&new.name),
+            settings.get(&ELECTION_TIMEOUT),
+        );
+        config.first_attempt = first_attempt;
+        config.deadline = settings.get(&DEADLINE);
+        config.heartbeat = settings.get(&HEARTBEAT);
+        config.version_max = version_max(settings.find(&VERSION_MAX));
+        config.keys_max =
+            usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
+        config.heuristic = settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER));
+        config.faulty_max = signer.map(|signer| signer.verifier().keyring().faulty_max());
+        if has_digest(new.kind) {
+            config.digest_every = settings.get(&DIGEST_EVERY);
+        }
+        Ok(config)
+    }
+
+    /// Starts the actor of a group's replica. Also returns the thread for the roles.
+    fn start_replica(
+        &mut self,
+        new: NewGroup,
+        protocol: Arc<dyn ProtocolHandle>,
+        cut: Option<&Cut>,
+        signer: Option<Signer>,
+    ) -> Result<(Log, Option<ArbiterHandle>)> {
+        let mut config = self.server_config(&new, signer.as_ref())?;
+        config.is_restoring = cut.is_some();
+        let (name, kind, group, deadline) =
+            (Arc::<str>::from(new.name), new.kind, config.group, config.deadline);
+        let state = self
+            .prepare_files(kind, &name, group, cut)?
+            .unwrap_or_else(|| kind.state.replica(group));
+        let thread = self.place(&name, group);
+        let (settings, status) =
+            (self.settings.group(&name), Arc::new(GroupStatus::new(self.time.clone())));
+        let own =
+            new.arbiter.or_else(|| settings.get(&OWN_THREAD).then(|| Arbiter::new().handle()));
+        let services = Arc::clone(&self.transactions);
+        let context = ReplicaContext {
             node: self.settings.id,
             group,
-            name: name.into(),
-            protocol,
+            name: Arc::clone(&name),
+            protocol: Arc::clone(&protocol),
             links: self.links.clone(),
             features: self.features.clone(),
             failure_detector: self.failure_detector.clone(),
             network: Arc::clone(&self.network),
             peer_table: self.peer_table.clone(),
-            machine: S::NAME,
+            kind,
             clock: self.time.clone(),
             reports: self.reports.clone(),
-            group_status: Arc::clone(&group_status),
-            first_attempt,
-            patience: Patience { retry_after: timeout, pause: timeout / 10 },
-            deadline: settings.get(&DEADLINE),
-            snapshot_services: SnapshotServices {
-                archive: self.archive.clone(),
-                workers: Arc::clone(&self.workers),
-            },
+            group_status: Arc::clone(&status),
+            archive: self.archive.clone(),
+            workers: Arc::clone(&self.workers),
             has_standby: settings.get(&SNAPSHOT_STANDBY),
-            version_max: version_max(settings.find(&VERSION_MAX)),
-            keys_max: usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX),
-            heartbeat: settings.get(&HEARTBEAT),
-            transactions: Arc::clone(&self.transactions),
-            heuristic: settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER)),
-            is_apart: false,
+            recover: Box::new(move |action| {
+                if crate::runtime::is_running() {
+                    crate::runtime::spawn(carry_out(Arc::clone(&services), group, action));
+                }
+            }),
+            is_apart: own.is_some(),
             data: self.data.clone(),
             write_pause: Arc::clone(&self.write_pause),
-            digest_every: settings.get(&DIGEST_EVERY),
-            metrics: self.metrics.of_group(name),
-            byzantine: signer.map(|signer| self.byzantine_context(signer, &group_status)),
-        })
+            metrics: self.metrics.of_group(&name),
+            byzantine: signer.map(|signer| self.byzantine_context(signer, &status)),
+        };
+        let arbiter = own.or_else(|| thread.clone());
+        let replica = (kind.launch)(ReplicaHost::new(context, config, state), arbiter.as_ref());
+        let info = HostedGroupInfo {
+            id: group,
+            name,
+            has_keys: kind.has_keys,
+            arbiter: arbiter.or_else(Arbiter::try_current),
+            status: Arc::clone(&status),
+            deadline,
+            services: Arc::clone(&self.transactions),
+        };
+        Ok((Log { inbox: Arc::new(Inbox::new(replica).of_group(info)), protocol, status }, thread))
     }
 
     /// Records the protocol of a program's group, and returns its thread.
@@ -336,105 +353,83 @@ impl NodeActor {
         {
             status.set_added_later();
         }
-        let (dispatch, detector) = (self.dispatch.clone(), self.failure_detector.clone());
-        let connect = move |receiver: Arc<dyn GroupReceiver>| {
-            dispatch.add(group, Arc::clone(&receiver));
-            detector.report_silent_peers(&*receiver);
-        };
+
         let Some(directory) = self.directory.as_ref().filter(|_| first.is_none()) else {
             status.set_first_members(first.unwrap_or_default());
             start(None);
-            return connect(receiver);
+            return self.groups.connect(group, receiver);
         };
         self.peer_table.update_membership(group, &Membership::default());
         let has_witnesses = self.settings.group(name).get(&PROTOCOL) != Protocol::MultiPaxos;
         let first = directory.wait(group, has_witnesses);
         let directory = Arc::downgrade(directory);
-        connect(Arc::new(WaitingInput { directory, receiver: Arc::clone(&receiver) }));
+        let groups = Arc::clone(&self.groups);
+        groups
+            .connect(group, Arc::new(WaitingInput { directory, receiver: Arc::clone(&receiver) }));
         crate::runtime::spawn(async move {
             let Ok(first) = first.await else { return };
-            status.set_first_members(first.clone());
-            start(Some(first));
-            connect(receiver);
+            // The group may have been stopped meanwhile.
+            if groups.name(group).is_some() {
+                status.set_first_members(first.clone());
+                start(Some(first));
+                groups.connect(group, receiver);
+            }
         });
     }
 
-    /// Starts a group's replica, and then its roles with `start`. Connects them to the links, the
-    /// clock and the peer port.
-    fn connect<S: Replicated, C: InputSink<Process: HostedLog>>(
+    /// Starts a group's replica, and then its roles with `start`. Adds the group to the registry.
+    fn connect<C: InputSink<Process: HostedLog>>(
         &mut self,
         slot: Arc<C>,
-        (name, group): GroupName,
-        (arbiter, cut, signer): (Option<ArbiterHandle>, Option<Cut>, Option<Signer>),
+        new: NewGroup,
+        cut: Option<Cut>,
+        signer: Option<Signer>,
         start: impl FnOnce(Option<Membership>, Channels, StatusPublisher, Labels) + Send + 'static,
-    ) -> Result<Started<S>> {
-        let first_state = self.prepare_files::<S>(&name, group, cut.as_ref())?;
-        let context = self.replica_context::<S>((&name, group), Arc::clone(&slot) as _, signer)?;
-        let (group_status, label) = (Arc::clone(&context.group_status), Arc::clone(&context.name));
-        let settings = self.settings.group(&name);
-        let own_thread = settings.get(&OWN_THREAD) && arbiter.is_none();
-        let arbiter = match own_thread {
-            true => Some(Arbiter::new().handle()),
-            false => arbiter,
-        };
-        let context = ReplicaContext { is_apart: arbiter.is_some(), ..context };
-        let (hosted_name, deadline) = (Arc::clone(&label), settings.get(&DEADLINE));
-        let (keep, restoring) = (settings.get(&SNAPSHOT_KEEP), cut.is_some());
-        let mut replica = Replica::<S>::new(context, restoring, digest_function());
-        if let Some(state) = first_state {
-            group_status.set_applied(state.applied());
-            replica.replica = state;
-        }
-        let thread = self.place(&name, group);
-        let arbiter = arbiter.or_else(|| thread.clone());
-        let replica = match &arbiter {
-            Some(arbiter) => Replica::start_in_arbiter(arbiter, move |_| replica),
-            None => replica.start(),
-        };
-
+    ) -> Result<Log> {
+        let (name, group, state) =
+            (Arc::<str>::from(&*new.name), GroupId::named(&new.name), new.kind.state);
+        let (log, thread) =
+            self.start_replica(new, Arc::clone(&slot) as _, cut.as_ref(), signer)?;
+        let (replica, status) = (log.replica().clone(), || Arc::clone(&log.status));
         let channels = Channels {
             group,
             archive: self.archive.clone(),
             links: self.links.clone(),
-            replica: replica.clone().recipient(),
+            replica: replica.clone(),
         };
-        let (shown_status, peer_table) = (Arc::clone(&group_status), self.peer_table.clone());
-        let publisher =
-            StatusPublisher { group, group_status: shown_status, peer_table, membership: None };
-        let labels = Labels { node: self.settings.id, group: label };
-        let receiver = Arc::new(GroupInput {
+        let publisher = StatusPublisher {
+            group,
+            group_status: status(),
+            peer_table: self.peer_table.clone(),
+            membership: None,
+        };
+        let labels = Labels { node: self.settings.id, group: Arc::clone(&name) };
+        let input = Arc::new(GroupInput {
             slot: Arc::clone(&slot),
             clock: self.time.clone(),
             replica: replica.clone(),
-            group_status: Arc::clone(&group_status),
+            group_status: status(),
         });
         let start =
             move |first| start_on(thread, move || start(first, channels, publisher, labels));
-        self.start_or_wait(&name, &group_status, Arc::clone(&receiver) as _, Box::new(start));
-
-        self.archive.do_send(Open {
+        self.start_or_wait(&name, &log.status, Arc::clone(&input) as _, Box::new(start));
+        let snapshots = Open {
             group,
-            name: name.as_str().into(),
-            keep: usize::try_from(keep).unwrap_or(usize::MAX),
+            state,
+            name: Arc::clone(&name),
+            keep: usize::try_from(self.settings.group(&name).get(&SNAPSHOT_KEEP))
+                .unwrap_or(usize::MAX),
             reports: Arc::clone(&slot) as _,
-            listener: Arc::clone(&group_status) as _,
+            listener: status(),
             cut,
-            on_restored: Replica::restore_callback(replica.clone()),
-        });
-        self.clock.do_send(clock::Register(receiver));
-        let end_actors = Box::new(move || slot.end_actors());
-        self.hosted.push(RunningGroup { id: group, name, end_actors });
-        let info = HostedGroupInfo {
-            id: group,
-            name: hosted_name,
-            has_keys: S::HAS_KEYS,
-            arbiter: arbiter.or_else(Arbiter::try_current),
-            status: Arc::clone(&group_status),
-            deadline,
-            services: Arc::clone(&self.transactions),
+            on_restored: replica.clone().on_restored(),
         };
-        let client = Client::of_group(replica, info.clone());
-        self.transactions.add_group(group, info.name, &client.sink());
-        Ok((client, group_status))
+        let end_actors = Box::new(move || {
+            slot.end_actors();
+            replica.post(Mail::Stop);
+        });
+        let sink = Some(Arc::clone(&log.inbox) as _);
+        self.groups.start(group, Running { name, sink, ticks: input, end_actors }, Some(snapshots));
+        Ok(log)
     }
 }

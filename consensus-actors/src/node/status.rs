@@ -10,7 +10,7 @@ use crate::{
 };
 
 pub(crate) fn describe_node(node: &Shared) -> Value {
-    let groups = node.groups().clone();
+    let groups = node.groups.all();
     let groups: Vec<Value> =
         groups.iter().map(|(name, group)| describe_status(node.id, name, group.as_ref())).collect();
     let mut suspected = node.identity.failure_detector.suspicion();
@@ -53,9 +53,9 @@ fn describe_directory(node: &Shared) -> Option<Value> {
     }))
 }
 
-fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
+fn describe_status(node: NodeId, name: &str, group: &Group) -> Value {
     let (protocol, status, applied) = group.status();
-    let release = group.release();
+    let release = group.log.status.release();
     let known = |(node, versions): (&NodeId, &Option<Versions>)| {
         (node.number().to_string(), versions.map(|versions| versions.program))
     };
@@ -76,7 +76,7 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
         "transfer": status.transfer.map(|to| to.number()),
         "priority": status.priority,
         "lease": status.lease,
-        "lease_held": group.holds_lease(),
+        "lease_held": group.log.status.holds_lease(),
         "disk_stalls": status.disk_stalls,
         "transactions": {
             "in_doubt": transactions.in_doubt,
@@ -85,8 +85,8 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
         },
         "stopped": release.stopped,
         "stopped_on": release.stopped_on,
-        "comparison": group.comparison().map(describe_comparison),
-        "sagas": group.keeps_sagas(),
+        "comparison": group.log.status.comparison().map(describe_comparison),
+        "sagas": group.kind.keeps_sagas,
         "version": release.versions.program,
         "program_version": release.program,
         "versions": versions,
@@ -97,7 +97,7 @@ fn describe_status(node: NodeId, name: &str, group: &dyn Group) -> Value {
         described["version"] = status.version.into();
         described["eventual"] = json!(status);
     }
-    if let Some(status) = group.byzantine() {
+    if let Some(status) = group.log.status.byzantine() {
         described["pbft"] = describe_byzantine(&status);
     }
     described

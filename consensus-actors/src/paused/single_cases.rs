@@ -12,12 +12,13 @@ use std::{
 use actix::{Actor, Addr};
 use bytes::Bytes;
 use consensus_core::{
-    Decided, GroupId, Index, NodeId, Outcome, Read, Submission, Ticket, WallTime,
-    client::{Admin, Attempt, Attempted, Patience, Request},
+    Decided, GroupId, Index, NodeId, Outcome, Ticket, WallTime,
+    client::{Attempt, Attempted, Request},
     codec::Encode,
     identity,
     journal::MemoryDisk,
     replica::{Body, Envelope, Replica as Restored},
+    server::{self, ProtocolInput, ProtocolOutput},
     sorted::SortedMap,
 };
 use tokio::{
@@ -39,9 +40,8 @@ use crate::{
     clock::{NodeClock, TimeSource},
     group::{
         replica::{
-            Decisions, Origin, ProtocolHandle, Replica, ReplicaContext, Requests, SnapshotServices,
+            Mail, Origin, ProtocolHandle, Replica, ReplicaContext, ReplicaHandle, ReplicaHost,
         },
-        role::Decision,
         status::GroupStatus,
     },
     memory::NoStore,
@@ -113,7 +113,7 @@ fn oversized_request_of_a_peer_is_refused() {
             let envelope = Envelope { at: WallTime(0), body };
             let request = Request::Propose(envelope.encoded().into());
             let attempted = Attempted { attempt: Attempt(name), request };
-            node.client.addr().do_send(Requests(Origin::Peer(from), vec![attempted]));
+            node.client.addr().do_send(Mail::Requests(Origin::Peer(from), vec![attempted]));
         }
         sleep(Duration::from_secs(20)).await;
         for state in world.states().await {
@@ -198,6 +198,37 @@ fn hundred_groups_go_on_without_a_node() {
     });
 }
 
+// Goal: a group can be stopped on one node. Its calls there end, and all else goes on.
+#[test]
+fn stopped_group_leaves_the_others_running() {
+    paused(async {
+        let (world, _, follower) = three_nodes().await;
+        let mut clients = BTreeMap::new();
+        for node in world.ids() {
+            clients.insert(node, world.host(node, "other").await);
+        }
+        let stopped = clients.remove(&follower).expect("it is hosted");
+        stopped.apply(&command(1, 0)).deadline("60s").await.expect("the group serves");
+
+        let running = world.running_node(follower).expect("the node is running");
+        running.node.shared.groups.stop("other");
+        let error = stopped.apply(&command(2, 0)).await.expect_err("the group has stopped");
+        assert_eq!(error.code(), Code::Stopping);
+        assert!(running.node.shared.groups.find("other").is_none());
+        let again =
+            running.node.host::<Chronicle>("other").await.expect_err("it would lack its log");
+        assert!(again.message().contains("restart the node"), "{again}");
+
+        let (_, elsewhere) = clients.pop_first().expect("two are left");
+        assert_eq!(
+            elsewhere.apply(&command(3, 0)).deadline("60s").await.expect("two serve").length,
+            2
+        );
+        add_name(&running, 1).await;
+        stop_all(&world);
+    });
+}
+
 // Goal: if a peer loses power, the other nodes keep a connection on which nothing will ever arrive,
 // not even its end. However many such connections there were, the next one is accepted.
 #[test]
@@ -219,25 +250,19 @@ fn power_losses_use_up_no_connections() {
 struct Tickets(Mutex<Vec<Ticket>>, Mutex<Vec<bool>>);
 
 impl ProtocolHandle for Tickets {
-    fn submit(&self, _: Vec<Submission>) {}
-
     fn has_inputs(&self) -> bool {
         false
     }
 
-    fn submit_signed(&self, _: consensus_core::pbft::Request) {}
-
-    fn read(&self, reads: Vec<Read>) {
-        lock(&self.0).extend(reads.iter().map(|read| read.ticket));
+    fn pass(&self, input: ProtocolInput) {
+        match input {
+            ProtocolInput::Read(reads) => {
+                lock(&self.0).extend(reads.iter().map(|read| read.ticket))
+            }
+            ProtocolInput::Behind(is_behind) => lock(&self.1).push(is_behind),
+            _ => {}
+        }
     }
-
-    fn behind(&self, behind: bool) {
-        lock(&self.1).push(behind);
-    }
-
-    fn admin(&self, _: Vec<(Ticket, Admin)>) {}
-
-    fn resign(&self, _: Ticket) {}
 
     fn request_follower_progress(&self, _: oneshot::Sender<Vec<(NodeId, Index)>>) {}
 
@@ -259,6 +284,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<Chronicl
     let workers: Workers = Arc::new(|job| job());
     let archive = Archive::new(snapshots, Arc::clone(&workers)).start();
     let clock = NodeClock::start(Arc::new(FixedTime));
+    let kind = crate::group::hosted::HostedType::of::<Chronicle>();
     let context = ReplicaContext {
         node,
         group: GroupId(1),
@@ -269,28 +295,25 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<Chronicl
         failure_detector: FailureDetector::new(Duration::MAX),
         network: Arc::new(NoNetwork),
         peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
-        machine: "chronicle",
+        kind,
         clock: clock.clone(),
         reports: Reports::new(clock.clone(), Arc::default(), disks()),
         group_status: Arc::new(GroupStatus::new(clock)),
-        patience: Patience { retry_after: Duration::from_secs(9), pause: Duration::from_secs(1) },
-        first_attempt: Attempt(1),
-        deadline: Duration::from_secs(9),
-        snapshot_services: SnapshotServices { archive, workers },
+        archive,
+        workers,
         has_standby: false,
-        version_max: u32::MAX,
+
         byzantine: None,
         data: None,
-        digest_every: Duration::ZERO,
+
         metrics: None,
         write_pause: Arc::default(),
-        keys_max: usize::MAX,
-        heartbeat: Duration::from_secs(9),
-        transactions: Arc::default(),
-        heuristic: None,
+        recover: Box::new(drop),
         is_apart: false,
     };
-    Replica::<Chronicle>::new(context, false, None).start()
+    let config = server::Config::new(node, GroupId(1), Duration::from_secs(9));
+    let host = ReplicaHost::new(context, config, kind.state.replica(GroupId(1)));
+    (kind.launch)(host, None).address().expect("it has this type").clone()
 }
 
 /// Returns an entry that adds `name`, with `padding` bytes of padding.
@@ -312,12 +335,12 @@ async fn reading() -> (Addr<Replica<Chronicle>>, JoinHandle<Result<Standing>>) {
     let (node, protocol) = (NodeId::new(1).expect("positive"), Arc::new(Tickets::default()));
     let replica = start_replica(node, &protocol);
     let client = Client::from(replica.clone());
-    replica.do_send(Decisions(vec![Decision::Route { leader: Some(node) }]));
+    replica.do_send(Mail::Outputs(vec![ProtocolOutput::Route { leader: Some(node) }]));
     let asking = spawn_local(async move { client.answer(&Queries::Standing { asked: 7 }).await });
     sleep(Duration::from_millis(1)).await;
 
     let ticket = lock(&protocol.0).pop().expect("the query came to the seat");
-    replica.do_send(Decisions(vec![Decision::ReadReady { ticket, at: Index(1) }]));
+    replica.do_send(Mail::Outputs(vec![ProtocolOutput::ReadReady { ticket, at: Index(1) }]));
     sleep(Duration::from_secs(1)).await;
     assert!(!asking.is_finished(), "a read was answered before its index was applied");
     (replica, asking)
@@ -330,7 +353,7 @@ fn read_waits_until_its_index_is_applied() {
     paused(async {
         let (replica, asking) = reading().await;
         let decided = decided(Index(1), 5);
-        replica.do_send(Decisions(vec![Decision::Apply(vec![decided].into_iter())]));
+        replica.do_send(Mail::Outputs(vec![ProtocolOutput::Apply(vec![decided].into_iter())]));
         assert_eq!(asking.await.expect("it ends").expect("it is answered").length, 1);
     });
 }
@@ -341,9 +364,9 @@ fn read_waits_until_its_index_is_applied() {
 fn read_waits_until_its_index_is_restored() {
     paused(async {
         let (replica, asking) = reading().await;
-        let mut restored = Restored::new(GroupId(1));
+        let mut restored = Restored::<Chronicle>::new(GroupId(1));
         restored.apply(&decided(Index(1), 5));
-        Replica::restore_callback(replica)(Ok(restored));
+        ReplicaHandle::new(replica).on_restored()(Ok(Box::new(restored)));
         let answer = timeout(Duration::from_secs(1), asking).await.expect("it is not forgotten");
         assert_eq!(answer.expect("it ends").expect("it is answered").length, 1);
     });
@@ -386,7 +409,7 @@ fn backlog_of_a_replica_is_bounded() {
         let decided = |index| Decided { index: Index(index), command: None, ticket: None };
         let decide = |entries: std::ops::RangeInclusive<u64>| {
             let entries: Vec<_> = entries.map(decided).collect();
-            replica.do_send(Decisions(vec![Decision::Apply(entries.into_iter())]));
+            replica.do_send(Mail::Outputs(vec![ProtocolOutput::Apply(entries.into_iter())]));
         };
         decide(1..=ENTRIES_MAX);
         sleep(Duration::from_millis(1)).await;

@@ -109,7 +109,7 @@ struct NodeSlot {
 pub(super) struct RunningNode {
     pub(super) run_state: Arc<RunState>,
     pub(super) client: Client<Chronicle>,
-    node: Node,
+    pub(super) node: Node,
 }
 
 /// Returns an external client, as the network knows it.
@@ -174,7 +174,7 @@ impl<S: StateMachine> Handler<Inspect<S>> for Replica<S> {
     type Result = Option<S>;
 
     fn handle(&mut self, _: Inspect<S>, _: &mut Self::Context) -> Option<S> {
-        Some(self.replica.machine().clone())
+        Some(self.host().replica().machine().typed::<S>().clone())
     }
 }
 

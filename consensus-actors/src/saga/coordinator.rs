@@ -42,7 +42,7 @@ pub(super) struct NodeContext {
     pub(super) id: CoordinatorId,
     pub(super) name: Arc<str>,
     pub(super) client: Client<SagaStore>,
-    pub(super) group: Arc<dyn Group>,
+    pub(super) group: Arc<Group>,
     pub(super) definitions: Arc<Definitions>,
     pub(super) common: Arc<Common>,
     /// The arbiter on which steps run. Without one, steps run with the coordinator.
@@ -302,8 +302,8 @@ impl Actor for Coordinator {
             return;
         }
         let _guard = AbortOnPanic("saga coordinator");
-        forward(self.context.group.follow(), ctx.address(), || LeaderChanged);
-        forward(self.context.group.follow_applied(), ctx.address(), || Applied);
+        forward(self.context.group.log.status.follow(), ctx.address(), || LeaderChanged);
+        forward(self.context.group.log.status.follow_applied(), ctx.address(), || Applied);
         self.check_leadership(ctx);
     }
 }

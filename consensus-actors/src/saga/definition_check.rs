@@ -28,7 +28,7 @@ pub(super) struct DefinitionCheck {
     node: NodeId,
     name: Arc<str>,
     client: Client<SagaStore>,
-    group: Arc<dyn Group>,
+    group: Arc<Group>,
     definitions: Arc<Definitions>,
     /// The missing definitions that were logged already.
     logged: BTreeSet<u128>,

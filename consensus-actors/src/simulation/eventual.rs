@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    StateMachine,
     encoding::read_value,
     eventual::{LawCheck, Machine, Merge, Mergeable},
     sim::{Body, Operation, Random, Subject, Workload},
@@ -13,12 +12,12 @@ use super::{arbitrary, describe, operations::Operations};
 use crate::client::encoding::encode;
 
 /// A mergeable state with its operations.
-pub(super) struct EventualSubject<'a, S: StateMachine> {
+pub(super) struct EventualSubject<'a, S: crate::Replicated> {
     pub(super) machine: Machine,
     pub(super) operations: &'a Operations<S>,
 }
 
-impl<S: StateMachine> Subject for EventualSubject<'_, S> {
+impl<S: crate::Replicated> Subject for EventualSubject<'_, S> {
     fn machine(&self) -> Machine {
         self.machine
     }

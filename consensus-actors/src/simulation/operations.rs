@@ -3,9 +3,11 @@
 
 use std::panic::{AssertUnwindSafe, Location, catch_unwind};
 
+use crate::replicated::Replicated;
 use bytes::Bytes;
 use consensus_core::{
     StateMachine,
+    divergence::StateDigest,
     sim::{Body, Operation, Random, Workload},
 };
 use serde::de::DeserializeOwned;
@@ -38,7 +40,11 @@ impl<S: StateMachine> Default for Operations<S> {
     }
 }
 
-impl<S: StateMachine> Workload<S> for Operations<S> {
+impl<S: Replicated> Workload<S> for Operations<S> {
+    fn digest(&self, state: &S) -> Option<StateDigest> {
+        state.state_digest()
+    }
+
     fn ask(&self, random: &mut Random) -> Result<Made<S>, String> {
         // Two thirds are commands, which may go wrong. Queries reveal what went wrong.
         let command = random.below(3) < 2;

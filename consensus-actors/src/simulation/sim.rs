@@ -291,7 +291,7 @@ impl<S: Replicated> Sim<S> {
         let mut totals = Totals::default();
         for protocol in &self.protocols {
             let checked = protocol.check_group(self.nodes, S::TRUSTED_FIELD);
-            let checked = checked.and_then(|()| protocol.machine_of::<S>().map(drop));
+            let checked = checked.and_then(|()| protocol.machine_of(S::NAME, S::MERGE).map(drop));
             checked.map_err(|reason| format!("{}: {reason}", self.title()))?;
             let runs = Runs { protocol: *protocol, plan: &plan, operations: &self.operations };
             match one {

@@ -8,7 +8,7 @@ use actix_web::{
 use bytes::Bytes;
 use consensus_core::{
     Decided, NodeId, Ticket,
-    client::{Ask, CallError, CallId, Request},
+    client::{Ask, CallError, CallId},
 };
 
 #[derive(Default)]
@@ -37,7 +37,7 @@ impl Spans {
 
     pub(crate) fn on_call(&mut self, _: CallId, _: Parent) {}
 
-    pub(crate) fn on_request(&mut self, _: CallId, _: &Request) -> Option<Bytes> {
+    pub(crate) fn on_request(&mut self, _: CallId, _: &Bytes) -> Option<Bytes> {
         None
     }
 
@@ -45,7 +45,11 @@ impl Spans {
 
     pub(crate) fn on_propose(&mut self, _: Ticket, _: &Bytes) {}
 
-    pub(crate) fn in_apply<T>(&mut self, _: &Decided, apply: impl FnOnce() -> T) -> T {
+    pub(crate) fn has_contexts(&self) -> bool {
+        false
+    }
+
+    pub(crate) fn in_apply<T>(&mut self, _: Option<&Decided>, apply: impl FnOnce() -> T) -> T {
         apply()
     }
 

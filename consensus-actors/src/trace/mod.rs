@@ -16,7 +16,7 @@ use actix_web::{
 use bytes::Bytes;
 use consensus_core::{
     Decided, NodeId, Ticket,
-    client::{Ask, CallError, CallId, Request},
+    client::{Ask, CallError, CallId},
     codec::Decode,
     encoding::read_value,
     operation_name,
@@ -122,10 +122,8 @@ impl Spans {
 
     /// Returns the message for the other members, if the request is traced.
     #[inline]
-    pub(crate) fn on_request(&mut self, call: CallId, request: &Request) -> Option<Bytes> {
-        let (context, Request::Propose(entry)) = (self.calls.get(&call)?, request) else {
-            return None;
-        };
+    pub(crate) fn on_request(&mut self, call: CallId, entry: &Bytes) -> Option<Bytes> {
+        let context = self.calls.get(&call)?;
         let mut headers = Headers::new();
         TraceContextPropagator::new().inject_context(context, &mut headers);
         let message = rmp_serde::to_vec(&(command_id(entry)?, headers)).ok()?;
@@ -156,8 +154,14 @@ impl Spans {
         }
     }
 
-    pub(crate) fn in_apply<T>(&mut self, entry: &Decided, apply: impl FnOnce() -> T) -> T {
-        let id = entry.command.as_ref().filter(|_| !self.contexts.is_empty()).and_then(command_id);
+    /// Returns whether a traced command waits to be applied.
+    pub(crate) fn has_contexts(&self) -> bool {
+        !self.contexts.is_empty()
+    }
+
+    pub(crate) fn in_apply<T>(&mut self, entry: Option<&Decided>, apply: impl FnOnce() -> T) -> T {
+        let Some(entry) = entry else { return apply() };
+        let id = entry.command.as_ref().and_then(command_id);
         let _entered = id.and_then(|id| self.contexts.remove(&id)).map(|parent| {
             let mut span = self.start("apply", &parent);
             span.set_attribute(KeyValue::new("consensus.index", entry.index.0.cast_signed()));

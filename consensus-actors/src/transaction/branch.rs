@@ -235,6 +235,8 @@ fn home_of_key(first: &HostedGroupInfo, claim: TransactionKey) -> Result<HomeGro
     let key = String::from_utf8_lossy(claim.claimed().unwrap_or_default());
     let name = first.family().map(|(family, all)| group_name(family, group_of(&key, all), all));
     let id = name.map_or(first.id, |name| GroupId::named(&name));
+    // If the first group is gone too, the node has stopped.
+    group_sink(first)?;
     let sink = first.services.group(id).ok_or_else(|| {
         Error::new(
             Code::Starting,

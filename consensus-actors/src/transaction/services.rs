@@ -33,23 +33,19 @@ use crate::{
         pending_call::{CallSink, PendingCall},
     },
     error::{Code, Error, Result},
-    group::{sharding::family_of, status::GroupStatus},
+    group::{registry::Groups, sharding::family_of, status::GroupStatus},
     sync::lock,
     trace::Parent,
 };
 
-/// The name of a group, and the receiver of its calls. The receiver ends with the group's clients.
-type NamedSink = (Arc<str>, Weak<dyn CallSink>);
-
 /// The groups and services of a node that can take part in transactions.
 #[derive(Default)]
 pub(crate) struct TransactionServices {
-    groups: Mutex<SortedMap<GroupId, NamedSink>>,
+    groups: Weak<Groups>,
     services: Mutex<SortedMap<String, Arc<dyn Participant>>>,
     /// How many branches of each service are in doubt; `None` if the service cannot tell.
     in_doubt: Mutex<SortedMap<String, Option<usize>>>,
-    /// The hosted families, with the number of their groups.
-    families: Mutex<SortedMap<String, usize>>,
+
     coordinator: OnceLock<Addr<Coordinator>>,
     peers: OnceLock<Arc<PeerRequests>>,
     /// The actors for transactions without a home group, by the id that stands for the group.
@@ -83,9 +79,8 @@ impl HostedGroupInfo {
 }
 
 impl TransactionServices {
-    /// Adds a hosted group.
-    pub(crate) fn add_group(&self, id: GroupId, name: Arc<str>, sink: &Arc<dyn CallSink>) {
-        lock(&self.groups).insert(id, (name, Arc::downgrade(sink)));
+    pub(crate) fn new(groups: &Arc<Groups>) -> Self {
+        Self { groups: Arc::downgrade(groups), ..Self::default() }
     }
 
     /// Adds a service.
@@ -116,22 +111,17 @@ impl TransactionServices {
 
     /// Returns the name of a hosted group.
     pub(crate) fn group_name(&self, id: GroupId) -> Option<Arc<str>> {
-        lock(&self.groups).get(&id).map(|(name, _)| Arc::clone(name))
+        self.groups.upgrade()?.name(id)
     }
 
     /// Returns the receiver of calls to a hosted group.
     pub(crate) fn group(&self, id: GroupId) -> Option<Arc<dyn CallSink>> {
-        lock(&self.groups).get(&id)?.1.upgrade()
-    }
-
-    /// Adds a hosted family.
-    pub(crate) fn add_family(&self, name: &str, groups: usize) {
-        lock(&self.families).insert(name.to_owned(), groups);
+        self.groups.upgrade()?.sink(id)
     }
 
     /// Returns the number of groups of a hosted family.
     pub(crate) fn groups_of_family(&self, name: &str) -> Option<usize> {
-        lock(&self.families).get(name).copied()
+        self.groups.upgrade()?.family_size(name)
     }
 
     pub(super) fn set_coordinator(&self, coordinator: Addr<Coordinator>) {

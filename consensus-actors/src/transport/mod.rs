@@ -230,6 +230,10 @@ impl Dispatch {
         lock(&self.0).insert(group, receiver);
     }
 
+    pub(crate) fn remove(&self, group: GroupId) {
+        lock(&self.0).remove(&group);
+    }
+
     /// Informs all groups whether a peer is present.
     fn set_presence(&self, peer: NodeId, present: bool) {
         lock(&self.0).values().for_each(|receiver| receiver.set_presence(peer, present));

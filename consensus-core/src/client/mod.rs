@@ -186,6 +186,11 @@ impl<W> Client<W> {
         self.calls.drain().flat_map(|call| call.earlier_callers.into_iter().chain(call.caller))
     }
 
+    /// Returns the callers of a call, in the order of their commands.
+    pub(crate) fn callers(&self, id: CallId) -> impl Iterator<Item = &W> {
+        self.calls.get(id).into_iter().flat_map(|it| it.earlier_callers.iter().chain(&it.caller))
+    }
+
     /// Returns the leader to which calls are sent.
     pub fn leader(&self) -> Option<NodeId> {
         self.routing.leader

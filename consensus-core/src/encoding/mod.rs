@@ -28,7 +28,8 @@ pub(crate) use deserializer::Deserializer;
 pub use error::EncodeError;
 pub(crate) use flat::read_flat;
 pub(crate) use nesting::{first_value, is_deeper, is_wholly_known};
-pub(crate) use nils::Nils;
+#[doc(hidden)]
+pub use nils::{Nils, Places};
 use rmp_serde::decode::Error;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 

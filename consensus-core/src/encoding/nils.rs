@@ -4,7 +4,7 @@ use super::error::{EncodeError, Reason};
 
 /// How to handle a `Some` around a value that is written as nil.
 #[derive(Debug, Default)]
-pub(crate) enum Nils {
+pub enum Nils {
     /// It is refused.
     #[default]
     Refused,
@@ -13,12 +13,19 @@ pub(crate) enum Nils {
     /// It is written, and its place is recorded.
     Noted(Places),
     /// It must be at a place that was recorded. There must be no other, and none may be missing.
-    Expected { of: Places, seen: u64, next: usize },
+    Expected {
+        /// The recorded places.
+        of: Places,
+        /// The number of nils so far.
+        seen: u64,
+        /// The number of places so far.
+        next: usize,
+    },
 }
 
 /// The places of the nils that stand for a `Some`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Places {
+pub struct Places {
     /// How many nils there are.
     nils: u64,
     /// The numbers of the nils that stand for a `Some`, each with the reason why it is a problem.

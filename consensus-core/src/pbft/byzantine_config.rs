@@ -5,11 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::signing::Signer;
-use crate::{
-    process::GroupId,
-    replica::{Replica, Versions},
-    state_machine::StateMachine,
-};
+use crate::{replica::StateType, state_machine::StateMachine};
 
 /// The keys and checks of a replica that does not trust the others.
 #[derive(Clone, Debug)]
@@ -31,7 +27,12 @@ pub(super) const WATERMARK_EVERY: u64 = 16;
 impl ByzantineConfig {
     /// Returns the defaults for a replica of the state machine `S`.
     pub fn new<S: StateMachine>(signer: Signer) -> Self {
-        Self { can_read: can_read::<S>, ..Self::accepting_all(signer) }
+        Self::of_type(StateType::of::<S>(), signer)
+    }
+
+    /// Returns the same as [`Self::new`], for any type.
+    pub fn of_type(state: &StateType, signer: Signer) -> Self {
+        Self { can_read: state.can_read, ..Self::accepting_all(signer) }
     }
 
     /// Returns the defaults for a tool that reads a log and votes for nothing.
@@ -43,10 +44,4 @@ impl ByzantineConfig {
             can_read: |_| true,
         }
     }
-}
-
-/// Checks entries without the group's state, so that all replicas of a release agree (PBFT-P14).
-fn can_read<S: StateMachine>(entries: &[Bytes]) -> bool {
-    let replica = Replica::<S>::new(GroupId(0)).with_versions(Versions::known(S::VERSION));
-    entries.iter().all(|entry| replica.check(entry).is_ok())
 }

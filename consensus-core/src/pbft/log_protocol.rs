@@ -14,7 +14,7 @@ use crate::{
     process::{Effect, Effects, Input, Status, Ticket, Token},
     read::Read,
     role::{Seated, Step},
-    sim::{Fault, Faults, FaultyReplica, Profile},
+    sim::{Fault, Faults, FaultyReplica, Incident, Profile},
     snapshot::Cut,
     time::{Time, WallTime},
 };
@@ -38,7 +38,10 @@ impl LogProtocol for Pbft {
         ];
         let faults: Faults =
             Profile::All.faults().iter().filter(|it| !lacks.contains(it)).collect();
-        faults.union(Faults::lies())
+        // PBFT joins requests itself, so the server sends no batches.
+        [Incident::KeyLimit, Incident::WritePause, Incident::Digest, Incident::LentState]
+            .into_iter()
+            .fold(faults.union(Faults::lies()), Faults::with_incident)
     }
 
     #[cfg(feature = "mutants")]

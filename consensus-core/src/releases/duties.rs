@@ -8,7 +8,9 @@ use crate::{
     codec::Decode,
     members::NodeId,
     membership::Membership,
-    replica::{Batch, Decoded, EnvelopeRef, GroupCommand, Mutant, Replica},
+    replica::{
+        AnyState, Batch, Commands, Decoded, EnvelopeRef, GroupCommand, Mutant, Replica, Typed,
+    },
     state_machine::StateMachine,
     transaction::Call,
 };
@@ -39,7 +41,7 @@ impl Releases {
     ///
     /// # Errors
     /// The reason for the refusal, in words.
-    pub fn accept<S: StateMachine>(
+    pub fn accept<S: AnyState + ?Sized>(
         &self,
         replica: &Replica<S>,
         membership: impl FnOnce() -> Membership,
@@ -95,6 +97,16 @@ impl Releases {
         (here, membership): (NodeId, impl FnOnce() -> Membership),
         entry: &Bytes,
     ) -> Result<Decoded<S::Command>, NotAdmitted> {
+        self.admit_commands(replica, here, membership, entry).map(Typed::<S>::decoded)
+    }
+
+    pub(crate) fn admit_commands<S: AnyState + ?Sized>(
+        &self,
+        replica: &Replica<S>,
+        here: NodeId,
+        membership: impl FnOnce() -> Membership,
+        entry: &Bytes,
+    ) -> Result<Option<Box<dyn Commands>>, NotAdmitted> {
         let group_command = GroupCommand::in_entry(entry);
         let passes_over = matches!(group_command, Some(GroupCommand::PassOver { .. }));
         if self.own().is_stopped() && !passes_over {
@@ -110,7 +122,7 @@ impl Releases {
             return replica.check_entry(entry).map_err(NotAdmitted::Unreadable);
         }
         if replica.bugs().has(Mutant::ProposedUnchecked) {
-            return Ok(Decoded::Nothing);
+            return Ok(None);
         }
         let read = replica.check_entry(entry).map_err(NotAdmitted::Unreadable)?;
         if self.has_disputes()
@@ -123,7 +135,7 @@ impl Releases {
 
     /// Returns the action that is due for the leader, which is this node. The leadership is only
     /// transferred to members that are `reached`.
-    pub fn duty<S: StateMachine>(
+    pub fn duty<S: AnyState + ?Sized>(
         &self,
         replica: &Replica<S>,
         (here, membership): (NodeId, &Membership),

@@ -2,7 +2,7 @@
 //!
 //! A batch is one request of its session. So it has one number, one time, one deadline and one
 //! stored reply, and it is applied once as any command is. Its commands share the index of the
-//! entry, so only those that [never read it](StateMachine::may_batch) are accepted.
+//! entry, so only those that [never read it](crate::StateMachine::may_batch) are accepted.
 //!
 //! The replicas execute the commands in order. They end early at a command that a transaction has
 //! locked, or when the replies are long. The batch's reply has the replies of the executed
@@ -17,10 +17,10 @@
 use bytes::Bytes;
 
 use super::{
-    EnvelopeRef, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason,
-    group_command::MARK, put_reply, reading::catch_panic,
+    AnyState, Commands, EnvelopeRef, GroupCommand, Mutant, Rejection, Replica, Reply, StopReason,
+    group_command::MARK, put_reply,
 };
-use crate::{codec::DecodeError, state_machine::StateMachine};
+use crate::codec::DecodeError;
 
 /// The first version of the framework in which groups accept batches.
 pub const BATCHES_FROM: u32 = 3;
@@ -142,70 +142,48 @@ impl<'a> Iterator for BatchReplies<'a> {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns whether all members of the group know batches.
     pub fn knows_batches(&self) -> bool {
         self.versions.framework >= BATCHES_FROM || self.bugs.has(Mutant::BatchBeforeRaise)
     }
 
     /// Checks each command of a batch as a single one is checked. Returns the decoded commands.
-    pub(super) fn check_batch(&self, batch: Batch<'_>) -> Result<Vec<S::Command>, String> {
-        let check = |command| match self.check_command(command)? {
-            Some(read) if S::may_batch(&read) || self.bugs.has(Mutant::IndexShared) => Ok(read),
-            Some(_) | None => Err("a command of the batch needs an entry of its own".to_owned()),
-        };
-        self.map_batch(batch, check, |reason| reason.to_string())
+    pub(super) fn check_batch(&self, batch: Batch<'_>) -> Result<Box<dyn Commands>, String> {
+        batch.clone().try_for_each(|command| self.check_limits(command))?;
+        let commands = self.read_batch(batch).map_err(|reason| reason.to_string())?;
+        match commands.may_share_entry() || self.bugs.has(Mutant::IndexShared) {
+            true => Ok(commands),
+            false => Err("a command of the batch needs an entry of its own".to_owned()),
+        }
     }
 
     /// Reads all commands of a batch, so that none is executed if one cannot be read.
     ///
-    /// It does not ask [`StateMachine::may_batch`], since releases of a program may differ in that.
-    pub(super) fn read_batch(&self, batch: Batch<'_>) -> Result<Read<S::Command>, StopReason> {
-        let read = |command| match catch_panic(|| self.read_users_command(command))? {
-            Read::User(command) => Ok(Some(command)),
-            Read::Panics | Read::Session | Read::Group(_) | Read::Batch(_) | Read::Checked(_) => {
-                Ok(None)
-            }
-        };
-        self.map_batch(batch, read, |reason| reason).map(Read::Batch)
-    }
-
-    /// Calls `read` for each command, if the batch is well formed and the group knows batches.
-    fn map_batch<'a, T, E>(
-        &self,
-        mut batch: Batch<'a>,
-        mut read: impl FnMut(&'a [u8]) -> Result<T, E>,
-        error: impl Fn(StopReason) -> E,
-    ) -> Result<Vec<T>, E> {
-        let invalid = |what| error(StopReason::UnreadableEntry(DecodeError::Invalid(what)));
+    /// It does not ask `may_batch`, since releases of a program may differ in that.
+    pub(super) fn read_batch(&self, mut batch: Batch<'_>) -> Result<Box<dyn Commands>, StopReason> {
+        let invalid = |what| StopReason::UnreadableEntry(DecodeError::Invalid(what));
         if !self.knows_batches() {
             return Err(invalid("batch before all members know batches"));
         }
-        let mut all = Vec::with_capacity(batch.left);
+        let mut all = (self.state_type.commands)(Some(batch.left));
         for command in batch.by_ref().take(BATCH_COMMANDS_MAX) {
             if GroupCommand::is_encoded_in(command) {
                 return Err(invalid("command of the framework in a batch"));
             }
-            all.push(read(command)?);
+            self.decode_into(&mut *all, command)?;
         }
         if batch.left == 0 && batch.rest.is_empty() { Ok(all) } else { Err(invalid("batch")) }
     }
 
     /// Executes commands in order, as far as possible. Returns the batch's reply.
-    pub(super) fn execute_batch(
-        &mut self,
-        commands: impl ExactSizeIterator<Item = Option<S::Command>>,
-    ) -> Reply {
+    pub(super) fn execute_batch(&mut self, commands: &mut dyn Commands, count: usize) -> Reply {
         // A reply of one byte takes six.
-        let mut replies = Vec::with_capacity(1 + 6 * commands.len());
+        let mut replies = Vec::with_capacity(1 + 6 * count);
         replies.push(0);
         let mut executed = 0;
-        for command in commands {
-            let result = match command {
-                Some(command) => self.execute_in_batch(command, &mut replies),
-                None => Err(Rejection::Panicked),
-            };
-            match result {
+        for _ in 0..count {
+            match self.execute_in_batch(commands, &mut replies) {
                 Ok(()) => {}
                 Err(Rejection::Locked) if self.bugs.has(Mutant::BatchPassesLock) => continue,
                 Err(Rejection::Locked) => break,
@@ -224,12 +202,12 @@ impl<S: StateMachine> Replica<S> {
     #[inline(always)]
     fn execute_in_batch(
         &mut self,
-        command: S::Command,
+        commands: &mut dyn Commands,
         replies: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
         let start = replies.len();
         replies.extend_from_slice(&[0; 5]);
-        self.execute_into(command, replies).inspect_err(|_| replies.truncate(start))?;
+        self.execute_first(commands, replies).inspect_err(|_| replies.truncate(start))?;
         let length = (replies.len() - start - 5) as u32;
         let place = replies.get_mut(start + 1..start + 5).expect("the place was just added");
         place.copy_from_slice(&length.to_le_bytes());

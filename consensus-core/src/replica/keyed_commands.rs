@@ -3,18 +3,18 @@
 use std::borrow::Cow;
 
 use super::{
-    KEYS_STAY_FROM, Read, Rejection, Replica, Reply,
+    AnyState, KEYS_STAY_FROM, Read, Rejection, Replica, Reply,
     keys::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
     mutant::Mutant,
 };
-use crate::{keyed::split_key, pbft::keyed_digest, state_machine::StateMachine};
+use crate::{keyed::split_key, pbft::keyed_digest};
 
-impl<S: StateMachine> Replica<S> {
+impl<S: AnyState + ?Sized> Replica<S> {
     pub(super) fn apply_keyed(
         &mut self,
         (key, digest): (&[u8], u128),
         command: &[u8],
-        read: Read<S::Command>,
+        read: Read,
     ) -> Reply {
         self.keys.expire(self.now);
         let key = self.stored_key(key, command);
@@ -40,7 +40,7 @@ impl<S: StateMachine> Replica<S> {
             return Cow::Borrowed(key);
         }
         let key = unquoted(key);
-        let is_scoped = S::IS_FAMILY && self.versions.framework >= SCOPED_KEYS_FROM;
+        let is_scoped = self.state_type.is_family && self.versions.framework >= SCOPED_KEYS_FROM;
         match split_key(command) {
             // A key that an earlier version has stored counts for the whole group until it expires.
             Some((state, _)) if is_scoped && self.keys.get(&key).is_none() => {

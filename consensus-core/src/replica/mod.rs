@@ -15,7 +15,9 @@
 //! unchanged, except for its time. The leader corrects a wrong time ([`VoterClocks`]), so that one
 //! fast clock does not make the sessions of other clients expire.
 
+mod any_state;
 mod batch;
+mod commands;
 mod envelope;
 mod group_command;
 mod keyed_commands;
@@ -28,15 +30,16 @@ mod saved;
 mod sessions;
 mod stopped;
 mod transactions;
+mod typed;
 mod voter_clocks;
 
-use std::{
-    collections::BTreeSet,
-    panic::{AssertUnwindSafe, catch_unwind},
-};
+use std::{collections::BTreeSet, mem};
 
+pub use any_state::{AnyReplica, AnyState, StateType};
 pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies};
 use bytes::Bytes;
+pub(crate) use commands::Typed;
+pub use commands::{Commands, Decoded};
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef};
 pub use group_command::GroupCommand;
@@ -50,7 +53,6 @@ pub use mutant::Mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) use mutant::Mutant;
 pub use program::{FRAMEWORK_VERSION, Program, Versions};
-pub use reading::Decoded;
 pub use reply::{REPLY_BYTES_MAX, Rejection, Reply};
 pub(crate) use reply::{copy_reply, encode_reply};
 pub use saved::{RestoreError, SaveError};
@@ -62,15 +64,14 @@ pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
 
 use self::{
     keys::Keys,
-    reply::{append_reply, collect_reply},
+    reply::collect_reply,
     sessions::{RequestCheck, Sessions},
 };
 use crate::{
-    encoding::read_value,
     log::{Decided, Index},
     mutation::Bugs,
     process::GroupId,
-    state_machine::{Cx, StateMachine},
+    state_machine::Cx,
     time::WallTime,
     transaction::{Parts, TransactionTable},
 };
@@ -81,9 +82,9 @@ const KEYS_STAY_FROM: u32 = 1;
 
 /// A replica of the state machine `S`.
 #[derive(Clone, Debug)]
-pub struct Replica<S> {
+pub struct Replica<S: ?Sized> {
+    state_type: &'static StateType,
     group: GroupId,
-    machine: S,
     applied: Index,
     now: WallTime,
     sessions: Sessions,
@@ -105,81 +106,136 @@ pub struct Replica<S> {
     /// The buffer in which replies are encoded.
     scratch: Vec<u8>,
     bugs: Bugs<Mutant>,
+    /// It is the last field, so that it can be a trait object.
+    machine: S,
 }
 
 /// The content of an entry after it was read.
-enum Read<C> {
+enum Read {
     /// Opens a session.
     Session,
-    /// A command of the user's state machine.
-    User(C),
+    /// A command of the user's state machine, or a batch.
+    User(Box<dyn Commands>),
     /// A command of the framework. It is large, and every command moves this enum.
     Group(Box<GroupCommand>),
-    /// The commands of a batch; `None` for one that panics while it is read.
-    Batch(Vec<Option<C>>),
-    /// The commands of a batch, which the leader has decoded before.
-    Checked(Vec<C>),
-    /// A command that panics while it is read, on every replica.
-    Panics,
 }
 
-impl<S: StateMachine> Replica<S> {
-    /// Creates the replica of `group` before its first command.
-    pub fn new(group: GroupId) -> Self {
-        let mut replica = Self {
+impl Replica<()> {
+    fn without_state(state_type: &'static StateType, group: GroupId) -> Self {
+        Self {
+            state_type,
             group,
-            machine: S::default(),
             applied: Index::ZERO,
             now: WallTime::default(),
             sessions: Sessions::default(),
             keys: Keys::default(),
-            program: Program::of::<S>(),
+            program: state_type.program,
             versions: Versions::FIRST,
             fields: Vec::new(),
             kept_fields: None,
             passed_over: BTreeSet::new(),
             stopped: None,
             transactions: TransactionTable::default(),
-            notes_parts: has_transactions::<S>(),
+            notes_parts: state_type.has_transactions(),
             scratch: Vec::new(),
             bugs: Bugs::default(),
-        };
-        replica.update_kept_fields();
-        replica
+            machine: (),
+        }
     }
 
-    /// Makes the replica behave like one of another release of the program.
+    fn with_state<S>(self, machine: S) -> Replica<S> {
+        Replica {
+            state_type: self.state_type,
+            group: self.group,
+            applied: self.applied,
+            now: self.now,
+            sessions: self.sessions,
+            keys: self.keys,
+            program: self.program,
+            versions: self.versions,
+            fields: self.fields,
+            kept_fields: self.kept_fields,
+            passed_over: self.passed_over,
+            stopped: self.stopped,
+            transactions: self.transactions,
+            notes_parts: self.notes_parts,
+            scratch: self.scratch,
+            bugs: self.bugs,
+            machine,
+        }
+    }
+}
+
+impl AnyReplica {
+    /// Returns a copy.
+    pub fn copy(&self) -> Box<Self> {
+        self.machine.copy(None).into_replica(self.copy_without_state())
+    }
+
+    fn copy_without_state(&self) -> Replica<()> {
+        Replica {
+            state_type: self.state_type,
+            group: self.group,
+            applied: self.applied,
+            now: self.now,
+            sessions: self.sessions.clone(),
+            keys: self.keys.clone(),
+            program: self.program,
+            versions: self.versions,
+            fields: self.fields.clone(),
+            kept_fields: self.kept_fields.clone(),
+            passed_over: self.passed_over.clone(),
+            stopped: self.stopped.clone(),
+            transactions: self.transactions.clone(),
+            notes_parts: self.notes_parts,
+            scratch: Vec::new(),
+            bugs: self.bugs,
+            machine: (),
+        }
+    }
+
+    /// Moves the user's state, the sessions and the keys into a replica that equals this one. Until
+    /// [`take_back`](Self::take_back), this one must get no entry to apply or check, and no query.
     #[must_use]
-    pub fn with_program(mut self, program: Program) -> Self {
+    pub fn lend(&mut self) -> Box<Self> {
+        let (sessions, keys) = (mem::take(&mut self.sessions), mem::take(&mut self.keys));
+        let mut machine = (self.state_type.default)();
+        machine.exchange(&mut self.machine);
+        machine.into_replica(Replica { sessions, keys, ..self.copy_without_state() })
+    }
+
+    /// Takes back what [`lend`](Self::lend) has moved out.
+    ///
+    /// # Panics
+    /// If an entry was applied in between.
+    pub fn take_back(&mut self, lent: &mut Self) {
+        assert!(self.applied == lent.applied, "nothing is applied while the state is lent");
+        self.machine.exchange(&mut lent.machine);
+        (self.sessions, self.keys) = (mem::take(&mut lent.sessions), mem::take(&mut lent.keys));
+    }
+}
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    pub(crate) fn set_program(&mut self, program: Program) {
         self.program = program;
         self.update_kept_fields();
-        self
     }
 
     /// Starts the group with other versions than the first ones. All its replicas must use the
     /// same.
-    #[must_use]
-    pub(crate) fn with_versions(mut self, versions: Versions) -> Self {
+    pub(crate) fn set_versions(&mut self, versions: Versions) {
         self.versions = versions;
         self.update_kept_fields();
-        self
     }
 
-    /// Enables a known bug, for tests that must detect it.
     #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_mutant(mut self, mutant: Mutant) -> Self {
-        self.bugs = Bugs::only(mutant);
-        self.sessions.bugs = self.bugs;
-        self.keys.bugs = self.bugs;
-        self
+    pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
+        (self.bugs, self.sessions.bugs, self.keys.bugs) = (bugs, bugs, bugs);
     }
 
-    /// Enables a known bug of transactions, for tests that must detect it.
-    #[cfg(feature = "mutants")]
-    #[must_use]
-    pub fn with_transaction_mutant(self, mutant: crate::transaction::Mutant) -> Self {
-        self.with_transaction_bugs(Bugs::only(mutant))
+    /// Returns the type of the state machine.
+    pub fn state_type(&self) -> &'static StateType {
+        self.state_type
     }
 
     /// Returns the program of the replica.
@@ -198,8 +254,8 @@ impl<S: StateMachine> Replica<S> {
     /// If the bytes are not a command of `S`.
     #[doc(hidden)]
     pub fn apply_outside_log(&mut self, command: &[u8]) {
-        let command = read_value(command).expect("the host has encoded the command");
-        self.machine.apply(&mut Cx::new(self.group, self.applied, self.now), command);
+        let mut cx = Cx::new(self.group, self.applied, self.now);
+        self.machine.apply_encoded(command, &mut cx, false).expect("the host has made the command");
     }
 
     /// Returns the last index applied.
@@ -243,25 +299,14 @@ impl<S: StateMachine> Replica<S> {
     /// # Panics
     /// If `decided` does not follow the last applied entry: the host lost or reordered entries.
     pub fn apply(&mut self, decided: &Decided) -> Option<Reply> {
-        self.apply_read(decided, None)
+        self.apply_commands(decided, None)
     }
 
-    /// Applies the next committed entry, as [`Self::apply`] does. The leader passes the command
-    /// that it [read](Self::check) before it put the entry into the log, so that the command is not
-    /// decoded again.
-    pub fn apply_read(
+    /// Applies the next committed entry. The leader passes the commands that it has checked.
+    pub(crate) fn apply_commands(
         &mut self,
         decided: &Decided,
-        command_read: Option<S::Command>,
-    ) -> Option<Reply> {
-        self.apply_decoded(decided, command_read.map_or(Decoded::Nothing, Decoded::Command))
-    }
-
-    /// Applies the next committed entry, as [`Self::apply_read`] does, also if it is a batch.
-    pub fn apply_decoded(
-        &mut self,
-        decided: &Decided,
-        decoded: Decoded<S::Command>,
+        decoded: Option<Box<dyn Commands>>,
     ) -> Option<Reply> {
         if self.stopped.is_some() {
             return None;
@@ -341,7 +386,7 @@ impl<S: StateMachine> Replica<S> {
         &mut self,
         (session, request, low): (SessionId, RequestId, RequestId),
         command: &[u8],
-        read: Read<S::Command>,
+        read: Read,
     ) -> Reply {
         match self.sessions.check(session, request, low, command, self.now) {
             RequestCheck::Fresh => {
@@ -363,37 +408,41 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn execute(&mut self, read: Read<S::Command>) -> Reply {
+    fn execute(&mut self, read: Read) -> Reply {
         match read {
-            Read::User(command) => self.execute_user_command(command),
-            Read::Batch(commands) => self.execute_batch(commands.into_iter()),
-            Read::Checked(commands) => self.execute_batch(commands.into_iter().map(Some)),
+            Read::User(mut commands) => match commands.batched() {
+                Some(count) => self.execute_batch(&mut *commands, count),
+                None => {
+                    let mut scratch = mem::take(&mut self.scratch);
+                    let reply =
+                        collect_reply(&mut scratch, |out| self.execute_first(&mut *commands, out));
+                    self.scratch = scratch;
+                    reply
+                }
+            },
             Read::Group(command) => self.execute_group_command(*command),
             Read::Session => Err(Rejection::Malformed),
-            Read::Panics => Err(Rejection::Panicked),
         }
     }
 
-    /// Executes a command; a panic becomes its result.
-    fn execute_user_command(&mut self, command: S::Command) -> Reply {
-        let mut scratch = std::mem::take(&mut self.scratch);
-        let reply = collect_reply(&mut scratch, |out| self.execute_into(command, out));
-        self.scratch = scratch;
-        reply
-    }
-
-    /// Executes a command and appends its reply to `out`. After an error, `out` may have a part of
-    /// the reply.
+    /// Removes and executes the first command, and appends its reply to `out`. After an error,
+    /// `out` may have a part of the reply.
     #[inline(always)]
-    fn execute_into(&mut self, command: S::Command, out: &mut Vec<u8>) -> Result<(), Rejection> {
-        if self.is_locked(&command) {
+    fn execute_first(
+        &mut self,
+        commands: &mut dyn Commands,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Rejection> {
+        let Some(parts) = commands.first_parts(self.notes_parts || self.has_locks()) else {
+            commands.skip_first();
+            return Err(Rejection::Panicked);
+        };
+        if self.is_locked(&parts) {
+            commands.skip_first();
             return Err(Rejection::Locked);
         }
-        let (table, index) = (&mut self.transactions, self.applied);
-        match self.notes_parts {
-            true => table.note_change(&Parts::of_key(S::command_key(&command)), index),
-            false => table.note_change(&Parts::All, index),
-        }
+        self.transactions
+            .note_change(if self.notes_parts { &parts } else { &Parts::All }, self.applied);
         let version = match self.bugs.has(Mutant::OwnVersionUsed) {
             true => self.program.version(),
             false => self.versions.program,
@@ -401,24 +450,22 @@ impl<S: StateMachine> Replica<S> {
         let mut cx = Cx::new(self.group, self.applied, self.now).with_version(version);
         // The first framework version accepts replies that decode to another value.
         let is_checked = self.versions.framework >= 1;
-        // After a panic the state is the same on every replica, so it is sound to continue with it.
-        let reply = catch_unwind(AssertUnwindSafe(|| {
-            append_reply(out, &self.machine.apply(&mut cx, command), is_checked)
-        }));
+        let reply = self.machine.apply_first(commands, &mut cx, is_checked, out);
         self.withhold_fields();
-        reply.unwrap_or(Err(Rejection::Panicked))
+        reply
     }
 
     /// Determines which fields of the state keep their values, and resets the others to their
     /// defaults.
     fn update_kept_fields(&mut self) {
-        self.kept_fields = self.program.kept_fields::<S>(self.versions.program, &self.fields);
+        self.kept_fields =
+            self.program.kept_fields(self.state_type, self.versions.program, &self.fields);
         self.withhold_fields();
     }
 
     fn withhold_fields(&mut self) {
         if let Some(kept) = &self.kept_fields {
-            self.machine.withhold(kept);
+            self.machine.keep_fields(kept);
         }
     }
 
@@ -457,9 +504,4 @@ impl<S: StateMachine> Replica<S> {
             }
         }
     }
-}
-
-/// Returns whether a state machine has commands that can be part of a transaction.
-fn has_transactions<S: StateMachine>() -> bool {
-    S::INTERFACE.commands.iter().any(|command| S::is_transactional(command.name))
 }

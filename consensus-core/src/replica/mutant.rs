@@ -1,10 +1,12 @@
 //! Known bugs of the code that applies commands.
 
 crate::mutation::mutants! {
-    // Simulations have short replies only, which are never dropped. Their clients send no batches.
+    // Simulations have short replies only, which are never dropped. Their clients send only valid
+    // batches, and their states do not diverge.
     pinned by test, "the test in `replica.rs`",
         seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply
-            | BatchBeforeRaise | IndexShared | BatchPassesLock | BatchReplyUnbounded;
+            | BatchBeforeRaise | IndexShared | BatchPassesLock | BatchReplyUnbounded
+        | KeyLimitIgnored | DivergedServes;
 
     /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
@@ -97,4 +99,24 @@ crate::mutation::mutants! {
     #[doc(hidden)]
     BatchReplyUnbounded = "batch-reply-unbounded", "batch_ends_after_long_replies",
         "the reply to a batch fits into a frame";
+    /// The server answers a read before it has applied the read's index.
+    #[doc(hidden)]
+    ReadBeforeApplied = "read-before-applied", "read_waits_for_its_index",
+        "a read sees every entry up to its index";
+    /// The server answers a read while a worker has the state.
+    #[doc(hidden)]
+    LentStateRead = "lent-state-read", "calls_wait_for_a_lent_state",
+        "no query is answered while the state is lent";
+    /// The server proposes a command during the pause of a backup.
+    #[doc(hidden)]
+    PauseIgnored = "pause-ignored", "commands_wait_for_a_backup",
+        "no new command is proposed while a backup looks for its cut";
+    /// The server proposes a new idempotency key beyond the limit.
+    #[doc(hidden)]
+    KeyLimitIgnored = "key-limit-ignored", "new_keys_are_refused_at_the_limit",
+        "the table of idempotency keys is bounded";
+    /// A replica serves although its state differs from that of a majority.
+    #[doc(hidden)]
+    DivergedServes = "diverged-serves", "diverged_replica_serves_nothing",
+        "a diverged replica answers no call";
 }

@@ -1,5 +1,6 @@
 //! The properties of a program that matter to its replicas, and how it reads commands from the log.
 
+use super::StateType;
 use crate::{
     encoding::{
         Deserializer, STATE_DEPTH_MAX, is_deeper, is_wholly_known, locate, read_flat, read_value,
@@ -63,7 +64,7 @@ pub struct Program {
 
 impl Program {
     /// Returns this program.
-    pub fn of<S: StateMachine>() -> Self {
+    pub const fn of<S: StateMachine>() -> Self {
         Self { version: S::VERSION, lacks: &[], fields: None, form: S::FORM }
     }
 
@@ -93,7 +94,11 @@ impl Program {
 
     /// Returns the fields of the state.
     pub fn fields<S: StateMachine>(self) -> &'static [&'static str] {
-        self.fields.unwrap_or(S::FIELDS)
+        self.fields_of(StateType::of::<S>())
+    }
+
+    pub(crate) fn fields_of(self, state: &StateType) -> &'static [&'static str] {
+        self.fields.unwrap_or(state.fields)
     }
 
     /// Returns the version in which the encoding of the state last changed.
@@ -106,8 +111,9 @@ impl Program {
     ///
     /// `named` are the fields of the state in the group's version. If it is empty, they are not
     /// known, and [`StateMachine::field_since`] decides.
-    pub(crate) fn kept_fields<S: StateMachine>(
+    pub(crate) fn kept_fields(
         self,
+        state: &StateType,
         group: u32,
         named: &[String],
     ) -> Option<Vec<String>> {
@@ -118,11 +124,11 @@ impl Program {
         let keeps = |field: &&str| match (is_later, named.is_empty()) {
             (false, _) => true,
             (true, false) => is_named(field),
-            (true, true) => S::field_since(field) <= group,
+            (true, true) => (state.field_since)(field) <= group,
         };
-        let own = self.fields::<S>();
+        let own = self.fields_of(state);
         let kept: Vec<String> = own.iter().copied().filter(keeps).map(str::to_owned).collect();
-        (kept.len() < S::FIELDS.len()).then_some(kept)
+        (kept.len() < state.fields.len()).then_some(kept)
     }
 
     /// Returns the version.

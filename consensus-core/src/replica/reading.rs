@@ -1,11 +1,9 @@
 //! Reading of entries from the log, and the checks before the leader puts a command into it.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 
 use super::{
-    KEYS_STAY_FROM, Read, Replica,
+    AnyState, Commands, KEYS_STAY_FROM, Read, Replica,
     batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
     group_command::{GroupCommand, MARK},
@@ -22,88 +20,48 @@ use crate::{
     transaction::{Call, TransactionCommand, TransactionQuery},
 };
 
-/// The user's commands in an entry, as the leader has decoded them for its checks.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum Decoded<C> {
-    /// None: the entry has no such command, or is decoded when it is applied.
-    Nothing,
-    /// A single command.
-    Command(C),
-    /// The commands of a batch.
-    Batch(Vec<C>),
-}
-
-impl<C> Decoded<C> {
-    /// Returns the command, if it is a single one.
-    pub fn into_command(self) -> Option<C> {
-        match self {
-            Self::Command(command) => Some(command),
-            Self::Nothing | Self::Batch(_) => None,
-        }
-    }
-
-    /// Returns a reference to the command, if it is a single one.
-    pub fn command(&self) -> Option<&C> {
-        match self {
-            Self::Command(command) => Some(command),
-            Self::Nothing | Self::Batch(_) => None,
-        }
-    }
-}
-
-impl<S: StateMachine> Replica<S> {
-    /// Checks whether a command can be put into the log: every replica of this program must be able
-    /// to read it, and the group's version must accept it. Returns the decoded command of the user.
-    ///
-    /// # Errors
-    /// The reason why it cannot, as text.
-    pub fn check(&self, envelope: &[u8]) -> Result<Option<S::Command>, String> {
-        self.check_entry(envelope).map(Decoded::into_command)
-    }
-
-    /// Checks an entry as [`Self::check`] does, and also returns the commands of a batch.
-    pub(crate) fn check_entry(&self, envelope: &[u8]) -> Result<Decoded<S::Command>, String> {
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Checks that every replica can apply an entry. Returns the user's commands in it.
+    pub(crate) fn check_entry(&self, envelope: &[u8]) -> Result<Option<Box<dyn Commands>>, String> {
         let envelope = EnvelopeRef::read(envelope).map_err(|error| error.to_string())?;
-        let Some(command) = envelope.body.command() else { return Ok(Decoded::Nothing) };
-        match Batch::in_command(command) {
-            Some(batch) => self.check_batch(batch).map(Decoded::Batch),
-            None => Ok(self.check_command(command)?.map_or(Decoded::Nothing, Decoded::Command)),
+        envelope.body.command().map_or(Ok(None), |command| self.check_and_decode(command))
+    }
+
+    pub(super) fn check_and_decode(
+        &self,
+        command: &[u8],
+    ) -> Result<Option<Box<dyn Commands>>, String> {
+        if let Some(batch) = Batch::in_command(command) {
+            return self.check_batch(batch).map(Some);
+        }
+        match group_command(command) {
+            Some(Ok(GroupCommand::PassOver { index }))
+                if self.stopped.as_ref().is_none_or(|stopped| stopped.index != index) =>
+            {
+                return Err(format!(
+                    "entry {index} cannot be skipped: the leader's replica has not stopped at it"
+                ));
+            }
+            Some(Ok(GroupCommand::Transaction(transaction))) => {
+                return self.check_transaction(&transaction).map(|()| None);
+            }
+            Some(_) | None => self.check_limits(command)?,
+        }
+        match self.read_command(command).map_err(|reason| reason.to_string())? {
+            Read::User(command) => Ok(Some(command)),
+            Read::Session | Read::Group(_) => Ok(None),
         }
     }
 
-    /// Checks whether a command without an envelope can be put into the log, as [`Self::check`]
-    /// does.
-    ///
-    /// # Errors
-    /// The reason why it cannot, as text.
-    pub fn check_command(&self, command: &[u8]) -> Result<Option<S::Command>, String> {
-        if let Some(batch) = Batch::in_command(command) {
-            return self.check_batch(batch).map(|_| None);
-        }
-        if let Some(Ok(GroupCommand::PassOver { index })) = group_command(command)
-            && self.stopped.as_ref().is_none_or(|stopped| stopped.index != index)
-        {
-            return Err(format!(
-                "entry {index} cannot be skipped: the leader's replica has not stopped at it"
-            ));
-        }
-        if let Some(Ok(GroupCommand::Transaction(transaction))) = group_command(command) {
-            return self.check_transaction(&transaction).map(|()| None);
-        }
+    /// Checks a command as far as that needs no decoding.
+    #[inline]
+    pub(super) fn check_limits(&self, command: &[u8]) -> Result<(), String> {
         self.check_version(command)?;
         self.check_state_keys(command)?;
         if is_deeper(command, COMMAND_DEPTH_MAX) {
             return Err(format!("the command is nested deeper than {COMMAND_DEPTH_MAX} levels"));
         }
-        match catch_panic(|| self.read_command(command)) {
-            Ok(Read::User(command)) => Ok(Some(command)),
-            Err(reason) => Err(reason.to_string()),
-            // A command that panics while it is read does so on every replica, so it may be put
-            // into the log.
-            Ok(Read::Panics) => Ok(None),
-            Ok(Read::Session | Read::Group(_) | Read::Batch(_) | Read::Checked(_)) => Ok(None),
-        }
+        Ok(())
     }
 
     /// Checks the lengths of the keys in a command, a query or a transaction for a family. A state
@@ -113,7 +71,7 @@ impl<S: StateMachine> Replica<S> {
     /// The reason, as text.
     #[inline]
     pub fn check_state_keys(&self, request: &[u8]) -> Result<(), String> {
-        match S::IS_FAMILY && request.len() > STATE_KEY_BYTES_MAX {
+        match self.state_type.is_family && request.len() > STATE_KEY_BYTES_MAX {
             true => self.check_long_request(request),
             false => Ok(()),
         }
@@ -124,7 +82,7 @@ impl<S: StateMachine> Replica<S> {
         let check = |operation: &[u8]| match split_key(operation) {
             Some((key, _))
                 if key.len() > STATE_KEY_BYTES_MAX
-                    && !str::from_utf8(key).is_ok_and(|key| self.machine.has_state(key)) =>
+                    && !str::from_utf8(key).is_ok_and(|key| self.machine.contains(key)) =>
             {
                 Err(format!(
                     "the key of a state has {} bytes, but the limit is {STATE_KEY_BYTES_MAX}; use \
@@ -154,13 +112,13 @@ impl<S: StateMachine> Replica<S> {
     pub fn check_version(&self, command: &[u8]) -> Result<(), String> {
         if self.versions.program < self.program.version()
             && let Some(name) = operation_name(command)
-            && S::since(name) > self.versions.program
+            && (self.state_type.since)(name) > self.versions.program
         {
             return Err(format!(
                 "the group uses version {} of its program, and {name:?} needs version {}; the \
                  group uses that version once all members that store commands run a release with it",
                 self.versions.program,
-                S::since(name)
+                (self.state_type.since)(name)
             ));
         }
         Ok(())
@@ -171,22 +129,20 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn read<'a>(
         &self,
         entry: &'a [u8],
-        decoded: Decoded<S::Command>,
-    ) -> Result<(EnvelopeRef<'a>, Read<S::Command>), StopReason> {
+        decoded: Option<Box<dyn Commands>>,
+    ) -> Result<(EnvelopeRef<'a>, Read), StopReason> {
         let envelope = EnvelopeRef::read(entry).map_err(StopReason::UnreadableEntry)?;
-        match decoded {
-            Decoded::Command(command) => return Ok((envelope, Read::User(command))),
-            Decoded::Batch(commands) => return Ok((envelope, Read::Checked(commands))),
-            Decoded::Nothing => {}
+        if let Some(commands) = decoded {
+            return Ok((envelope, Read::User(commands)));
         }
         let Some(command) = envelope.body.command() else { return Ok((envelope, Read::Session)) };
-        Ok((envelope, catch_panic(|| self.read_command(command))?))
+        Ok((envelope, self.read_command(command)?))
     }
 
     #[inline]
-    pub(super) fn read_command(&self, command: &[u8]) -> Result<Read<S::Command>, StopReason> {
+    pub(super) fn read_command(&self, command: &[u8]) -> Result<Read, StopReason> {
         if let Some(batch) = Batch::in_command(command) {
-            return self.read_batch(batch);
+            return self.read_batch(batch).map(Read::User);
         }
         match group_command(command) {
             None => self.read_users_command(command),
@@ -195,10 +151,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     #[inline(never)]
-    fn read_group_command(
-        &self,
-        group_command: GroupCommand,
-    ) -> Result<Read<S::Command>, StopReason> {
+    fn read_group_command(&self, group_command: GroupCommand) -> Result<Read, StopReason> {
         match &group_command {
             GroupCommand::Raise { to, .. } => self.check_versions(*to)?,
             GroupCommand::PassOver { index: passed } => {
@@ -217,12 +170,18 @@ impl<S: StateMachine> Replica<S> {
     }
 
     #[inline]
-    pub(super) fn read_users_command(
+    pub(super) fn read_users_command(&self, command: &[u8]) -> Result<Read, StopReason> {
+        let mut single = (self.state_type.commands)(None);
+        self.decode_into(&mut *single, command).map(|()| Read::User(single))
+    }
+
+    #[inline]
+    pub(super) fn decode_into(
         &self,
+        commands: &mut dyn Commands,
         command: &[u8],
-    ) -> Result<Read<S::Command>, StopReason> {
-        let read = self.program.read::<S>(command).map(Read::User);
-        read.map_err(|reason| {
+    ) -> Result<(), StopReason> {
+        commands.push(&self.program, command).map_err(|reason| {
             let command = operation_name(command).unwrap_or("without a name").to_owned();
             let (version, known) = (self.versions.program, self.program.version());
             StopReason::UnreadableCommand { command, version, known, reason }
@@ -247,7 +206,7 @@ impl<S: StateMachine> Replica<S> {
     /// keys. Such an entry must be refused, since no key is removed within its day.
     pub fn lacks_room_for_key(&self, entry: &[u8], limit: usize) -> bool {
         let are_keys_many = self.keys.len() >= limit && self.versions.framework >= KEYS_STAY_FROM;
-        if !are_keys_many && self.machine.keys_kept(self.now) < limit {
+        if !are_keys_many && self.machine.own_keys(self.now) < limit {
             return false;
         }
         let Ok(EnvelopeRef { at, body }) = EnvelopeRef::read(entry) else { return false };
@@ -268,19 +227,11 @@ impl<S: StateMachine> Replica<S> {
             return true;
         }
         let brings_key = || {
-            let read = catch_panic(|| self.read_command(command));
-            matches!(read, Ok(Read::User(command)) if self.machine.brings_key(&command))
+            let read = self.read_command(command);
+            matches!(read, Ok(Read::User(command)) if self.machine.gets_key(&*command))
         };
-        self.machine.keys_kept(now) >= limit && brings_key()
+        self.machine.own_keys(now) >= limit && brings_key()
     }
-}
-
-/// Calls `read`. A panic in the user's decoder becomes [`Read::Panics`].
-#[inline]
-pub(super) fn catch_panic<C>(
-    read: impl FnOnce() -> Result<Read<C>, StopReason>,
-) -> Result<Read<C>, StopReason> {
-    catch_unwind(AssertUnwindSafe(read)).unwrap_or(Ok(Read::Panics))
 }
 
 /// Reads a command of the framework itself; `None` if it is a user's command.

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use rmp_serde::decode::Error;
 
 use super::{
-    Program, Rejection, Replica, Reply, StopReason, TRANSACTIONS_FROM, Versions,
+    AnyState, Rejection, Replica, Reply, StopReason, TRANSACTIONS_FROM, Versions,
     group_command::{put_fields, take_fields},
     mutant::Mutant,
     sessions::Sessions,
@@ -26,10 +26,8 @@ use crate::{
         DecodeError, put_all, put_bytes, put_u32, put_u64, take_all, take_bytes, take_u8, take_u32,
         take_u64,
     },
-    encoding::{EncodeError, Nils, compare, is_reordered, locate, write_state},
+    encoding::{EncodeError, Nils},
     log::Index,
-    process::GroupId,
-    state_machine::StateMachine,
     time::WallTime,
 };
 
@@ -69,7 +67,7 @@ pub enum SaveError {
     Unencodable(#[from] rmp_serde::encode::Error),
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: AnyState + ?Sized> Replica<S> {
     /// Writes everything that determines the replica's future replies.
     ///
     /// # Errors
@@ -80,9 +78,9 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Writes the replica as [`save`](Self::save) does; returns `nils` as updated by the encoder.
-    pub(crate) fn write(&self, out: &mut impl Write, nils: Nils) -> Result<Nils, SaveError> {
+    pub(crate) fn write(&self, out: &mut dyn Write, nils: Nils) -> Result<Nils, SaveError> {
         out.write_all(&self.tables()?)?;
-        let nils = write_state(out, &self.machine, nils);
+        let nils = self.machine.write_to(out, nils);
         let nils = nils.map_err(|error| SaveError::Unencodable(error.into()))?;
         out.flush()?;
         Ok(nils)
@@ -92,26 +90,6 @@ impl<S: StateMachine> Replica<S> {
     #[doc(hidden)]
     pub fn fits_in(&self, bytes: usize) -> bool {
         self.write(&mut vec![0; bytes].as_mut_slice(), Nils::Ignored).is_ok()
-    }
-
-    /// Moves the user's state, the sessions and the keys into a replica that equals this one. Until
-    /// [`take_back`](Self::take_back), this one must get no entry to apply or check, and no query.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lend(&mut self) -> Self {
-        let machine = std::mem::take(&mut self.machine);
-        let (sessions, keys) = (std::mem::take(&mut self.sessions), std::mem::take(&mut self.keys));
-        Self { machine, sessions, keys, ..self.clone() }
-    }
-
-    /// Takes back what [`lend`](Self::lend) has moved out.
-    ///
-    /// # Panics
-    /// If an entry was applied in between.
-    #[doc(hidden)]
-    pub fn take_back(&mut self, lent: Self) {
-        assert!(self.applied == lent.applied, "nothing is applied while the state is lent");
-        (self.machine, self.sessions, self.keys) = (lent.machine, lent.sessions, lent.keys);
     }
 
     /// Returns the tables before the state, preceded by their length.
@@ -139,25 +117,13 @@ impl<S: StateMachine> Replica<S> {
         Ok(tables)
     }
 
-    /// Restores the replica of `group` from a snapshot.
+    /// Reads a snapshot into a replica that has applied nothing.
     ///
     /// # Errors
-    /// [`RestoreError`].
-    pub fn restore(group: GroupId, input: &mut impl Read) -> Result<Self, RestoreError> {
-        Self::restore_with(Program::of::<S>(), group, input)
-    }
-
-    /// Restores the replica of `group` from a snapshot, as another release of the program does.
-    ///
-    /// # Errors
-    /// [`RestoreError`].
-    pub fn restore_with(
-        program: Program,
-        group: GroupId,
-        input: &mut impl Read,
-    ) -> Result<Self, RestoreError> {
-        let (mut replica, form) = Self::restore_tables(program, group, input)?;
-        replica.machine = S::restore(form, input).map_err(|error| match error {
+    /// [`RestoreError`]. The replica must then be dropped.
+    pub fn load(&mut self, input: &mut dyn Read) -> Result<(), RestoreError> {
+        let form = self.load_tables(input)?;
+        self.machine.read_from(form, input).map_err(|error| match error {
             // If the input ends within the state, the type of the state differs. All other read
             // errors come from the disk.
             Error::InvalidMarkerRead(error) | Error::InvalidDataRead(error)
@@ -167,8 +133,8 @@ impl<S: StateMachine> Replica<S> {
             }
             error => RestoreError::OtherState(error),
         })?;
-        replica.update_kept_fields();
-        Ok(replica)
+        self.update_kept_fields();
+        Ok(())
     }
 
     /// Makes this the first state of a new cluster, whose log begins after `index`. The old cluster
@@ -177,43 +143,36 @@ impl<S: StateMachine> Replica<S> {
         self.applied = index;
         self.sessions = Sessions::default();
         self.passed_over.clear();
-        self.machine.on_new_cluster(index.0);
+        self.machine.enter_cluster(index.0);
     }
 
     /// Reads everything before the state; returns the version in which the encoding of the state
     /// last changed.
-    fn restore_tables(
-        program: Program,
-        group: GroupId,
-        input: &mut impl Read,
-    ) -> Result<(Self, u32), RestoreError> {
+    fn load_tables(&mut self, input: &mut dyn Read) -> Result<u32, RestoreError> {
         let mut tables = Bytes::from(read_tables(input)?);
         let tables = &mut tables;
-        if take_u64(tables)? != group.0 {
+        if take_u64(tables)? != self.group.0 {
             return Err(RestoreError::OtherGroup);
         }
-        let mut replica = Self::new(group).with_program(program);
-        replica.applied = Index(take_u64(tables)?);
-        replica.now = WallTime(take_u64(tables)?);
-        replica.sessions.take(tables)?;
-        replica.keys.take(tables)?;
-        let form = replica.take_versions(tables)?;
-        replica.check_versions(replica.versions).map_err(RestoreError::OtherVersion)?;
-        if form > program.version() {
-            let (needed, known) = (form, program.version());
+
+        self.applied = Index(take_u64(tables)?);
+        self.now = WallTime(take_u64(tables)?);
+        self.sessions.take(tables)?;
+        self.keys.take(tables)?;
+        let form = self.take_versions(tables)?;
+        self.check_versions(self.versions).map_err(RestoreError::OtherVersion)?;
+        if form > self.program.version() {
+            let (needed, known) = (form, self.program.version());
             return Err(RestoreError::OtherVersion(StopReason::OlderProgram { needed, known }));
         }
-        Ok((replica, form))
+        Ok(form)
     }
 
     /// Adds to `error` the field of the saved state that cannot be read, if it can be found.
-    pub(crate) fn locate_error(
-        group: GroupId,
-        input: &mut impl Read,
-        error: Error,
-    ) -> RestoreError {
-        match Self::restore_tables(Program::of::<S>(), group, input) {
-            Ok((_, form)) if form == S::FORM => locate::<S>(input, error).into(),
+    pub(crate) fn locate_error(&self, input: &mut dyn Read, error: Error) -> RestoreError {
+        let state = self.state_type;
+        match state.replica(self.group).load_tables(input) {
+            Ok(form) if form == state.program.form() => (state.locate)(input, error).into(),
             Ok(_) | Err(_) => error.into(),
         }
     }
@@ -223,19 +182,19 @@ impl<S: StateMachine> Replica<S> {
     ///
     /// # Errors
     /// [`EncodeError`] with the first field that differs.
-    pub(crate) fn compare(&self, saved: &mut impl BufRead, nils: &Nils) -> Result<(), EncodeError> {
+    pub(crate) fn compare(&self, saved: &mut dyn BufRead, nils: &Nils) -> Result<(), EncodeError> {
         let former = read_tables(saved).map_err(|error| EncodeError::unreadable(&error))?;
         let present = self.tables().map_err(|error| EncodeError::unreadable(&error))?;
         if present.get(LENGTH_BYTES..) != Some(&former) {
             return Err(EncodeError::unreadable(&"the sessions or keys differ"));
         }
-        compare(&self.machine, saved, nils)
+        self.machine.compare_to(saved, nils)
     }
 
     /// Returns whether the state equals the `saved` one, apart from the order of items in unordered
     /// collections.
-    pub(crate) fn is_reordered(&self, saved: &mut impl Read, nils: &Nils) -> bool {
-        read_tables(saved).is_ok() && is_reordered(&self.machine, saved, nils)
+    pub(crate) fn is_reordered(&self, saved: &mut dyn Read, nils: &Nils) -> bool {
+        read_tables(saved).is_ok() && self.machine.is_reordering_of(saved, nils)
     }
 
     /// Appends the versions of the group, unless they are the first ones.
@@ -268,7 +227,7 @@ impl<S: StateMachine> Replica<S> {
             Ok(())
         })?;
         if self.versions.framework >= TRANSACTIONS_FROM && !input.is_empty() {
-            self.transactions.take::<S>(input, (self.group, self.applied))?;
+            self.transactions.take(input, self.state_type, self.group, self.applied)?;
         }
         Ok(form)
     }
@@ -278,7 +237,7 @@ impl<S: StateMachine> Replica<S> {
 const LENGTH_BYTES: usize = 4;
 
 /// Reads the tables before the state, without their length.
-fn read_tables(input: &mut impl Read) -> io::Result<Vec<u8>> {
+fn read_tables(input: &mut dyn Read) -> io::Result<Vec<u8>> {
     let mut length = [0; LENGTH_BYTES];
     input.read_exact(&mut length)?;
     // The buffer grows while it is read, so that a damaged length does not cause a huge allocation.

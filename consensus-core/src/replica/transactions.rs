@@ -1,18 +1,15 @@
 //! The transactions of a group, as its replica carries them out.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 
 use super::{
-    Read, Rejection, Replica, Reply,
+    AnyState, Read, Rejection, Replica, Reply,
     group_command::{GroupCommand, MARK},
     keys::{SCOPED_KEYS_FROM, unquoted},
-    reply::encode_reply,
 };
 use crate::{
     codec::{Decode, Encode},
-    encoding::{COMMAND_DEPTH_MAX, is_deeper, read_value},
+    encoding::{COMMAND_DEPTH_MAX, is_deeper},
     mutation::Bugs,
     state_machine::{StateMachine, operation_name},
     transaction::{
@@ -27,12 +24,10 @@ pub const TRANSACTIONS_FROM: u32 = 2;
 /// This note is in the table of keys as long as former homes may have keys of an earlier release.
 const FORMER_HOMES: &[u8] = b"\xfdformer homes";
 
-impl<S: StateMachine> Replica<S> {
+impl<S: AnyState + ?Sized> Replica<S> {
     /// Enables known bugs of transactions, for tests that must detect them.
-    #[must_use]
-    pub(crate) fn with_transaction_bugs(mut self, bugs: Bugs<Mutant>) -> Self {
+    pub(crate) fn set_transaction_bugs(&mut self, bugs: Bugs<Mutant>) {
         self.transactions.set_bugs(bugs);
-        self
     }
 
     /// Returns whether a transaction has locked a part of the state.
@@ -61,10 +56,10 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns whether a transaction has locked what a command uses.
-    pub(super) fn is_locked(&self, command: &S::Command) -> bool {
+    pub(super) fn is_locked(&self, parts: &Parts) -> bool {
         self.transactions.has_locks()
             && !self.transactions.bugs().has(Mutant::CommandIgnoresLock)
-            && self.transactions.holder(&Parts::of_key(S::command_key(command))).is_some()
+            && self.transactions.holder(parts).is_some()
     }
 
     /// Carries out an entry of a transaction.
@@ -209,13 +204,6 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Returns whether a transaction has locked what a query reads.
-    pub(super) fn is_query_locked(&self, query: &S::Query) -> bool {
-        self.transactions.has_locks()
-            && !self.transactions.bugs().has(Mutant::QueryIgnoresLock)
-            && self.transactions.holder(&Parts::of_key(S::query_key(query))).is_some()
-    }
-
     /// Checks the calls of a transaction, as if each were sent on its own.
     ///
     /// # Errors
@@ -228,12 +216,14 @@ impl<S: StateMachine> Replica<S> {
             match call {
                 Call::Command(command) => {
                     let name = operation_name(command).unwrap_or_default();
-                    if GroupCommand::is_encoded_in(command) || !S::is_transactional(name) {
+                    if GroupCommand::is_encoded_in(command)
+                        || !(self.state_type.is_transactional)(name)
+                    {
                         return Err(format!(
                             "{name:?} cannot be part of a transaction; mark it `#[command(tx)]`"
                         ));
                     }
-                    self.check_command(command)?;
+                    self.check_and_decode(command)?;
                 }
                 Call::Query(query) => {
                     if is_deeper(query, COMMAND_DEPTH_MAX) {
@@ -252,12 +242,11 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn read_transaction(
         &self,
         command: TransactionCommand,
-    ) -> Result<Read<S::Command>, super::StopReason> {
+    ) -> Result<Read, super::StopReason> {
         // Another release may have prepared the branch, and saved it in a snapshot.
         for call in command.calls().iter().chain(self.transactions.calls_committed_by(&command)) {
             if let Call::Command(command) = call {
-                let read = catch_unwind(AssertUnwindSafe(|| self.read_users_command(command)));
-                read.unwrap_or(Ok(Read::Panics))?;
+                self.read_users_command(command)?;
             }
         }
         Ok(Read::Group(Box::new(GroupCommand::Transaction(command))))
@@ -274,7 +263,7 @@ impl TransactionQuery {
     }
 }
 
-impl<S: StateMachine> Replica<S> {
+impl<S: AnyState + ?Sized> Replica<S> {
     /// Answers a query from the current state.
     ///
     /// # Errors
@@ -287,13 +276,8 @@ impl<S: StateMachine> Replica<S> {
         if is_deeper(query, COMMAND_DEPTH_MAX) || self.check_state_keys(query).is_err() {
             return Err(Rejection::Malformed);
         }
-        let answer = catch_unwind(AssertUnwindSafe(|| {
-            let query = read_value(query).map_err(|_| Rejection::Malformed)?;
-            if self.is_query_locked(&query) {
-                return Err(Rejection::Locked);
-            }
-            encode_reply(&mut Vec::new(), &self.machine.answer(query), true)
-        }));
-        answer.unwrap_or(Err(Rejection::Panicked))
+        let has_locks = self.has_locks() && !self.transactions.bugs().has(Mutant::QueryIgnoresLock);
+        let is_locked = |parts: &Parts| self.lock_holder(parts).is_some();
+        self.machine.answer_encoded(query, has_locks.then_some(&is_locked))
     }
 }

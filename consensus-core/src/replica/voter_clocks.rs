@@ -123,9 +123,12 @@ impl VoterClocks {
     /// Enables a known bug, for tests that must detect it.
     #[cfg(feature = "mutants")]
     #[must_use]
-    pub fn with_mutant(mut self, mutant: Mutant) -> Self {
-        self.bugs = Bugs::only(mutant);
-        self
+    pub fn with_mutant(self, mutant: Mutant) -> Self {
+        self.with_bugs(Bugs::only(mutant))
+    }
+
+    pub(crate) fn with_bugs(self, bugs: Bugs<Mutant>) -> Self {
+        Self { bugs, ..self }
     }
 
     /// Sets the voters, and the last clock reading of each peer with the time when it was received.

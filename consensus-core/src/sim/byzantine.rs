@@ -12,7 +12,7 @@ use crate::{
     members::NodeId,
     pbft::{ByzantineConfig, Keyring, SecretKey, Signer, Verifier},
     process::GroupId,
-    state_machine::StateMachine,
+    replica::StateType,
 };
 
 const FAULTY_REPLICAS: u64 = 12;
@@ -79,9 +79,14 @@ impl ByzantineScript {
         }
     }
 
+    pub(super) fn faulty_max(&self) -> usize {
+        self.verifier.keyring().faulty_max()
+    }
+
     /// Returns the keys and checks of a node.
-    pub(super) fn config<S: StateMachine>(&self, node: NodeId) -> ByzantineConfig {
-        let mut config = ByzantineConfig::new::<S>(Signer::new(key(node), self.verifier.clone()));
+    pub(super) fn config(&self, state: &StateType, node: NodeId) -> ByzantineConfig {
+        let mut config =
+            ByzantineConfig::of_type(state, Signer::new(key(node), self.verifier.clone()));
         (config.watermark_every, config.clock_error_max) =
             (self.watermark_every, self.clock_error_max);
         config

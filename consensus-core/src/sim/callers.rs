@@ -3,6 +3,7 @@
 use super::{
     Failure,
     event::Event,
+    host::Caller,
     operations::{Ended, rejection},
     script::RequestedLevel,
     trace::What,
@@ -21,7 +22,7 @@ use crate::{
     time::Time,
 };
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     pub(super) fn on_call(&mut self, call: usize) -> Result<(), Failure> {
         let Some(planned) = self.script.calls.get(call).cloned() else { return Ok(()) };
         let nodes = self.responsive_nodes();
@@ -81,7 +82,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
 
     /// Sends an operation to a node.
     fn send_operation(&mut self, node: NodeId, operation: usize) {
-        if self.refuses(node, operation) {
+        if self.lacks_command(node, operation) {
             return self.end(operation, Err(CallError::Rejected(Rejection::Malformed)));
         }
         let Some(asked) = self.engine.operations.get(operation) else { return };
@@ -97,15 +98,8 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
                 Ask::Keyed { key: key.clone(), command: command.clone() }
             }
         };
-        let host = self.host(node);
-        let (local, wall) = (host.machine.clock.now(now), host.machine.clock.wall(now));
-        match host.client.call(ask, (), wall, local + patience) {
-            Ok(call) => {
-                host.calls.insert(call, operation);
-                self.run_client(node);
-            }
-            Err((error, ())) => self.end(operation, Err(error)),
-        }
+        self.host(node).calls.insert(operation);
+        self.queue_call(node, ask, Caller::Operation(operation), patience);
     }
 
     /// Ends an operation, or asks another node where its key allows that.

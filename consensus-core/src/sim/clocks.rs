@@ -1,8 +1,4 @@
-//! Wall clocks that run ahead by days, and how hosts deal with them. Hosts report the readings of
-//! their clocks to each other. The leader stamps no command with a later time than the clocks of a
-//! majority of the voters show.
-
-use bytes::Bytes;
+//! Wall clocks that run ahead by days. In such runs, hosts report their clocks to each other.
 
 use super::{
     Failure, Flaw,
@@ -13,43 +9,26 @@ use super::{
     trace::nanoseconds,
     world::World,
 };
-#[cfg(feature = "mutants")]
-use crate::mutants::Bug;
+
 use crate::{
     codec::Decode,
     log::Decided,
     log_protocol::LogProtocol,
     members::{Members, NodeId},
     membership::Membership,
-    replica::{ClockReading, Envelope, VoterClocks},
+    replica::{ClockReading, Envelope},
     sorted::SortedMap,
-    state_machine::StateMachine,
     time::{Time, WallTime},
 };
 
-/// What a node knows of the clocks of other nodes, in runs where some run ahead by days.
-#[derive(Clone, Debug)]
-pub(super) struct PeerClocks {
-    clocks: VoterClocks,
-    readings: SortedMap<NodeId, (ClockReading, Time)>,
-}
+/// The last clock reading of each other node, and when it arrived.
+pub(super) type PeerClocks = SortedMap<NodeId, (ClockReading, Time)>;
 
 /// How far a correct clock may be off, in milliseconds. Some are off by minutes.
 const CLOCK_ERROR_MAX: u64 = HOUR;
 const HOUR: u64 = 60 * 60 * 1_000;
 
-impl<P: LogProtocol, S: StateMachine> Host<P, S> {
-    /// Starts to collect the clock readings of other nodes.
-    pub(super) fn track_peer_clocks(&mut self) {
-        let clocks = VoterClocks::new(self.settings.node);
-        #[cfg(feature = "mutants")]
-        let clocks = match self.settings.bug {
-            Some(Bug::Replica(mutant)) => clocks.with_mutant(mutant),
-            Some(_) | None => clocks,
-        };
-        self.peer_clocks = Some(Box::new(PeerClocks { clocks, readings: SortedMap::new() }));
-    }
-
+impl<P: LogProtocol> Host<P> {
     /// Records the clock reading of another node.
     pub(super) fn record_peer_clock(
         &mut self,
@@ -59,33 +38,12 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
     ) {
         let local = self.machine.clock.now(now);
         if let (Some(peers), Some(reading)) = (&mut self.peer_clocks, reading) {
-            peers.readings.insert(from, (reading, local));
-        }
-    }
-
-    /// Passes the current voters and their clock readings to the clock that stamps commands.
-    pub(super) fn update_peer_clocks(&mut self) {
-        let Some(peers) = &mut self.peer_clocks else { return };
-        let readings = peers.readings.iter().map(|(node, (reading, at))| (*node, *reading, *at));
-        peers.clocks.update(&self.membership, readings);
-    }
-
-    /// Returns a command with the time with which the leader, which is this node, puts it into the
-    /// log.
-    pub(super) fn stamped(&mut self, command: Bytes, from: NodeId, now: Time) -> Bytes {
-        let (local, reading, log) =
-            (self.machine.clock.now(now), self.machine.clock.reading(now), self.replica.now());
-        match &mut self.peer_clocks {
-            Some(peers) if self.edition != Edition::First => {
-                Envelope::no_later_than(command, peers.clocks.stamp(local, reading, log))
-            }
-            Some(_) | None if from == self.settings.node => command,
-            Some(_) | None => Envelope::no_later_than(command, reading.wall),
+            peers.insert(from, (reading, local));
         }
     }
 }
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Sets a clock ahead by days, if a majority of the voters keeps correct clocks.
     pub(super) fn set_ahead(&mut self, planned: PlannedIncident) {
         let Some(node) = NodeId::new(planned.node) else { return };
@@ -119,7 +77,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         }
         let is_wrong = |node: &NodeId| {
             let says_wrong =
-                |host: &Host<P, S>| host.machine.clock.is_ahead() || host.edition == Edition::First;
+                |host: &Host<P>| host.machine.clock.is_ahead() || host.edition == Edition::First;
             wrong == Some(*node) || self.hosts.get(node).is_some_and(says_wrong)
         };
         let keeps = |half: &Members| {

@@ -19,7 +19,6 @@ use crate::{
     members::NodeId,
     process::Token,
     sorted::SortedMap,
-    state_machine::StateMachine,
 };
 
 /// The contents of a node's disk: its journal and its snapshots.
@@ -43,7 +42,7 @@ impl PeerDisks {
     }
 }
 
-impl<P: LogProtocol, S: StateMachine> Host<P, S> {
+impl<P: LogProtocol> Host<P> {
     /// Records the length of another node's journal.
     pub(super) fn record_peer_journal(&mut self, from: NodeId, batches: Option<u64>) {
         let remembers = self.edition != Edition::First;
@@ -75,7 +74,7 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
     }
 }
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Copies a node's disk, or replaces the disk by the copy that was made.
     pub(super) fn copy_disk(
         &mut self,

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::{group, workload::Body};
 use crate::{
-    client::Attempt, log::Index, members::NodeId, process::Token, replica::ClockReading, time::Time,
+    client::Attempt, divergence::Report, log::Index, members::NodeId, process::Token,
+    replica::ClockReading, time::Time,
 };
 
 /// What a node reports with each message, in runs where that matters.
@@ -65,8 +66,16 @@ pub(super) enum Event {
     CutOff(usize, NodeId),
     /// An operation that the node must answer is tried again.
     Probe(NodeId, Body, Time),
-    /// The calls that a node has gathered are passed to its process.
-    FlushCalls(NodeId, u64),
+    /// The calls that a node has gathered are passed to its server.
+    StartCalls(NodeId, u64),
+    /// The requests of a node's server are passed to its process.
+    Submit(NodeId, u64),
+    /// The digest of a peer's state arrives.
+    Digest {
+        from: NodeId,
+        to: NodeId,
+        report: Box<Report>,
+    },
     /// A heartbeat of another node's process arrives. `generation` is the run of that process.
     Heartbeat {
         from: NodeId,
@@ -109,10 +118,12 @@ impl Event {
             Self::Message { from, .. }
             | Self::Heartbeat { from, .. }
             | Self::Release { from, .. }
+            | Self::Digest { from, .. }
             | Self::Request { from, .. }
             | Self::Response { from, .. } => Some(*from),
             Self::Tick(..)
-            | Self::FlushCalls(..)
+            | Self::StartCalls(..)
+            | Self::Submit(..)
             | Self::Commit(..)
             | Self::Persisted(..)
             | Self::Apply(..)
@@ -142,7 +153,9 @@ impl group::Event for Event {
     fn receiver(&self) -> Option<NodeId> {
         match self {
             Self::Tick(node, _)
-            | Self::FlushCalls(node, _)
+            | Self::StartCalls(node, _)
+            | Self::Submit(node, _)
+            | Self::Digest { to: node, .. }
             | Self::Commit(node, _)
             | Self::Persisted(node, ..)
             | Self::Apply(node, _)

@@ -21,7 +21,7 @@ use crate::{
     time::Time,
 };
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     pub(super) fn on_fault_begins(&mut self, number: usize) -> Result<(), Failure> {
         let Some(fault_event) = self.script.fault_events.get(number).copied() else {
             return Ok(());
@@ -180,7 +180,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
     pub(super) fn ring_positions(
         &self,
         fault_event: FaultEvent,
-    ) -> impl Fn(NodeId) -> u64 + use<P, S> {
+    ) -> impl Fn(NodeId) -> u64 + use<P> {
         let nodes: Vec<NodeId> = self.hosts.keys().copied().collect();
         let turn = fault_event.pick % nodes.len() as u64;
         move |node| {

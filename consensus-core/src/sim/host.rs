@@ -1,4 +1,4 @@
-//! A simulated node: a process of the protocol, a replica, a client, a disk and a clock.
+//! A simulated node: a process of the protocol, a server, a disk and a clock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -14,7 +14,7 @@ use super::{
     presence::Presence,
     protocol::{Adversary, FaultyReplica},
     random::Random,
-    releases::ReleaseState,
+    releases::ReleaseReports,
     rollout::Edition,
     script::Environment,
     snapshot_disk::{SnapshotDisk, SnapshotReadError},
@@ -22,48 +22,40 @@ use super::{
 #[cfg(feature = "mutants")]
 use crate::mutants::Bug;
 use crate::{
-    client::{Admin, Attempt, CallId, Client, Patience},
-    error::SubmitError,
+    client::Admin,
     journal::Config,
-    log::{Decided, Index},
+    log::Index,
     log_protocol::LogProtocol,
     members::NodeId,
     membership::Membership,
-    process::{GroupId, Submission, Ticket, Token},
-    read::{Read, ReadLevel},
-    replica::{Program, Replica, Versions},
+    process::{GroupId, Ticket, Token},
+    read::ReadLevel,
+    replica::{AnyReplica, Program, StateType, Versions},
+    server::{self, ProtocolInput, ProtocolOutput},
     snapshot::{Cut, Order, SnapshotId},
     state_machine::StateMachine,
     time::Time,
 };
 
-/// The client that waits for the answer to a ticket.
+/// A caller on a node.
 #[derive(Clone, Debug)]
-pub(super) struct Requester {
-    pub(super) node: NodeId,
-    pub(super) attempt: Attempt,
-    pub(super) query: Option<(Bytes, ReadLevel)>,
+pub(super) enum Caller {
+    /// The caller of the operation with this number.
+    Operation(usize),
+    Operator(Admin),
 }
 
-/// An output of the protocol that the replica handles a little later.
-#[derive(Clone, Debug)]
-pub(super) enum ProtocolOutput {
-    Apply(Decided),
-    ReadReady(Ticket, Index),
-    Answer(Ticket, SubmitError),
-    Done(Ticket),
-    Route(Option<NodeId>),
-    Take(Cut),
-    Restore(SnapshotId),
-}
+/// The server of a simulated node, and its inputs and effects.
+pub(super) type Server = server::Server<Caller, NodeId>;
+pub(super) type ServerInput = server::Input<Caller, NodeId>;
+pub(super) type ServerEffect = server::Effect<Caller, NodeId>;
 
 /// A job on a node's snapshots.
-#[derive(Clone, Debug)]
-pub(super) enum SnapshotJob<S> {
+pub(super) enum SnapshotJob {
     /// Take no snapshot, although one was requested.
     Skip,
     /// Write a snapshot of this state.
-    Save(Cut, Box<Replica<S>>),
+    Save(Cut, Box<AnyReplica>),
     /// Read or store a part of a snapshot, or remove old snapshots.
     Order(Order),
 }
@@ -74,6 +66,7 @@ pub(super) struct HostSettings {
     pub(super) group: GroupId,
     pub(super) node: NodeId,
     pub(super) seed: u64,
+    pub(super) state: &'static StateType,
     /// The release that the node runs.
     pub(super) program: Program,
     /// The versions that the group uses at the beginning.
@@ -93,23 +86,24 @@ impl HostSettings {
     }
 
     /// Makes the replica before its first command.
-    fn replica<S: StateMachine>(&self) -> Replica<S> {
-        let replica = Replica::new(self.group).with_program(self.program);
-        self.with_known_bug(replica.with_versions(self.versions))
+    pub(super) fn replica(&self) -> Box<AnyReplica> {
+        let mut replica = self.state.replica(self.group);
+        replica.set_program(self.program);
+        replica
     }
 
-    /// Returns the replica with the known bug of the run, if the run has one.
-    pub(super) fn with_known_bug<S: StateMachine>(&self, replica: Replica<S>) -> Replica<S> {
+    /// Puts back the known bug of the run, if the run has one.
+    pub(super) fn add_known_bug(&self, replica: &mut AnyReplica) {
         #[cfg(feature = "mutants")]
         if let Some(Bug::Replica(mutant)) = self.bug {
-            return replica.with_mutant(mutant);
+            replica.set_bugs(crate::mutation::Bugs::only(mutant));
         }
-        replica
+        let _ = replica;
     }
 }
 
 /// A node.
-pub(super) struct Host<P: LogProtocol, S: StateMachine> {
+pub(super) struct Host<P: LogProtocol> {
     pub(super) settings: HostSettings,
     pub(super) machine: Machine<Event>,
     /// Whether a fault has damaged the disk, or is planned to. The node may be unable to start
@@ -131,50 +125,44 @@ pub(super) struct Host<P: LogProtocol, S: StateMachine> {
     pub(super) covered: Index,
     pub(super) journal_disk: JournalDisk,
     pub(super) snapshot_disk: SnapshotDisk,
-    pub(super) snapshot_jobs: VecDeque<SnapshotJob<S>>,
+    pub(super) snapshot_jobs: VecDeque<SnapshotJob>,
     pub(super) durable: Token,
     pub(super) is_committing: bool,
     pub(super) is_full: bool,
     /// Messages that wait for a record, by ascending token.
     pub(super) held: VecDeque<(Token, NodeId, P::Message)>,
-    pub(super) replica: Replica<S>,
-    /// The release that the node runs, in runs that have several; the latest versions that any of
-    /// its releases knew; and what it knows of the releases of other nodes.
+    pub(super) server: Server,
+    /// The release that the node runs, in runs that have several, and the latest versions that any
+    /// of its releases knew.
     pub(super) edition: Edition,
     pub(super) known_versions: Versions,
-    pub(super) release_state: Option<Box<ReleaseState>>,
+    pub(super) release_reports: ReleaseReports,
     /// What the node knows of the clocks of other nodes, in runs where some run ahead by days.
-    pub(super) peer_clocks: Option<Box<PeerClocks>>,
+    pub(super) peer_clocks: Option<PeerClocks>,
     /// What the node knows of the disks of other nodes, in runs where some are replaced by older
     /// copies.
     pub(super) peer_disks: Option<Box<PeerDisks>>,
     /// Whether the replica was read from a snapshot.
     pub(super) is_restored: bool,
-    pub(super) inbox: VecDeque<ProtocolOutput>,
+    /// The protocol's outputs, and the calls, on their way to the server.
+    pub(super) outputs: Vec<ProtocolOutput>,
     pub(super) is_applying: bool,
-    ticket: u64,
-    pub(super) requesters: BTreeMap<Ticket, Requester>,
-    pub(super) waiting: BTreeSet<(Index, Ticket)>,
-    pub(super) client: Client,
-    /// The operation that each call of the client belongs to.
-    pub(super) calls: BTreeMap<CallId, usize>,
-    /// The requests of operators that wait for an answer.
-    pub(super) requests: BTreeMap<CallId, Admin>,
-    patience: Patience,
+    pub(super) new_calls: VecDeque<ServerInput>,
+    /// The operations whose callers wait at this node.
+    pub(super) calls: BTreeSet<usize>,
+    /// The levels of the reads that wait, to count how reads are served.
+    pub(super) read_levels: BTreeMap<Ticket, ReadLevel>,
+    pub(super) digest_at: Time,
     /// Copies of messages that are delivered when this node becomes the leader, since late copies
     /// do the most harm then.
     pub(super) late_copies: VecDeque<(NodeId, u64, Bytes)>,
     /// The planned disk fault that has not happened yet.
     pub(super) planned_disk_fault: Option<Fault>,
-    /// Calls of clients that were not passed to the protocol yet.
-    pub(super) submissions: Vec<Submission>,
-    pub(super) reads: Vec<Read>,
-    pub(super) admins: Vec<(Ticket, Admin)>,
-    pub(super) is_batching: bool,
+    /// The server's requests on their way to the protocol.
+    pub(super) inputs: Vec<ProtocolInput>,
     /// Whether a slow disk completes nothing until it is fast again.
     pub(super) is_disk_stalled: bool,
-    /// The ticket of a request to shut down that is not answered yet.
-    pub(super) shutdown_ticket: Option<Ticket>,
+
     /// Until when the replica is behind, and whether the process knows that it is.
     pub(super) behind_until: Time,
     pub(super) is_behind: bool,
@@ -185,7 +173,7 @@ pub(super) struct Host<P: LogProtocol, S: StateMachine> {
 
 const HOSTS: u64 = 3 << 32;
 
-impl<P: LogProtocol, S: StateMachine> Host<P, S> {
+impl<P: LogProtocol> Host<P> {
     /// Makes a node that was never started.
     pub(super) fn new(
         settings: HostSettings,
@@ -196,8 +184,8 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
         let config = Config::builder().segment_bytes(environment.segment_bytes).build();
         let config = config.expect("the simulator draws valid segment lengths");
         let drift = environment.drift.get(number as usize - 1).copied().unwrap_or_default();
-        let timeout = environment.election_timeout;
-        let patience = Patience { retry_after: timeout, pause: timeout / 10 };
+        let server =
+            server::Config::new(settings.node, settings.group, environment.election_timeout);
         Self {
             machine: Machine::new(Clock::new(drift), Random::new(settings.seed, HOSTS + number)),
             may_lose_disk: false,
@@ -222,30 +210,24 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
             is_committing: false,
             is_full: false,
             held: VecDeque::new(),
-            replica: settings.replica(),
+            server: Server::new(server, settings.replica(), &mut Vec::new()),
             edition: Edition::Former,
             known_versions: Versions::FIRST,
-            release_state: None,
+            release_reports: ReleaseReports::default(),
             peer_clocks: None,
             peer_disks: None,
             is_restored: false,
-            inbox: VecDeque::new(),
+            outputs: Vec::new(),
             is_applying: false,
-            ticket: 0,
-            requesters: BTreeMap::new(),
-            waiting: BTreeSet::new(),
-            client: Client::new(patience),
-            calls: BTreeMap::new(),
-            requests: BTreeMap::new(),
-            patience,
+            new_calls: VecDeque::new(),
+            calls: BTreeSet::new(),
+            read_levels: BTreeMap::new(),
+            digest_at: Time::ZERO,
             late_copies: VecDeque::new(),
             planned_disk_fault: None,
-            submissions: Vec::new(),
-            reads: Vec::new(),
-            admins: Vec::new(),
-            is_batching: false,
+            inputs: Vec::new(),
             is_disk_stalled: false,
-            shutdown_ticket: None,
+
             behind_until: Time::ZERO,
             is_behind: false,
             presence: Presence::default(),
@@ -261,26 +243,11 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
         self.role = ("", 0);
         self.is_committing = false;
         self.is_full = false;
-        self.replica = self.settings.replica();
+
         self.is_restored = false;
         self.is_applying = false;
         self.machine.clock.begin(now);
-        if self.peer_clocks.is_some() {
-            self.track_peer_clocks();
-        }
-        // Each run numbers its attempts from another start, so that a late response to an earlier
-        // run matches no attempt.
-        let first = Attempt(1 | self.machine.generation << 32);
-        self.client = self.new_client().numbering_from(first);
-    }
-
-    fn new_client(&self) -> Client {
-        let client = Client::new(self.patience).reading_from(self.settings.node);
-        #[cfg(feature = "mutants")]
-        if let Some(Bug::Client(mutant)) = self.settings.bug {
-            return client.with_mutant(mutant);
-        }
-        client
+        self.peer_clocks.iter_mut().for_each(PeerClocks::clear);
     }
 
     /// Clears what a process loses when it ends. Returns the operations of its callers.
@@ -290,23 +257,19 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
         self.machine.paused_events = None;
         self.machine.planned_crash = None;
         self.planned_disk_fault = None;
-        self.shutdown_ticket = None;
+
         self.is_behind = false;
         self.presence = Presence::default();
         self.is_quiescent_leader = false;
-        self.submissions.clear();
-        self.reads.clear();
-        self.admins.clear();
-        self.is_batching = false;
+        self.inputs.clear();
         self.process = None;
         self.held.clear();
-        self.inbox.clear();
+        self.outputs.clear();
         self.snapshot_jobs.clear();
-        self.release_state = None;
-        self.requesters.clear();
-        self.waiting.clear();
-        self.requests.clear();
-        std::mem::take(&mut self.calls).into_values().collect()
+        self.release_reports = ReleaseReports::default();
+        self.new_calls.clear();
+        self.read_levels.clear();
+        std::mem::take(&mut self.calls).into_iter().collect()
     }
 
     /// Empties the disk. A process that starts from it has no record of earlier runs.
@@ -314,11 +277,6 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
         self.journal_disk.wipe();
         self.snapshot_disk.wipe();
         self.durable = Token::default();
-    }
-
-    pub(super) fn next_ticket(&mut self) -> Ticket {
-        self.ticket += 1;
-        Ticket(self.machine.generation << 32 | self.ticket)
     }
 
     /// Tells whether the protocol's invariants are checked on the node.
@@ -337,18 +295,9 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
             && status.is_some_and(|status| status.leader == Some(self.settings.node))
     }
 
-    /// Replaces the replica by one that was read from a snapshot.
-    pub(super) fn install_replica(&mut self, replica: Replica<S>) {
-        self.replica = self.settings.with_known_bug(replica);
-        self.is_restored = true;
-        if let Some(state) = &mut self.release_state {
-            state.on_restored();
-        }
-    }
-
     /// Tells whether a snapshot is intact, even if this release cannot read it.
     pub(super) fn is_snapshot_intact(&mut self, id: SnapshotId) -> bool {
-        let restored = self.snapshot_disk.restore::<S>(self.settings.program, id);
+        let restored = self.snapshot_disk.restore(self.settings.replica(), id);
         !matches!(restored, Err(SnapshotReadError::Damaged(_)))
     }
 
@@ -391,7 +340,7 @@ impl<P: LogProtocol, S: StateMachine> Host<P, S> {
             status.membership.describe(),
             status.committed,
             status.last,
-            self.replica.applied(),
+            self.server.replica().applied(),
             self.calls.len()
         )
     }

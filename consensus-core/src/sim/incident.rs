@@ -49,6 +49,16 @@ pub enum Incident {
     CorruptState,
     /// A faulty replica repeats a request, misuses a session, or sends a harmful command.
     BadRequest,
+    /// Several commands share an entry of the log.
+    Batch,
+    /// A leader refuses a new idempotency key, because the group keeps too many.
+    KeyLimit,
+    /// A backup holds back new commands.
+    WritePause,
+    /// A replica compares the digest of its state with those of its peers.
+    Digest,
+    /// A replica without memory for a copy pauses while its snapshot is written.
+    LentState,
 }
 
 const KINDS: usize = Incident::ALL.len();
@@ -75,6 +85,11 @@ impl Incident {
         Self::BadViewChange,
         Self::CorruptState,
         Self::BadRequest,
+        Self::Batch,
+        Self::KeyLimit,
+        Self::WritePause,
+        Self::Digest,
+        Self::LentState,
     ];
 
     /// Returns its name.
@@ -99,6 +114,11 @@ impl Incident {
             Self::BadViewChange => "bad-view-change",
             Self::CorruptState => "corrupt-state",
             Self::BadRequest => "bad-request",
+            Self::Batch => "batch",
+            Self::KeyLimit => "key-limit",
+            Self::WritePause => "write-pause",
+            Self::Digest => "digest",
+            Self::LentState => "lent-state",
         }
     }
 

@@ -6,12 +6,9 @@ use super::{
     Failure, event::Event, fault::Fault, group::Group, journal_disk::CrashKind, protocol::Judge,
     script::FaultEvent, world::World,
 };
-use crate::{
-    client::Admin, log_protocol::LogProtocol, members::NodeId, state_machine::StateMachine,
-    time::Time,
-};
+use crate::{client::Admin, log_protocol::LogProtocol, members::NodeId, time::Time};
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Checks the time until which a node holds a lease, in true time. Skipped in runs where clocks
     /// differ by more than is declared.
     pub(super) fn check_lease(&mut self, node: NodeId) -> Result<(), Failure> {

@@ -13,21 +13,19 @@ use bytes::Bytes;
 
 use super::{
     Flaw,
-    execution::{answer_of, execute, is_refusal},
     operations::{Asked, Ended, Identity, Operations},
     order::{check_real_time, check_tokens},
     transactional,
-    workload::{Body, Workload},
+    workload::{AnyWorkload, Body},
     world::Entry,
 };
 use crate::{
     codec::Decode,
-    encoding::{STATE_DEPTH_MAX, read_back},
     log::Index,
     process::GroupId,
     replica::{
-        Body as Stamped, Envelope, GroupCommand, Program, Rejection, Reply, RequestId,
-        SESSION_LIFETIME, SessionId, Versions, encode_reply,
+        AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program, Rejection,
+        Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, encode_reply,
     },
     state_machine::{Cx, StateMachine},
     time::WallTime,
@@ -51,14 +49,16 @@ impl Contradiction {
 
 pub(super) type CheckResult<T> = Result<T, Contradiction>;
 
-/// Replays the log on `S` alone, and checks the answers to callers. Returns the state at the end.
-pub(super) fn check_log<S: StateMachine>(
-    (group, program, versions): (GroupId, Program, Versions),
+/// Replays the log on the state alone, and checks the answers to callers. Returns the state at the end.
+pub(super) fn check_log(
+    group: GroupId,
+    program: Program,
+    versions: Versions,
     log: &[Entry],
     operations: &Operations,
-    workload: &dyn Workload<S>,
+    workload: &dyn AnyWorkload,
 ) -> CheckResult<Bytes> {
-    let mut replay = Replay::<S>::new((group, program, versions), operations, workload);
+    let mut replay = Replay::new(group, program, versions, operations, workload);
     replay.check_queries(Index::ZERO)?;
     for (place, entry) in log.iter().enumerate() {
         // The second half of the log runs on a state that went through a snapshot.
@@ -77,20 +77,11 @@ pub(super) fn check_log<S: StateMachine>(
     Ok(state)
 }
 
-/// Encodes a state, for comparison.
-pub(super) fn encoded(state: &impl serde::Serialize) -> Bytes {
-    rmp_serde::to_vec_named(state).unwrap_or_default().into()
-}
-
 const COPY: &str = "another copy of the state";
 const RESTORED: &str = "a copy that was restored from a snapshot";
 
 /// Describes a reply, for people.
-pub(super) fn describe_reply<S: StateMachine>(
-    workload: &dyn Workload<S>,
-    body: &Body,
-    reply: &Reply,
-) -> String {
+pub(super) fn describe_reply(workload: &dyn AnyWorkload, body: &Body, reply: &Reply) -> String {
     match reply {
         Ok(reply) => transactional::describe_reply(workload, body, reply),
         Err(rejection) => format!("an error ({rejection})"),
@@ -104,7 +95,7 @@ pub(super) struct Executed {
     reply: Reply,
 }
 
-struct Replay<'a, S> {
+struct Replay<'a> {
     group: GroupId,
     /// The release that nodes run at the end, and the versions of the group at this point of the
     /// log.
@@ -115,12 +106,12 @@ struct Replay<'a, S> {
     fields: Vec<String>,
     kept: Option<Vec<String>>,
     operations: &'a Operations,
-    workload: &'a dyn Workload<S>,
+    workload: &'a dyn AnyWorkload,
     now: WallTime,
-    state: S,
+    state: Box<dyn AnyState>,
     /// Two more copies of the state, which must not differ. One of them goes through a snapshot.
-    twin: S,
-    restored: S,
+    twin: Box<dyn AnyState>,
+    restored: Box<dyn AnyState>,
     executed: BTreeMap<Identity, Executed>,
     /// When each session was last used, by the time in the log, and the oldest request whose answer
     /// its client may still need.
@@ -128,11 +119,13 @@ struct Replay<'a, S> {
     queries: BTreeMap<Index, Vec<usize>>,
 }
 
-impl<'a, S: StateMachine> Replay<'a, S> {
+impl<'a> Replay<'a> {
     fn new(
-        (group, program, versions): (GroupId, Program, Versions),
+        group: GroupId,
+        program: Program,
+        versions: Versions,
         operations: &'a Operations,
-        workload: &'a dyn Workload<S>,
+        workload: &'a dyn AnyWorkload,
     ) -> Self {
         let mut queries: BTreeMap<Index, Vec<usize>> = BTreeMap::new();
         for (place, asked) in operations.all().iter().enumerate() {
@@ -145,13 +138,13 @@ impl<'a, S: StateMachine> Replay<'a, S> {
             program,
             versions,
             fields: Vec::new(),
-            kept: program.kept_fields::<S>(versions.program, &[]),
+            kept: program.kept_fields(workload.state_type(), versions.program, &[]),
             operations,
             workload,
             now: WallTime::default(),
-            state: S::default(),
-            twin: S::default(),
-            restored: S::default(),
+            state: (workload.state_type().default)(),
+            twin: (workload.state_type().default)(),
+            restored: (workload.state_type().default)(),
             executed: BTreeMap::new(),
             sessions: BTreeMap::new(),
             queries,
@@ -190,6 +183,27 @@ impl<'a, S: StateMachine> Replay<'a, S> {
                 format!("the command at {index} was executed, although its session had expired");
             return Err(Contradiction::new(Flaw::ExactlyOnce, what, involved));
         }
+        let (Some(batch), Ok(replies)) = (Batch::in_command(&command), reply) else {
+            return self.check_execution(index, identity, command, reply);
+        };
+        // The client sends the commands without a reply again, as new requests.
+        for (place, (single, reply)) in batch.zip(BatchReplies::new(replies)).enumerate() {
+            let reply = reply.map(Bytes::copy_from_slice);
+            self.check_execution(index, identity.at(place), command.slice_ref(single), &reply)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the reply to a command: that of its first execution, or else that of the state.
+    fn check_execution(
+        &mut self,
+        index: Index,
+        identity: Identity,
+        command: Bytes,
+        reply: &Reply,
+    ) -> CheckResult<()> {
+        let operation = self.operations.identified(&identity);
+        let involved = operation.as_slice();
         if let Some(first) = self.executed.get(&identity) {
             if first.reply == *reply {
                 return Ok(());
@@ -249,7 +263,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
     ) -> bool {
         let other = self.executed.get(identity).is_some_and(|first| first.command != *command);
         let acknowledged = match identity {
-            Identity::Request(session, request) => {
+            Identity::Request(session, request, _) => {
                 self.sessions.get(session).is_some_and(|(_, lowest)| request < lowest)
             }
             Identity::Key(_) => false,
@@ -282,11 +296,11 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         let (group, now, Versions { framework, program }) = (self.group, self.now, self.versions);
         let position = Position { group, index, now, version: program };
         let kept_fields = self.kept.as_deref();
-        let run = |state: &mut S| match &calls {
+        let run = |state: &mut Box<dyn AnyState>| match &calls {
             Some(calls) => transactional::execute(state, Site { position, kept_fields }, calls),
             None => {
-                let cx = Cx::new(group, index, now).with_version(program);
-                execute(state, (cx, framework), command)
+                let mut cx = Cx::new(group, index, now).with_version(program);
+                state.apply_encoded(command, &mut cx, framework >= 1).map(|(reply, _)| reply)
             }
         };
         let reply = run(&mut self.state);
@@ -301,7 +315,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
             None
         };
         let Some((who, other)) = differs else {
-            return match self.workload.check(&self.state) {
+            return match self.workload.check(&*self.state) {
                 Ok(()) => Ok(reply),
                 Err(what) => {
                     let what = format!("after the command at {index}, {what}");
@@ -339,7 +353,11 @@ impl<'a, S: StateMachine> Replay<'a, S> {
         }
         self.versions.framework = self.versions.framework.max(to.framework);
         self.versions.program = self.versions.program.max(to.program);
-        self.kept = self.program.kept_fields::<S>(self.versions.program, &self.fields);
+        self.kept = self.program.kept_fields(
+            self.workload.state_type(),
+            self.versions.program,
+            &self.fields,
+        );
         self.withhold();
         encode_reply(&mut Vec::new(), &self.versions.program, true)
     }
@@ -348,7 +366,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
     fn withhold(&mut self) {
         if let Some(kept) = &self.kept {
             for state in [&mut self.state, &mut self.twin, &mut self.restored] {
-                state.withhold(kept);
+                state.keep_fields(kept);
             }
         }
     }
@@ -365,7 +383,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
                     continue;
                 }
             };
-            let mine = answer_of(&self.state, query);
+            let mine = self.state.answer_encoded(query, None);
             if mine != answer {
                 let what = format!(
                     "a query that saw the log up to {index} answered {}, but the state there \
@@ -377,7 +395,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
             }
             // Copies may differ in data that the encoding leaves out. Only their answers show that.
             for (who, state) in [(COPY, &self.twin), (RESTORED, &self.restored)] {
-                let other = answer_of(state, query);
+                let other = state.answer_encoded(query, None);
                 if other == mine {
                     continue;
                 }
@@ -395,7 +413,7 @@ impl<'a, S: StateMachine> Replay<'a, S> {
 
     /// Encodes the third copy of the state and reads it back, as a snapshot does.
     fn snapshot(&mut self) -> CheckResult<()> {
-        let restored = read_back(&mut Vec::new(), &self.restored, STATE_DEPTH_MAX);
+        let restored = self.workload.read_back(&*self.restored);
         self.restored = restored.map_err(|error| {
             let what = format!("the state cannot be read back from a snapshot: {error}");
             Contradiction::new(Flaw::Divergence, what, &[])
@@ -405,10 +423,10 @@ impl<'a, S: StateMachine> Replay<'a, S> {
 
     /// Returns the state at the end. All copies must be equal.
     fn end(&self) -> CheckResult<Bytes> {
-        let state = encoded(&self.state);
-        let who = if encoded(&self.twin) != state {
+        let state = self.workload.encode(&*self.state);
+        let who = if self.workload.encode(&*self.twin) != state {
             COPY
-        } else if encoded(&self.restored) != state {
+        } else if self.workload.encode(&*self.restored) != state {
             RESTORED
         } else {
             return Ok(state);
@@ -439,10 +457,10 @@ pub(super) fn find_execution<'a>(
 }
 
 /// Checks the answers that callers received to their commands.
-fn check_outcomes<S: StateMachine>(
+fn check_outcomes(
     operations: &Operations,
     executed: &BTreeMap<Identity, Executed>,
-    workload: &dyn Workload<S>,
+    workload: &dyn AnyWorkload,
 ) -> CheckResult<()> {
     for (operation, asked) in operations.all().iter().enumerate() {
         if matches!(asked.body, Body::Query(_)) {
@@ -492,4 +510,18 @@ fn check_outcomes<S: StateMachine>(
         }
     }
     Ok(())
+}
+
+/// Tells whether a rejection means that the command was not executed.
+fn is_refusal(rejection: Rejection) -> bool {
+    match rejection {
+        Rejection::Panicked | Rejection::ReplyTooLarge | Rejection::ReplyDropped => false,
+        Rejection::Malformed
+        | Rejection::UnknownSession
+        | Rejection::AlreadyAnswered
+        | Rejection::SessionWindow
+        | Rejection::RequestReused
+        | Rejection::KeyReused
+        | Rejection::Locked => true,
+    }
 }

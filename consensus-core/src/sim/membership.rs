@@ -31,7 +31,7 @@ pub(super) struct RequestedChange {
     until: Time,
 }
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Returns the membership that a node starts with. It is empty for a node that joins later.
     pub(super) fn first_membership(&self, node: NodeId) -> Membership {
         let is_first = self.membership.is_member(node);
@@ -65,7 +65,8 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
     pub(super) fn is_complete(&self) -> bool {
         let goal = Index(self.decided.len() as u64);
         let mut replicas = self.hosts.iter().filter(|(node, _)| self.must_have_state(**node));
-        let is_same = replicas.all(|(_, host)| host.replica.applied() == goal);
+        let is_same = replicas
+            .all(|(_, host)| host.server.replica().applied() == goal && !host.server.is_lent());
         is_same
             && self.engine.operations.all_ended()
             && self.serves_everywhere()

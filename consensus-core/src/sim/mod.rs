@@ -187,7 +187,7 @@ mod disks;
 mod engine;
 mod event;
 mod eventual;
-mod execution;
+
 mod failure;
 mod fault;
 mod fault_events;

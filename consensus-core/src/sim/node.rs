@@ -9,7 +9,6 @@ use super::{
     event::{Event, PeerReport},
     fault::{Fault, Faults},
     group::Group,
-    host::ProtocolOutput,
     journal_disk::CrashKind,
     machine::{CrashPoint, ProcessState},
     protocol::Judge,
@@ -21,11 +20,12 @@ use crate::{
     log_protocol::{LogConfig, LogProtocol},
     members::NodeId,
     process::{Effect, Effects, Input},
+    server::ProtocolOutput,
     sorted::SortedMap,
     state_machine::StateMachine,
 };
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Returns the configuration of a node's process.
     fn log_config(&self, node: NodeId) -> LogConfig {
         let environment = &self.script.environment;
@@ -53,7 +53,8 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         config.tail_entries = environment.snapshots.tail_entries;
         config.tail_bytes = environment.snapshots.tail_bytes;
         config.fed_bytes = environment.snapshots.fed_bytes;
-        config.byzantine = self.script.byzantine.as_ref().map(|it| it.config::<S>(node));
+        config.byzantine =
+            self.script.byzantine.as_ref().map(|it| it.config(self.workload.state_type(), node));
         #[cfg(feature = "mutants")]
         {
             config.bug = self.plan.bug();
@@ -132,8 +133,9 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         (host.membership, host.covered) = (status.membership, status.snapshot);
         (host.process, host.durable) = (Some(process), upto);
         self.note_role(node);
+        self.start_server(node)?;
         self.find_snapshots(node)?;
-        self.announce(node);
+        self.find_first_releases(node)?;
         // Answers to requests of an earlier run of the process arrive now.
         self.deliver_late_copies(node);
         Ok(())
@@ -170,7 +172,6 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         }
         host.role = role;
         if status.leader == Some(node) {
-            self.host(node).update_peer_clocks();
             self.deliver_late_copies(node);
         }
         self.engine.terms.insert(status.term);
@@ -262,18 +263,16 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
                 }
             }
             Effect::Apply(decided) => {
-                for decided in decided {
-                    self.queue_output(node, ProtocolOutput::Apply(decided));
-                }
+                self.queue_output(node, ProtocolOutput::Apply(decided.into_iter()));
             }
             Effect::ReadReady { ticket, at } => {
-                self.queue_output(node, ProtocolOutput::ReadReady(ticket, at));
+                self.queue_output(node, ProtocolOutput::ReadReady { ticket, at });
             }
             Effect::Answer { ticket, error } => {
-                self.queue_output(node, ProtocolOutput::Answer(ticket, error))
+                self.queue_output(node, ProtocolOutput::Answer { ticket, error })
             }
-            Effect::Done { ticket } => self.queue_output(node, ProtocolOutput::Done(ticket)),
-            Effect::Route { leader } => self.queue_output(node, ProtocolOutput::Route(leader)),
+            Effect::Done { ticket } => self.queue_output(node, ProtocolOutput::Done { ticket }),
+            Effect::Route { leader } => self.queue_output(node, ProtocolOutput::Route { leader }),
             Effect::Snapshot(order) => self.order(node, order),
             Effect::Compact { before } => {
                 let released = self.host(node).journal_disk.release(before);
@@ -286,9 +285,13 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
     }
 
     pub(super) fn queue_output(&mut self, node: NodeId, output: ProtocolOutput) {
+        self.host(node).outputs.push(output);
+        self.schedule_apply(node);
+    }
+
+    pub(super) fn schedule_apply(&mut self, node: NodeId) {
         let (shortest, longest) = self.script.environment.apply;
         let host = self.host(node);
-        host.inbox.push_back(output);
         if host.is_applying {
             return;
         }
@@ -322,10 +325,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         self.step(node, tick)?;
         self.count_own_transfer(node, before);
         self.report_backlog(node)?;
-        self.host(node).update_peer_clocks();
-        self.review_releases(node)?;
-        self.run_client(node);
-        Ok(())
+        self.tick_server(node)
     }
 
     pub(super) fn on_message(

@@ -17,19 +17,27 @@ use crate::{
 /// The identity of a command. Commands with the same identity are applied once.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Identity {
-    /// A request of a session.
-    Request(SessionId, RequestId),
+    /// A request of a session, and the place of the command in its batch.
+    Request(SessionId, RequestId, usize),
     /// A command with an idempotency key.
     Key(Bytes),
 }
 
 impl Identity {
+    /// Returns the identity of the command at a place of this request's batch.
+    pub(super) fn at(&self, place: usize) -> Self {
+        match self {
+            Self::Request(session, request, _) => Self::Request(*session, *request, place),
+            Self::Key(_) => self.clone(),
+        }
+    }
+
     /// Returns the identity of the command in an envelope, if it has one.
     pub(super) fn of(body: &replica::Body) -> Option<Self> {
         match body {
             replica::Body::Open => None,
             replica::Body::InSession { session, request, .. } => {
-                Some(Self::Request(*session, *request))
+                Some(Self::Request(*session, *request, 0))
             }
             replica::Body::Keyed { key, .. } => Some(Self::Key(key.clone())),
         }

@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use super::{
-    Failure, fault::Fault, journal_disk::CrashKind, protocol::Judge, script::FaultEvent,
-    world::World,
+    Failure, fault::Fault, host::Caller, protocol::Judge, script::FaultEvent, world::World,
 };
 use crate::{
     client::{Admin, Answered, Ask, CallError},
     log_protocol::LogProtocol,
     members::NodeId,
-    process::Ticket,
-    state_machine::StateMachine,
+    server::Input,
 };
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Asks a node to transfer the leadership to a given member, or to any. Some requests are sent
     /// twice. A transfer is counted when it succeeds.
     pub(super) fn ask_for_transfer(&mut self, fault_event: FaultEvent, node: NodeId) {
@@ -36,22 +34,12 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         node: NodeId,
     ) -> Result<(), Failure> {
         self.engine.note_fault(fault_event, node, "it is asked to shut down");
-        let host = self.host(node);
-        let ticket = host.next_ticket();
-        host.shutdown_ticket = Some(ticket);
-        self.step(node, P::resign(ticket))
+        self.serve(node, Input::Resign)
     }
 
     /// Sends an operator's request to a node.
     pub(super) fn send_admin_request(&mut self, node: NodeId, admin: Admin, patience: Duration) {
-        let now = self.engine.now;
-        let host = self.host(node);
-        let (local, wall) = (host.machine.clock.now(now), host.machine.clock.wall(now));
-        // With too many calls in flight, the request is dropped.
-        if let Ok(call) = host.client.call(Ask::Admin(admin.clone()), (), wall, local + patience) {
-            host.requests.insert(call, admin);
-            self.run_client(node);
-        }
+        self.queue_call(node, Ask::Admin(admin.clone()), Caller::Operator(admin), patience);
     }
 
     /// Records how an operator's request ended.
@@ -73,19 +61,5 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
             let stalls = self.host(node).reports_disk_stall();
             self.engine.counts.count(if stalls { Fault::DiskStall } else { Fault::Takeover });
         }
-    }
-
-    /// Ends a process if `ticket` answers the request to shut it down. Returns whether it does.
-    pub(super) fn finish_shutdown(
-        &mut self,
-        node: NodeId,
-        ticket: Ticket,
-    ) -> Result<bool, Failure> {
-        if self.host(node).shutdown_ticket != Some(ticket) {
-            return Ok(false);
-        }
-        self.engine.counts.count(Fault::Retirement);
-        self.crash(node, CrashKind::Process)?;
-        Ok(true)
     }
 }

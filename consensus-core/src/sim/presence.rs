@@ -42,7 +42,7 @@ impl Presence {
     }
 }
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Sends heartbeats if they are due, and reports peers that have become silent to the process.
     pub(super) fn update_presence(&mut self, node: NodeId) -> Result<(), Failure> {
         let is_reported = self.script.byzantine.as_ref().is_some_and(|it| it.reports_presence);

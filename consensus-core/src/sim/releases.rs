@@ -1,15 +1,12 @@
-//! How hosts handle releases of the program. They report their releases to each other, and refuse
-//! commands that a member does not know. As leaders, they raise the group's version. They keep the
-//! entries that a stopped replica cannot apply.
-
-use std::collections::VecDeque;
+//! Several releases of the program in one group: restarts with another release, the reports that
+//! servers send of their releases, and the checks that a replica stops only with a reason.
 
 use bytes::Bytes;
 
 use super::{
     Failure, Flaw,
     event::Event,
-    host::{Host, ProtocolOutput},
+    host::Host,
     incident::{Incident, PlannedIncident},
     journal_disk::CrashKind,
     protocol::Judge,
@@ -18,102 +15,51 @@ use super::{
     world::World,
 };
 use crate::{
-    client::{Admin, Ask, Failure as Refusal},
     codec::{Decode, Encode},
-    error::SubmitError,
     log::Decided,
     log_protocol::LogProtocol,
     members::NodeId,
-    releases::{Duty, NotAdmitted, Release, Releases},
-    replica::{GroupCommand, Program, Rejection, StopReason, Stopped, Versions},
+    releases::Release,
+    replica::{GroupCommand, Program, StopReason, Stopped, Versions},
+    server::Input,
     sorted::SortedMap,
-    state_machine::{StateMachine, operation_name},
-    time::Time,
+    state_machine::operation_name,
 };
 
-/// What a node knows of releases, in runs that have several.
-#[derive(Clone, Debug)]
-pub(super) struct ReleaseState {
-    pub(super) edition: Edition,
-    pub(super) program: Program,
-    releases: Releases,
+/// The numbers that keep reports of releases in order, as a connection does.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ReleaseReports {
     /// The last report of each other node: the run of its process, and the number of the report.
-    last_reports: SortedMap<NodeId, (u64, u64)>,
-    reports_sent: u64,
-    /// The protocol's decisions since the replica stopped.
-    held: VecDeque<ProtocolOutput>,
-    /// Whether this release cannot read the snapshot at which the log begins.
-    is_unreadable: bool,
-    /// When the leader next checks whether an action is due.
-    review_at: Time,
+    received: SortedMap<NodeId, (u64, u64)>,
+    sent: u64,
 }
 
-impl ReleaseState {
-    fn new<S: StateMachine>(rollout: &Rollout, edition: Edition) -> Self {
-        let program = rollout.program(edition);
-        Self {
-            edition,
-            program,
-            releases: Releases::new(Release::of::<S>(program), u32::MAX),
-            last_reports: SortedMap::new(),
-            reports_sent: 0,
-            held: VecDeque::new(),
-            is_unreadable: false,
-            review_at: Time::ZERO,
-        }
-    }
-
-    /// Records that the replica was replaced by one from a snapshot.
-    pub(super) fn on_restored(&mut self) {
-        (self.is_unreadable, self.held) = (false, VecDeque::new());
-    }
-}
-
-impl<P: LogProtocol, S: StateMachine> Host<P, S> {
-    /// Tells whether the replica has stopped applying entries.
-    pub(super) fn is_stopped(&self) -> bool {
-        self.replica.stopped().is_some()
-            || self.release_state.as_ref().is_some_and(|state| state.is_unreadable)
-    }
-}
-
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Prepares the release that a starting node runs.
     pub(super) fn prepare_release(&mut self, node: NodeId) {
         let Some(rollout) = self.script.rollout else { return };
         let host = self.host(node);
-        let edition = host.edition;
-        host.release_state = Some(Box::new(ReleaseState::new::<S>(&rollout, edition)));
-        host.settings.program = rollout.program(edition);
+        host.settings.program = rollout.program(host.edition);
     }
 
-    /// Reports the release of a node that has started to the other nodes.
-    ///
-    /// A node of the first release reports nothing. The starting node learns which peers have that
-    /// release, as it would from the greeting of a connection. It could not know otherwise.
-    pub(super) fn announce(&mut self, node: NodeId) {
-        let Some(rollout) = self.script.rollout else { return };
-        let others: Vec<(NodeId, Edition)> =
-            self.hosts.iter().map(|(peer, host)| (*peer, host.edition)).collect();
-        let program = rollout.program(Edition::First);
-        for (peer, edition) in others.into_iter().filter(|(peer, _)| *peer != node) {
-            let state = self.host(node).release_state.as_mut();
-            if let Some(state) = state.filter(|_| edition == Edition::First) {
-                let unsaid = Release::unsaid::<S>(|command| program.knows(command));
-                state.releases.hear(peer, unsaid);
-            }
-            self.announce_to(node, peer);
-        }
+    /// Tells a starting node which peers run the first release, as their greetings would.
+    pub(super) fn find_first_releases(&mut self, node: NodeId) -> Result<(), Failure> {
+        let Some(rollout) = self.script.rollout else { return Ok(()) };
+        let first = self.hosts.iter().find(|(_, host)| host.edition == Edition::First);
+        let Some((&peer, _)) = first.filter(|(peer, _)| **peer != node) else { return Ok(()) };
+        let knows = |command: &str| rollout.program(Edition::First).knows(command);
+        let release = Release::assumed(self.workload.state_type(), knows);
+        self.serve(node, Input::PeerRelease(peer, Box::new(release)))
     }
 
     pub(super) fn announce_to(&mut self, node: NodeId, to: NodeId) {
-        let generation = self.host(node).machine.generation;
-        let Some(state) = &mut self.host(node).release_state else { return };
-        if state.edition == Edition::First {
+        let host = self.host(node);
+        if host.edition == Edition::First {
             return;
         }
-        state.reports_sent += 1;
-        let (number, bytes) = (state.reports_sent, Bytes::from(state.releases.own().encoded()));
+        host.release_reports.sent += 1;
+        let (generation, number) = (host.machine.generation, host.release_reports.sent);
+        let bytes = Bytes::from(host.server.releases().own().encoded());
         if let Some(at) = self.arrival(node, to) {
             return self.engine.schedule(
                 at,
@@ -145,168 +91,45 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
             let what = format!("{to} cannot read the release of {from}: {error}");
             self.engine.failure(Flaw::Invariant, what)
         })?;
-        let now = self.engine.now;
         let host = self.host(to);
-        let is_up = host.machine.is_up();
-        let Some(state) = host.release_state.as_mut().filter(|_| is_up) else { return Ok(()) };
-        let last = state.last_reports.get(&from).copied().unwrap_or_default();
-        // Connections keep messages in order, so an older report is ignored.
-        if state.edition == Edition::First || report_id <= last {
+        let last = host.release_reports.received.get(&from).copied().unwrap_or_default();
+        if !host.machine.is_up() || host.edition == Edition::First || report_id <= last {
             return Ok(());
         }
-        state.last_reports.insert(from, report_id);
-        let is_news = state.releases.of(from) != Some(&release);
-        state.releases.hear(from, release);
-        state.review_at = now;
-        if is_news || report_id.0 > last.0 {
-            // The peer may have started after this node's last report.
-            self.announce_to(to, from);
+        host.release_reports.received.insert(from, report_id);
+        self.serve(to, Input::PeerRelease(from, Box::new(release)))?;
+        if report_id.0 > last.0 {
+            // The peer has restarted, so the connection is new.
+            self.serve(to, Input::PeerReachable(from))?;
         }
         Ok(())
     }
 
-    /// Tells whether a node refuses a caller's command without sending it.
-    pub(super) fn refuses(&mut self, node: NodeId, operation: usize) -> bool {
+    /// Tells whether a node's program has no method for a caller's command.
+    pub(super) fn lacks_command(&mut self, node: NodeId, operation: usize) -> bool {
+        let program = self.host(node).settings.program;
         let body = self.engine.operations.get(operation).map(|asked| &asked.body);
-        let host = self.hosts.get(&node);
-        let (Some(Body::Command(command)), Some(host)) = (body, host) else { return false };
-        let Some(state) = &host.release_state else { return false };
-        // A program has no method to send a command that it does not know.
-        let is_known = operation_name(command).is_none_or(|name| state.program.knows(name));
-        let accepts = is_known
-            && (state.edition == Edition::First
-                || state
-                    .releases
-                    .accept(&host.replica, || host.membership.clone(), command)
-                    .is_ok());
-        if !accepts {
+        let Some(Body::Command(command)) = body else { return false };
+        let lacks = operation_name(command).is_some_and(|name| !program.knows(name));
+        if lacks {
             self.engine.counts.count_incident(Incident::UnknownCommand);
         }
-        !accepts
-    }
-
-    /// Tells whether a node may send a command to the leader.
-    pub(super) fn may_send(&mut self, node: NodeId, leader: NodeId, entry: &Bytes) -> bool {
-        let state = self.host(node).release_state.as_ref();
-        let state = state.filter(|state| state.edition != Edition::First);
-        state.is_none_or(|state| state.releases.may_send(leader, entry))
-    }
-
-    /// Returns the reason why a leader does not put an entry into the log; `None` if it does.
-    pub(super) fn refusal_reason(&mut self, node: NodeId, entry: &Bytes) -> Option<Refusal> {
-        let host = self.host(node);
-        let state = host.release_state.as_ref().filter(|it| it.edition != Edition::First)?;
-        match state.releases.admit(&host.replica, (node, || host.membership.clone()), entry) {
-            Ok(_) => None,
-            Err(NotAdmitted::Stopped) => {
-                Some(Refusal::Refused(SubmitError::NotLeader { leader: None }))
-            }
-            Err(NotAdmitted::Unreadable(_)) => {
-                self.engine.counts.count_incident(Incident::UnknownCommand);
-                Some(Refusal::Rejected(Rejection::Malformed))
-            }
-        }
+        lacks
     }
 
     /// Tells whether `to` can read the snapshots of `node`.
     pub(super) fn can_read_snapshots(&mut self, node: NodeId, to: NodeId) -> bool {
         let host = self.host(node);
-        let versions = host.replica.versions();
-        let Some(state) = &host.release_state else { return true };
-        state.edition == Edition::First || state.releases.reads_snapshots(to, versions)
+        let versions = host.server.replica().versions();
+        host.edition == Edition::First
+            || host.server.releases().reads_snapshots(to, versions)
+            || self.script.rollout.is_none()
     }
 
-    /// Carries out the action that is due for a leader: raising the group's version, or a transfer
-    /// of the leadership.
-    pub(super) fn review_releases(&mut self, node: NodeId) -> Result<(), Failure> {
-        let (now, timeout) = (self.engine.now, self.script.environment.election_timeout);
+    /// Checks that a replica had a valid reason to stop.
+    pub(super) fn check_stop(&mut self, node: NodeId) -> Result<(), Failure> {
         let host = self.host(node);
-        let (local, wall, leads) =
-            (host.machine.clock.now(now), host.machine.clock.wall(now), host.leads());
-        let membership = host.membership.clone();
-        let is_reached = |peer: NodeId| host.presence.is_reached(peer, now, timeout);
-        let Some(state) = &host.release_state else { return Ok(()) };
-        if !leads || state.edition == Edition::First || now < state.review_at {
-            return Ok(());
-        }
-        let duty = state.releases.duty(&host.replica, (node, &membership), is_reached);
-        let Some(duty) = duty else { return Ok(()) };
-        if let Some(state) = &mut host.release_state {
-            state.review_at = now + timeout * 2;
-        }
-        match duty {
-            Duty::Raise(raise) => {
-                let ask = Ask::Command(Bytes::from(raise.encoded()));
-                // With too many calls in flight, the leader tries again later.
-                host.client.call(ask, (), wall, local + timeout * 10).ok();
-                self.run_client(node);
-                Ok(())
-            }
-            Duty::HandOver(to) => {
-                let ticket = host.next_ticket();
-                self.step(node, P::admin(ticket, Admin::Transfer { to: Some(to) }))
-            }
-        }
-    }
-
-    /// Records whether a replica has stopped, and reports a change of that to the other nodes.
-    pub(super) fn note_stopped(&mut self, node: NodeId) {
-        let now = self.engine.now;
-        let host = self.host(node);
-        let is_stopped = host.is_stopped();
-        let Some(state) = &mut host.release_state else { return };
-        state.review_at = now;
-        if state.releases.set_stopped(is_stopped) {
-            let others: Vec<NodeId> = self.hosts.keys().copied().filter(|it| *it != node).collect();
-            others.into_iter().for_each(|peer| self.announce_to(node, peer));
-        }
-    }
-
-    /// Keeps a decision while the replica is stopped. The group may pass over the entry at which it
-    /// stopped. Then the replica continues, and all decisions that were kept are returned.
-    pub(super) fn hold(
-        &mut self,
-        node: NodeId,
-        output: ProtocolOutput,
-    ) -> VecDeque<ProtocolOutput> {
-        let host = self.host(node);
-        let mut goes_on = false;
-        if let ProtocolOutput::Apply(decided) = &output {
-            goes_on = host.replica.look_ahead(decided);
-        }
-        let Some(state) = &mut host.release_state else { return VecDeque::new() };
-        state.held.push_back(output);
-        if !goes_on || state.is_unreadable {
-            return VecDeque::new();
-        }
-        let held = std::mem::take(&mut state.held);
-        self.note_stopped(node);
-        held
-    }
-
-    /// Refuses reads at an index that the stopped replica does not reach. Their clients ask another
-    /// node.
-    pub(super) fn refuse_reads(&mut self, node: NodeId) {
-        let host = self.host(node);
-        let applied = host.replica.applied();
-        let leader = host.client.leader().filter(|leader| *leader != node);
-        let tickets: Vec<_> =
-            host.waiting.iter().copied().filter(|(at, _)| *at > applied).collect();
-        for (at, ticket) in tickets {
-            self.host(node).waiting.remove(&(at, ticket));
-            let error = match leader {
-                Some(_) => SubmitError::NoState { leader },
-                None => SubmitError::NotLeader { leader },
-            };
-            self.respond(node, ticket, Err(Refusal::Refused(error)), None);
-        }
-    }
-
-    /// Checks that a replica had a valid reason to stop, and keeps the entry that it could not
-    /// apply.
-    pub(super) fn on_stopped(&mut self, node: NodeId, decided: &Decided) -> Result<(), Failure> {
-        let host = self.host(node);
-        let Some(Stopped { index, reason }) = host.replica.stopped().cloned() else {
+        let Some(Stopped { index, reason }) = host.server.replica().stopped().cloned() else {
             return Ok(());
         };
         let (is_former, is_checked) = (host.edition != Edition::Later, host.is_checked());
@@ -320,9 +143,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
             let what = format!("{node} stops at entry {index} without a valid reason: {reason}");
             return Err(self.engine.failure(Flaw::Divergence, what));
         }
-        self.note_stopped(node);
-        self.hold(node, ProtocolOutput::Apply(decided.clone()));
-        self.refuse_reads(node);
+
         Ok(())
     }
 
@@ -336,10 +157,8 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         let versions = self.versions;
         let host = self.host(node);
         let knows = versions.and(versions_of(host.settings.program)) == versions;
-        if let Some(state) = host.release_state.as_mut().filter(|_| !knows) {
-            state.is_unreadable = true;
-            self.note_stopped(node);
-            return Ok(());
+        if !knows {
+            return self.serve(node, Input::Restored(Err(reason.to_string())));
         }
         let what = format!("{node} cannot read a snapshot that its release should know: {reason}");
         Err(self.engine.failure(Flaw::Divergence, what))
@@ -378,6 +197,13 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
             Some(planned) if !self.engine.mended => match planned.incident {
                 Incident::ClockAhead => {
                     self.set_ahead(planned);
+                    Ok(())
+                }
+                Incident::WritePause => {
+                    let timeout = self.script.environment.election_timeout;
+                    self.paused_until =
+                        self.engine.now + timeout * (1 + planned.pick % 8) as u32 / 4;
+                    self.engine.counts.count_incident(Incident::WritePause);
                     Ok(())
                 }
                 Incident::OldDisk => self.copy_disk(number, planned),
@@ -439,7 +265,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         if self.membership.is_member(node) {
             return rollout.edition(node.number());
         }
-        let has_later = |host: &Host<P, S>| {
+        let has_later = |host: &Host<P>| {
             host.known_versions.program > rollout.program(Edition::Former).version()
         };
         if self.hosts.values().any(has_later) { Edition::Later } else { Edition::Former }

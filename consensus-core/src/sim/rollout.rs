@@ -8,7 +8,10 @@ use super::{
     plan::Plan,
     random::Random,
 };
-use crate::{replica::Program, state_machine::StateMachine, time::Time};
+use crate::{
+    replica::{Program, StateType},
+    time::Time,
+};
 
 /// A release that a node may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +41,7 @@ const RELEASES: u64 = 9;
 
 impl Rollout {
     /// Draws the releases of a run; `None` if the run has only one.
-    pub(super) fn draw<S: StateMachine>(plan: &Plan, former: Program) -> Option<Self> {
+    pub(super) fn draw(plan: &Plan, state: &StateType, former: Program) -> Option<Self> {
         let mut random = Random::new(plan.seed(), RELEASES);
         let faults = plan.faults();
         if !faults.has_incident(Incident::Update) || !random.happens(400_000) {
@@ -47,11 +50,11 @@ impl Rollout {
         let has_first = faults.has_incident(Incident::FirstRelease) && random.happens(400_000);
         let first = has_first.then(|| 1 + random.below(plan.nodes()));
         let is_version_forgotten = random.happens(if has_first { 400_000 } else { 150_000 });
-        let (mut former, mut later) = (former, Program::of::<S>());
+        let (mut former, mut later) = (former, state.program);
         if random.happens(500_000) {
             // The later release encodes the state differently, and adds no field.
             later = later.with_form(later.version());
-            former = former.with_fields(S::FIELDS);
+            former = former.with_fields(state.fields);
         }
         if is_version_forgotten {
             // The later release only adds commands. It changes neither what commands do nor the
@@ -59,7 +62,7 @@ impl Rollout {
             let version = former.version();
             let all = Program::former(version, &[]);
             return Some(Self {
-                former: former.with_fields(S::FIELDS),
+                former: former.with_fields(state.fields),
                 later: all,
                 first,
                 is_version_forgotten,

@@ -23,13 +23,13 @@ use super::{
     served::Reads,
     service::milliseconds,
     transactional,
-    workload::{self, Workload},
+    workload::{self, AnyWorkload, Workload},
     world::World,
 };
 use crate::{
     log_protocol::LogProtocol,
     members::NodeId,
-    replica::{Program, TRANSACTIONS_FROM, Versions},
+    replica::{Program, Versions},
     sorted::SortedMap,
     state_machine::StateMachine,
 };
@@ -56,42 +56,8 @@ impl<'a, P: LogProtocol, S: StateMachine> Run<'a, P, S> {
     /// # Errors
     /// A text for people, if the workload cannot make an operation.
     pub fn new(plan: &'a Plan, workload: &'a dyn Workload<S>) -> Result<Self, String> {
-        let mut random = Random::new(plan.seed(), WORKLOAD);
-        let mut bodies = workload::bodies(workload, &mut random, plan.operations())?;
-        let able = plan.with_faults(plan.faults().within(P::faults()));
-        let former = workload.former();
-        let rollout = former.and_then(|former| Rollout::draw::<S>(&able, former));
-        // The probes at the end must be known to all releases.
-        let is_common =
-            |name: &str| rollout.is_none_or(|rollout| rollout.program(Edition::Former).knows(name));
-        let probes = workload::probes(workload, plan.seed(), is_common)?;
-        let program = former.map_or_else(Program::of::<S>, Program::with_all_commands);
-        let mut begins = Versions { program: program.version(), ..Versions::FIRST };
-        // In runs with several releases, groups learn of transactions too late.
-        if rollout.is_none() && transactional::has_commands::<S>() {
-            begins.framework = TRANSACTIONS_FROM;
-            transactional::combine::<S>(&mut bodies, plan.seed());
-        }
-        let mut script = Script::draw(&able, (program, begins), bodies, probes);
-        if P::FLEXIBLE_QUORUMS {
-            script.environment.draw_quorums(plan);
-        }
-        if P::BYZANTINE {
-            script.byzantine = Some(ByzantineScript::draw(&able, &mut script.environment));
-        }
-        if let Some(rollout) = rollout {
-            script.roll_out(&able, rollout);
-        }
-        script.add_incidents(&able);
+        let script = draw_script::<P>(plan, &workload)?;
         Ok(Self { plan, workload, adversaries: SortedMap::new(), script })
-    }
-
-    pub(super) fn scripted(plan: &'a Plan, workload: &'a dyn Workload<S>, script: Script) -> Self {
-        Self { plan, workload, adversaries: SortedMap::new(), script }
-    }
-
-    pub(super) fn into_script(self) -> Script {
-        self.script
     }
 
     /// Replaces a node by an adversary.
@@ -104,30 +70,78 @@ impl<'a, P: LogProtocol, S: StateMachine> Run<'a, P, S> {
     /// Runs the plan, and returns the report.
     pub fn report(self) -> Report {
         let Self { plan, workload, adversaries, script } = self;
-        let mut world = match World::<P, S>::new(plan, script, workload, adversaries) {
-            Ok(world) => world,
-            Err(failure) => {
-                return Engine::<Event>::new(plan).into_report(
-                    plan,
-                    Some(failure),
-                    Reads::default(),
-                );
-            }
-        };
-        // A failed assertion in the code under test is reported as a failure of the run.
-        let done = catch_unwind(AssertUnwindSafe(|| {
-            world.run()?;
-            world.check_results()
-        }));
-        let failure = match done {
-            Ok(done) => done.err(),
-            Err(panic) => {
-                let failure = Failure::of_panic(panic.as_ref(), world.engine.now);
-                Some(Failure { evidence: world.node_states(), ..failure })
-            }
-        };
-        world.engine.into_report(plan, failure, world.reads)
+        run_script::<P>(plan, script, &workload, adversaries)
     }
+}
+
+pub(super) fn draw_script<P: LogProtocol>(
+    plan: &Plan,
+    workload: &dyn AnyWorkload,
+) -> Result<Script, String> {
+    let state = workload.state_type();
+    let mut random = Random::new(plan.seed(), WORKLOAD);
+    let mut bodies = workload::bodies(workload, &mut random, plan.operations())?;
+    let able = plan.with_faults(plan.faults().within(P::faults()));
+    let former = workload.former();
+    let rollout = former.and_then(|former| Rollout::draw(&able, state, former));
+    // The probes at the end must be known to all releases.
+    let is_common =
+        |name: &str| rollout.is_none_or(|rollout| rollout.program(Edition::Former).knows(name));
+    let probes = workload::probes(workload, plan.seed(), is_common)?;
+    let program = former.map_or(state.program, Program::with_all_commands);
+    let mut begins = Versions::known(program.version());
+    if rollout.is_some() {
+        // The group learns of transactions too late, so its callers use none.
+        begins.framework = Versions::FIRST.framework;
+    } else if state.has_transactions() {
+        transactional::combine(state, &mut bodies, plan.seed());
+    }
+    let mut script = Script::draw(&able, (program, begins), bodies, probes);
+    if P::FLEXIBLE_QUORUMS {
+        script.environment.draw_quorums(plan);
+    }
+    if P::BYZANTINE {
+        script.byzantine = Some(ByzantineScript::draw(&able, &mut script.environment));
+    }
+    if let Some(rollout) = rollout {
+        script.roll_out(&able, rollout);
+    }
+    script.add_incidents(&able);
+    script.draw_serving(&able);
+    Ok(script)
+}
+
+pub(super) fn run_script<P: LogProtocol>(
+    plan: &Plan,
+    script: Script,
+    workload: &dyn AnyWorkload,
+    adversaries: SortedMap<NodeId, Box<dyn Adversary<P>>>,
+) -> Report {
+    let mut world = match World::<P>::new(plan, script, workload, adversaries) {
+        Ok(world) => world,
+        Err(failure) => {
+            return Engine::<Event>::new(plan).into_report(plan, Some(failure), Reads::default());
+        }
+    };
+    // A failed assertion in the code under test is reported as a failure of the run.
+    let done = catch_unwind(AssertUnwindSafe(|| {
+        // A diverged replica stops, and so the run may not end.
+        world.run().map_err(|failure| match (&world.divergence, failure.flaw) {
+            (Some(divergence), Flaw::Liveness) => {
+                world.check_log().err().unwrap_or_else(|| divergence.clone())
+            }
+            _ => failure,
+        })?;
+        world.check_results()
+    }));
+    let failure = match done {
+        Ok(done) => done.err(),
+        Err(panic) => {
+            let failure = Failure::of_panic(panic.as_ref(), world.engine.now);
+            Some(Failure { evidence: world.node_states(), ..failure })
+        }
+    };
+    world.engine.into_report(plan, failure, world.reads)
 }
 
 /// Runs `plan` with operations of `workload`.
@@ -141,23 +155,34 @@ pub fn run<P: LogProtocol, S: StateMachine>(
     Run::<P, S>::new(plan, workload).map(Run::report)
 }
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
-    /// Checks the whole run after its end.
-    fn check_results(&self) -> Result<(), Failure> {
+impl<P: LogProtocol> World<'_, P> {
+    /// Checks the log against what callers were told. Returns the encoded state at its end.
+    fn check_log(&self) -> Result<bytes::Bytes, Failure> {
         let Script { rollout, program, versions, .. } = &self.script;
         let latest = rollout.map_or(*program, |rollout| rollout.program(Edition::Later));
-        let basis = (self.group, latest, *versions);
-        let checked =
-            log_checker::check_log(basis, &self.decided, &self.engine.operations, self.workload);
-        let state = checked.map_err(|contradiction| {
+
+        let checked = log_checker::check_log(
+            self.group,
+            latest,
+            *versions,
+            &self.decided,
+            &self.engine.operations,
+            self.workload,
+        );
+        checked.map_err(|contradiction| {
             let mut failure = self.engine.failure(contradiction.flaw, contradiction.what);
             let all = contradiction.operations;
             failure.evidence =
                 all.iter().map(|operation| self.describe_operation(*operation)).collect();
             failure
-        })?;
+        })
+    }
+
+    /// Checks the whole run after its end.
+    fn check_results(&self) -> Result<(), Failure> {
+        let state = self.check_log()?;
         for (node, host) in self.hosts.iter().filter(|(node, _)| self.must_have_state(**node)) {
-            if log_checker::encoded(host.replica.machine()) != state {
+            if self.workload.encode(host.server.replica().machine()) != state {
                 let what = format!(
                     "the state of {node}{} differs from the state that the log gives if each \
                      command is executed once",
@@ -166,7 +191,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
                 return Err(self.engine.failure(Flaw::Divergence, what));
             }
         }
-        Ok(())
+        self.divergence.clone().map_or(Ok(()), Err)
     }
 
     /// Describes an operation and its answer, for people.

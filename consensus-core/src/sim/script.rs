@@ -44,7 +44,23 @@ pub(super) struct Script {
     pub(super) rollout: Option<Rollout>,
     pub(super) planned_incidents: Vec<PlannedIncident>,
     pub(super) byzantine: Option<ByzantineScript>,
+    pub(super) serving: Serving,
 }
+
+/// The settings of the servers in a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Serving {
+    /// `None` for the default, which no run reaches.
+    pub(super) keys_max: Option<usize>,
+    pub(super) digest_every: Duration,
+    /// Whether snapshots are written from the state itself, and not from a copy.
+    pub(super) lends_state: bool,
+}
+
+/// The most calls that a node starts at once. A segment of the journal has room for their batch.
+pub(super) const BURST_MAX: usize = 4;
+
+const SERVING: u64 = 21;
 
 /// The behaviour of the group and its environment during a whole run. Odds are in millionths.
 #[derive(Clone, Debug)]
@@ -157,7 +173,8 @@ impl Script {
         // A segment must have room for the longest possible record.
         let all = bodies.iter().map(|(body, _)| body).chain(&probes);
         let longest = all.map(|body| body.bytes().len()).max();
-        let needed = (longest.unwrap_or(0) + environment.append_bytes_max) * 2 + 2_048;
+        let needed =
+            ((longest.unwrap_or(0) + 2) * BURST_MAX + environment.append_bytes_max) * 2 + 2_048;
         environment.segment_bytes = environment.segment_bytes.max(needed.next_multiple_of(512));
         let fault_events = draw_fault_events(plan, &environment);
         let calls = calls(plan, &environment, bodies, &fault_events);
@@ -172,6 +189,7 @@ impl Script {
             rollout,
             planned_incidents,
             byzantine: None,
+            serving: Serving::default(),
         }
     }
 
@@ -190,7 +208,7 @@ impl Script {
     pub(super) fn add_incidents(&mut self, plan: &Plan) {
         let faults = plan.faults();
         let mut random = Random::new(plan.seed(), INCIDENTS);
-        for incident in [Incident::OldDisk, Incident::ClockAhead] {
+        for incident in [Incident::OldDisk, Incident::ClockAhead, Incident::WritePause] {
             let happens = random.happens(300_000);
             // If sessions expire, clocks are set by days anyway, and no caller uses keys.
             let is_set = incident == Incident::ClockAhead && self.environment.sessions_expire;
@@ -201,6 +219,28 @@ impl Script {
                 let at = Time::ZERO + random.between(Duration::ZERO, plan.duration());
                 let (node, pick) = (1 + random.below(plan.nodes()), random.any());
                 self.planned_incidents.push(PlannedIncident { at, incident, node, pick });
+            }
+        }
+    }
+
+    /// Draws the settings of the servers, and which calls arrive together.
+    pub(super) fn draw_serving(&mut self, plan: &Plan) {
+        let mut random = Random::new(plan.seed(), SERVING);
+        let [has_bursts, has_key_limit, has_digests, lends_state] =
+            [Incident::Batch, Incident::KeyLimit, Incident::Digest, Incident::LentState]
+                .map(|it| random.happens(300_000) && plan.faults().has_incident(it));
+        let keys = self.calls.iter().filter(|call| call.key.is_some()).count();
+        self.serving = Serving {
+            keys_max: has_key_limit.then_some(1 + keys / 2),
+            digest_every: self.environment.election_timeout * if has_digests { 4 } else { 0 },
+            lends_state,
+        };
+        for burst in
+            self.calls.chunks_mut(BURST_MAX).filter(|_| has_bursts && random.happens(500_000))
+        {
+            let Some((first, others)) = burst.split_first_mut() else { continue };
+            for call in others {
+                (call.at, call.pick, call.patience) = (first.at, first.pick, first.patience);
             }
         }
     }

@@ -1,87 +1,201 @@
-//! The parts between callers and the protocol: clients, requests between nodes, and replicas.
+//! How a host runs its [server](crate::server): it delivers inputs, carries out effects, and checks
+//! events.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
 use bytes::Bytes;
 
 use super::{
     Failure, Flaw,
+    clocks::PeerClocks,
     event::Event,
-    host::{ProtocolOutput, Requester},
+    fault::Fault,
+    host::{Caller, Host, Server, ServerEffect, ServerInput, SnapshotJob},
+    incident::Incident,
+    journal_disk::CrashKind,
     log_checker,
+    machine::Clock,
     operations::Identity,
+    presence::Presence,
+    rollout::Edition,
+    script::BURST_MAX,
     served::Served,
     trace::{What, nanoseconds},
     workload::Body,
     world::{Entry, World},
 };
 use crate::{
-    client::{
-        Admin, Answered, Attempt, CallId, ClientEffect, Failure as Refusal, Request, Response,
-    },
+    client::{self, Answered, Ask, Attempt, Attempted, CallError, CallId, Request, Response},
     codec::{Decode, Encode},
+    divergence::{Report, Verdict},
+    error::SubmitError,
     log::{Decided, Index},
     log_protocol::LogProtocol,
     members::NodeId,
-    process::{Input, Submission, Ticket},
-    read::{Read, ReadLevel},
-    replica::{Body as Stamped, Envelope, Reply},
-    state_machine::StateMachine,
+    membership::Membership,
+    process::{self, Ticket},
+    read::ReadLevel,
+    replica::{
+        Batch, BatchReplies, Body as Stamped, ClockReading, Envelope, EnvelopeRef, GroupCommand,
+        Rejection, Reply,
+    },
+    server::{self, Effect, Input, NodeView, Now, ProtocolInput, Refusal},
+    snapshot,
     time::Time,
 };
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
-    // Clients.
+/// The longest time that a message waits in a mailbox, so that later ones are handled with it.
+const MAILBOX_DELAY: Duration = Duration::from_micros(200);
 
-    /// Runs the timer of a node's client, and sends the requests that are ready.
-    pub(super) fn run_client(&mut self, node: NodeId) {
-        let now = self.engine.now;
-        let host = self.host(node);
-        let (local, wall) = (host.machine.clock.now(now), host.machine.clock.wall(now));
-        let mut out = Vec::new();
-        host.client.tick(local, &mut out);
-        host.client.flush(local, wall, &mut out);
-        self.carry_out_client_effects(node, out);
+/// What a simulated node knows outside its server.
+struct View<'a> {
+    true_time: Time,
+    clock: &'a Clock,
+    peer_clocks: Option<&'a PeerClocks>,
+    membership: &'a Membership,
+    presence: &'a Presence,
+    timeout: Duration,
+    is_paused: bool,
+}
+
+impl NodeView for View<'_> {
+    fn clocks(&self, _: Time) -> ClockReading {
+        self.clock.reading(self.true_time)
     }
 
-    fn carry_out_client_effects(&mut self, node: NodeId, effects: Vec<ClientEffect>) {
-        for effect in effects {
-            match effect {
-                // The client sends the entry again later, when another node may lead.
-                ClientEffect::Request { to, request: Request::Propose(entry), .. }
-                    if !self.may_send(node, to, &entry) => {}
-                ClientEffect::Request { to, attempt, call, request } => {
-                    self.record_identity(node, call, &request);
-                    let bytes = Bytes::from(request.encoded());
-                    self.send_event(node, to, Event::Request { from: node, to, attempt, bytes });
-                }
-                ClientEffect::Finish { call, result, .. } => {
-                    let host = self.host(node);
-                    if let Some(operation) = host.calls.remove(&call) {
-                        self.end(operation, result);
-                    } else if let Some(admin) = host.requests.remove(&call) {
-                        self.on_admin_result(&admin, &result);
-                    }
-                }
+    fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)> {
+        let readings = self.peer_clocks.into_iter().flatten();
+        readings.map(|(peer, (reading, at))| (*peer, *reading, *at)).collect()
+    }
+
+    fn membership(&self) -> Membership {
+        self.membership.clone()
+    }
+
+    fn is_present(&self, peer: NodeId) -> bool {
+        self.presence.is_reached(peer, self.true_time, self.timeout)
+    }
+
+    fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+}
+
+/// Inputs.
+impl<P: LogProtocol> World<'_, P> {
+    pub(super) fn start_server(&mut self, node: NodeId) -> Result<(), Failure> {
+        let (environment, serving) = (&self.script.environment, self.script.serving);
+        let mut config = server::Config::new(node, self.group, environment.election_timeout);
+        config.heartbeat = environment.heartbeat;
+        config.keys_max = serving.keys_max.unwrap_or(config.keys_max);
+        config.digest_every = serving.digest_every;
+        config.faulty_max = self.script.byzantine.as_ref().map(|it| it.faulty_max());
+        let host = self.host(node);
+        config.first_attempt = Attempt(1 | host.machine.generation << 32);
+        config.is_restoring = host.process.as_ref().and_then(P::snapshot).is_some();
+        config.is_first_release = host.edition == Edition::First;
+        #[cfg(feature = "mutants")]
+        if let Some(crate::mutants::Bug::Client(mutant)) = host.settings.bug {
+            config.client_bug = Some(mutant);
+        }
+        let (mut replica, mut out) = (host.settings.replica(), Vec::new());
+        replica.set_versions(host.settings.versions);
+        host.settings.add_known_bug(&mut replica);
+        host.server = Server::new(config, replica, &mut out);
+        out.into_iter().try_for_each(|effect| self.carry_out_for_server(node, effect, None))
+    }
+
+    /// Passes an input to a node's server, and sends what results from it.
+    pub(super) fn serve(&mut self, node: NodeId, input: ServerInput) -> Result<(), Failure> {
+        self.step_server(node, input, None)?;
+        self.step_server(node, Input::Flush, None)?;
+        if self.host(node).server.has_work() {
+            self.schedule_apply(node);
+        }
+        Ok(())
+    }
+
+    /// `seen` is the index of the peer's state from which an answer comes, if it does.
+    fn step_server(
+        &mut self,
+        node: NodeId,
+        input: ServerInput,
+        seen: Option<Index>,
+    ) -> Result<(), Failure> {
+        let (true_time, timeout) = (self.engine.now, self.script.environment.election_timeout);
+        let is_paused = true_time < self.paused_until;
+        let Host {
+            process: Some(_),
+            server,
+            machine,
+            membership,
+            presence,
+            peer_clocks,
+            edition,
+            ..
+        } = self.host(node)
+        else {
+            return Ok(());
+        };
+        // The first release stamps commands with its own clock alone.
+        let peer_clocks = peer_clocks.as_ref().filter(|_| *edition != Edition::First);
+        let (clock, mut out) = (&machine.clock, Vec::new());
+        let view = View { true_time, clock, peer_clocks, membership, presence, timeout, is_paused };
+        server.step(Now { time: clock.now(true_time), node: &view }, input, &mut out);
+        for effect in out {
+            if self.host(node).machine.is_up() {
+                self.carry_out_for_server(node, effect, seen)?;
             }
         }
+        Ok(())
     }
 
-    fn record_identity(&mut self, node: NodeId, call: CallId, request: &Request) {
-        let Request::Propose(envelope) = request else { return };
-        let Some(operation) = self.host(node).calls.get(&call).copied() else { return };
-        let envelope = Envelope::decode_all(envelope.clone()).ok();
-        if let Some(identity) = envelope.and_then(|envelope| Identity::of(&envelope.body)) {
-            self.engine.operations.identify(operation, identity);
+    pub(super) fn tick_server(&mut self, node: NodeId) -> Result<(), Failure> {
+        let (now, every) = (self.engine.now, self.script.serving.digest_every);
+        if !every.is_zero() && now >= self.host(node).digest_at {
+            self.host(node).digest_at = now + every;
+            self.serve(node, Input::DigestTimer)?;
         }
+        if self.host(node).server.needs_ticks() { self.serve(node, Input::Tick) } else { Ok(()) }
     }
 
-    /// Sends a request or a response to another node. It may be lost or late, but is never
-    /// duplicated: connections do not repeat messages, and clients rely on that.
-    fn send_event(&mut self, from: NodeId, to: NodeId, event: Event) {
-        if let Some(at) = self.arrival(from, to) {
-            self.engine.schedule(at, event);
+    pub(super) fn queue_call(
+        &mut self,
+        node: NodeId,
+        ask: Ask,
+        caller: Caller,
+        deadline: Duration,
+    ) {
+        let may_batch = matches!(&ask, Ask::Command(command) if self.workload.may_batch(command));
+        if self.host(node).new_calls.is_empty() {
+            self.schedule_delivery(node, Event::StartCalls);
         }
+        self.host(node).new_calls.push_back(Input::Call {
+            ask,
+            caller,
+            deadline: Some(deadline),
+            may_batch,
+        });
+    }
+
+    fn schedule_delivery(&mut self, node: NodeId, event: fn(NodeId, u64) -> Event) {
+        let machine = &mut self.host(node).machine;
+        let (pause, generation) =
+            (machine.random.between(Duration::ZERO, MAILBOX_DELAY), machine.generation);
+        self.engine.schedule_in(pause, event(node, generation));
+    }
+
+    pub(super) fn on_start_calls(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
+        if !self.host(node).machine.is_running(generation) {
+            return Ok(());
+        }
+        for (number, call) in (1..).zip(mem::take(&mut self.host(node).new_calls)) {
+            self.step_server(node, call, None)?;
+            if number % BURST_MAX == 0 {
+                self.step_server(node, Input::Flush, None)?;
+            }
+        }
+        self.step_server(node, Input::Flush, None)
     }
 
     pub(super) fn on_request(
@@ -91,71 +205,11 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         attempt: Attempt,
         bytes: Bytes,
     ) -> Result<(), Failure> {
-        let now = self.engine.now;
-        let host = self.host(to);
-        if !host.machine.is_up() || host.adversary.is_some() {
-            return Ok(());
-        }
-        let ticket = host.next_ticket();
         let request = Request::decode_all(bytes).map_err(|error| {
             let what = format!("{to} cannot read a request of {from}: {error}");
             self.engine.failure(Flaw::Invariant, what)
         })?;
-        let query = match request {
-            Request::Propose(command) => {
-                let command = self.host(to).stamped(command, from, now);
-                if let Some(refusal) = self.refusal_reason(to, &command) {
-                    self.host(to)
-                        .requesters
-                        .insert(ticket, Requester { node: from, attempt, query: None });
-                    self.respond(to, ticket, Err(refusal), None);
-                    return Ok(());
-                }
-                self.host(to).submissions.push(Submission { ticket, command });
-                None
-            }
-            Request::Query { query, level } => {
-                self.host(to).reads.push(Read { ticket, level });
-                Some((query, level))
-            }
-            Request::Admin(admin) => {
-                self.host(to).admins.push((ticket, admin));
-                None
-            }
-        };
-        let host = self.host(to);
-        host.requesters.insert(ticket, Requester { node: from, attempt, query });
-        if !host.is_batching {
-            // Requests that arrive within a short time are passed to the process together.
-            host.is_batching = true;
-            let (generation, longest) = (host.machine.generation, Duration::from_micros(200));
-            let pause = host.machine.random.between(Duration::ZERO, longest);
-            self.engine.schedule_in(pause, Event::FlushCalls(to, generation));
-        }
-        Ok(())
-    }
-
-    pub(super) fn on_flush_calls(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
-        let host = self.host(node);
-        if !host.machine.is_running(generation) {
-            return Ok(());
-        }
-        host.is_batching = false;
-        let (submissions, reads) =
-            (std::mem::take(&mut host.submissions), std::mem::take(&mut host.reads));
-        let admins = std::mem::take(&mut host.admins);
-        if !submissions.is_empty() {
-            self.step(node, Input::Submit(submissions))?;
-        }
-        if !reads.is_empty() && self.host(node).machine.generation == generation {
-            self.step(node, P::read(reads))?;
-        }
-        for (ticket, admin) in admins {
-            if self.host(node).machine.generation == generation {
-                self.step(node, P::admin(ticket, admin))?;
-            }
-        }
-        Ok(())
+        self.serve(to, Input::Request(from, Attempted { attempt, request }))
     }
 
     pub(super) fn on_response(
@@ -164,125 +218,265 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         bytes: Bytes,
         seen: Option<Index>,
     ) -> Result<(), Failure> {
-        if !self.host(to).machine.is_up() {
-            return Ok(());
-        }
         let response = Response::decode_all(bytes).map_err(|error| {
             let what = format!("{to} cannot read a response: {error}");
             self.engine.failure(Flaw::Invariant, what)
         })?;
-        self.on_answer(to, response, seen);
-        self.run_client(to);
-        Ok(())
+        self.step_server(to, Input::Response(response), seen)?;
+        self.step_server(to, Input::Flush, seen)
     }
 
-    fn on_answer(&mut self, node: NodeId, response: Response, seen: Option<Index>) {
-        let now = self.engine.now;
-        let host = self.host(node);
-        let local = host.machine.clock.now(now);
-        let mut out = Vec::new();
-        host.client.answered(local, response.attempt, response.result, &mut out);
-        for effect in &out {
-            if let ClientEffect::Finish { call, .. } = effect
-                && let Some(operation) = self.host(node).calls.get(call).copied()
-            {
-                self.engine.operations.record_seen(operation, seen);
-            }
-        }
-        self.carry_out_client_effects(node, out);
-    }
-
-    /// Sends the answer to the client that waits for it.
-    pub(super) fn respond(
-        &mut self,
-        node: NodeId,
-        ticket: Ticket,
-        result: Result<Answered, Refusal>,
-        seen: Option<Index>,
-    ) {
-        let Some(requester) = self.host(node).requesters.remove(&ticket) else { return };
-        let response = Response { attempt: requester.attempt, result };
-        if requester.node == node {
-            self.on_answer(node, response, seen);
-            return;
-        }
-        let bytes = Bytes::from(response.encoded());
-        let to = requester.node;
-        self.send_event(node, to, Event::Response { from: node, to, bytes, seen });
-    }
-
-    // Replicas.
-
+    /// Passes on the protocol's outputs. Each step has one output and one entry at most, so that
+    /// the checks see the state from which each answer comes.
     pub(super) fn on_apply(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
-        let host = self.host(node);
-        if !host.machine.is_running(generation) {
+        if !self.host(node).machine.is_running(generation) {
             return Ok(());
         }
-        host.is_applying = false;
-        let mut outputs = std::mem::take(&mut host.inbox);
-        while let Some(output) = outputs.pop_front() {
-            match output {
-                ProtocolOutput::Apply(_) | ProtocolOutput::Take(_)
-                    if self.host(node).is_stopped() =>
-                {
-                    let held = self.hold(node, output);
-                    held.into_iter().rev().for_each(|output| outputs.push_front(output));
-                }
-                ProtocolOutput::Apply(decided) => self.apply(node, &decided)?,
-                ProtocolOutput::ReadReady(ticket, at) => {
-                    self.host(node).waiting.insert((at, ticket));
-                    if self.host(node).is_stopped() {
-                        self.refuse_reads(node);
-                    }
-                }
-                ProtocolOutput::Answer(ticket, _) | ProtocolOutput::Done(ticket)
-                    if self.finish_shutdown(node, ticket)? =>
-                {
-                    return Ok(());
-                }
-                ProtocolOutput::Answer(ticket, error) => {
-                    self.respond(node, ticket, Err(Refusal::Refused(error)), None);
-                }
-                ProtocolOutput::Done(ticket) => {
-                    let leader = self.host(node).client.leader();
-                    self.respond(node, ticket, Ok(Admin::reply(leader).into()), None);
-                }
-                ProtocolOutput::Route(leader) => self.host(node).client.route(leader),
-                ProtocolOutput::Take(cut) => self.take_snapshot(node, cut),
-                ProtocolOutput::Restore(snapshot) => {
-                    self.restore(node, snapshot)?;
-                    if !self.host(node).machine.is_running(generation) {
-                        return Ok(());
-                    }
-                }
+        self.host(node).is_applying = false;
+        let mut outputs = mem::take(&mut self.host(node).outputs).into_iter();
+        while self.host(node).machine.is_up() {
+            if self.host(node).server.has_work() {
+                self.step_server(node, Input::Work { commands: 1 }, None)?;
+                self.step_server(node, Input::Flush, None)?;
+            } else if let Some(output) = outputs.next() {
+                self.step_server(node, Input::Protocol(vec![output]), None)?;
+            } else {
+                break;
             }
-            self.answer_reads(node);
         }
-        self.run_client(node);
         Ok(())
     }
 
-    fn apply(&mut self, node: NodeId, decided: &Decided) -> Result<(), Failure> {
-        let reply = self.host(node).replica.apply(decided);
-        if self.host(node).is_stopped() {
-            return self.on_stopped(node, decided);
+    pub(super) fn on_submit(&mut self, node: NodeId, generation: u64) -> Result<(), Failure> {
+        if !self.host(node).machine.is_running(generation) {
+            return Ok(());
         }
+        for input in mem::take(&mut self.host(node).inputs) {
+            let input = match input {
+                ProtocolInput::Submit(submissions) => process::Input::Submit(submissions),
+                ProtocolInput::Read(reads) => P::read(reads),
+                ProtocolInput::Admin(ticket, admin) => P::admin(ticket, admin),
+                ProtocolInput::Resign(ticket) => P::resign(ticket),
+                ProtocolInput::Behind(is_behind) => P::behind(is_behind),
+                ProtocolInput::SubmitSigned(_) => unreachable!("a run has no remote clients"),
+            };
+            self.step(node, input)?;
+        }
+        Ok(())
+    }
+}
+
+/// Effects.
+impl<P: LogProtocol> World<'_, P> {
+    fn carry_out_for_server(
+        &mut self,
+        node: NodeId,
+        effect: ServerEffect,
+        seen: Option<Index>,
+    ) -> Result<(), Failure> {
+        let seen = seen.or_else(|| Some(self.host(node).server.replica().applied()));
+        match effect {
+            Effect::Finish { caller, result, .. } => self.on_finish(node, caller, result, seen),
+            Effect::Refuse(caller, Refusal::Busy(error)) => {
+                self.on_finish(node, caller, Err(error), None)
+            }
+            Effect::Refuse(caller, refusal) => {
+                if matches!(refusal, Refusal::UnknownCommand(_)) {
+                    self.engine.counts.count_incident(Incident::UnknownCommand);
+                }
+                self.on_finish(node, caller, Err(CallError::Rejected(Rejection::Malformed)), None);
+            }
+            Effect::Protocol(input) => self.queue_input(node, input)?,
+            Effect::Request(to, Attempted { attempt, request }) => {
+                let bytes = request.encoded().into();
+                self.send_event(node, to, Event::Request { from: node, to, attempt, bytes });
+            }
+            Effect::Respond(to, response) => {
+                let bytes = response.encoded().into();
+                self.send_event(node, to, Event::Response { from: node, to, bytes, seen });
+            }
+            Effect::SendRelease(Some(peer)) => self.announce_to(node, peer),
+            Effect::SendRelease(None) => {
+                self.peers(node).into_iter().for_each(|to| self.announce_to(node, to))
+            }
+            Effect::SendDigest(report) => {
+                for to in self.peers(node) {
+                    self.send_event(
+                        node,
+                        to,
+                        Event::Digest { from: node, to, report: report.clone() },
+                    );
+                }
+            }
+            Effect::ComputeDigest => self.compute_digest(node)?,
+            Effect::TakeSnapshot(cut) => self.take_snapshot(node, *cut),
+            Effect::SkipSnapshot => self.queue_snapshot_job(node, SnapshotJob::Skip),
+            Effect::RestoreSnapshot(snapshot) => self.restore(node, snapshot)?,
+            Effect::DiscardState => {
+                self.step(node, process::Input::Snapshot(snapshot::Report::Lost))?
+            }
+            Effect::Note(event) => self.on_server_event(node, event)?,
+            Effect::Free(_) | Effect::MarkDiverged(_) => {}
+            Effect::SignReply(_) | Effect::Recover(_) => {
+                unreachable!("a run has no remote clients, and no transactions across groups")
+            }
+        }
+        Ok(())
+    }
+
+    fn peers(&self, node: NodeId) -> Vec<NodeId> {
+        self.hosts.keys().copied().filter(|peer| *peer != node).collect()
+    }
+
+    /// Sends a message of the server. It may be lost or late, but is never duplicated: connections
+    /// do not repeat messages, and clients rely on that.
+    fn send_event(&mut self, from: NodeId, to: NodeId, event: Event) {
+        if let Some(at) = self.arrival(from, to) {
+            self.engine.schedule(at, event);
+        }
+    }
+
+    fn on_finish(
+        &mut self,
+        node: NodeId,
+        caller: Caller,
+        result: Result<Answered, CallError>,
+        seen: Option<Index>,
+    ) {
+        match caller {
+            Caller::Operator(admin) => self.on_admin_result(&admin, &result),
+            Caller::Operation(operation) => {
+                self.host(node).calls.remove(&operation);
+                if matches!(result, Ok(_) | Err(CallError::Unanswered(_))) {
+                    self.engine.operations.record_seen(operation, seen);
+                }
+                self.end(operation, result);
+            }
+        }
+    }
+
+    fn queue_input(&mut self, node: NodeId, input: ProtocolInput) -> Result<(), Failure> {
+        let is_users = |entry| {
+            EnvelopeRef::command(entry).is_some() && GroupCommand::in_entry(entry).is_none()
+        };
+        if let ProtocolInput::Submit(entries) = &input
+            && self.engine.now < self.paused_until
+            && entries.iter().any(|entry| is_users(&entry.command))
+        {
+            let what = format!("{node} proposes a command during the pause of a backup");
+            return Err(self.engine.failure(Flaw::Invariant, what));
+        }
+        if self.host(node).inputs.is_empty() {
+            self.schedule_delivery(node, Event::Submit);
+        }
+        let host = self.host(node);
+        if let ProtocolInput::Read(reads) = &input {
+            host.read_levels.extend(reads.iter().map(|read| (read.ticket, read.level)));
+        }
+        match (host.inputs.last_mut(), input) {
+            (Some(ProtocolInput::Submit(all)), ProtocolInput::Submit(more)) => all.extend(more),
+            (Some(ProtocolInput::Read(all)), ProtocolInput::Read(more)) => all.extend(more),
+            (_, input) => host.inputs.push(input),
+        }
+        Ok(())
+    }
+
+    fn compute_digest(&mut self, node: NodeId) -> Result<(), Failure> {
+        let workload = self.workload;
+        let host = self.host(node);
+        let replica = host.server.replica();
+        let (index, schema) = (replica.applied().0, host.edition as u64);
+        let digest = workload.digest(replica.machine()).filter(|_| host.is_checked());
+        let report = digest.map(|digest| Box::new(Report { index, schema, digest }));
+        self.step_server(node, Input::DigestComputed(report), None)
+    }
+}
+
+/// Events, and their checks.
+impl<P: LogProtocol> World<'_, P> {
+    fn on_server_event(&mut self, node: NodeId, event: server::Event) -> Result<(), Failure> {
+        use server::Event;
+        match event {
+            Event::Attempted(call, entry) => self.record_identities(node, call, entry),
+            Event::Applied { entry, reply, batched } => {
+                if batched.is_some() && entry.ticket.is_some() {
+                    self.engine.counts.count_incident(Incident::Batch);
+                }
+                return self.on_applied(node, &entry, reply.as_ref());
+            }
+            Event::Answered { ticket, failure, .. } => self.count_answer(node, ticket, failure),
+            Event::Unreadable(_) => self.engine.counts.count_incident(Incident::UnknownCommand),
+            Event::Stopped(_) => return self.check_stop(node),
+            Event::Compared(_, Verdict::Agrees) => {
+                self.engine.counts.count_incident(Incident::Digest)
+            }
+            Event::Compared(index, Verdict::Disputed(fields) | Verdict::Diverged(fields)) => {
+                let remark = self.host(node).snapshot_remark();
+                let what = format!(
+                    "at {index}, the state of {node}{remark} differs from that of a peer in {fields:?}"
+                );
+                self.divergence.get_or_insert_with(|| self.engine.failure(Flaw::Divergence, what));
+            }
+            Event::Resigned(_) => {
+                self.engine.counts.count(Fault::Retirement);
+                return self.crash(node, CrashKind::Process);
+            }
+            Event::Started(_)
+            | Event::Ignored(_)
+            | Event::Rerouted
+            | Event::ReleasesChanged
+            | Event::CaughtUp(_)
+            | Event::VoterTime(_)
+            | Event::TimeAdvanced
+            | Event::Transactions(_)
+            | Event::Evidence(_)
+            | Event::SnapshotDeclined => {}
+        }
+        Ok(())
+    }
+
+    fn record_identities(&mut self, node: NodeId, call: CallId, entry: Bytes) {
+        let identity = Envelope::decode_all(entry).ok().and_then(|it| Identity::of(&it.body));
+        let (Some(identity), Some(host)) = (identity, self.hosts.get(&node)) else { return };
+        for (place, caller) in host.server.callers(call).enumerate() {
+            if let Caller::Operation(operation) = caller {
+                self.engine.operations.identify(*operation, identity.at(place));
+            }
+        }
+    }
+
+    fn count_answer(&mut self, node: NodeId, ticket: Ticket, failure: Option<client::Failure>) {
+        if let Some(client::Failure::Refused(SubmitError::TooManyKeys { .. })) = failure {
+            self.engine.counts.count_incident(Incident::KeyLimit);
+        }
+        let host = self.host(node);
+        match host.read_levels.remove(&ticket).filter(|_| failure.is_none()) {
+            Some(ReadLevel::Linearizable) if !host.leads() => self.reads.count(Served::Follower),
+            Some(ReadLevel::Lease) => self.reads.count(Served::Lease),
+            Some(ReadLevel::Stale { .. }) => self.reads.count(Served::Stale),
+            Some(ReadLevel::After { .. }) => self.reads.count(Served::After),
+            Some(ReadLevel::Linearizable) | None => {}
+        }
+    }
+
+    fn on_applied(
+        &mut self,
+        node: NodeId,
+        decided: &Decided,
+        reply: Option<&Reply>,
+    ) -> Result<(), Failure> {
         self.last_progress = self.engine.now;
-        let index = decided.index;
+        let Index(index) = decided.index;
         let digest = decided.command.as_deref().map_or(0, twox_hash::XxHash3_64::oneshot);
-        self.engine.note(Some(node), [14, index.0, digest], || What::Apply {
-            index: index.0,
+        self.engine.note(Some(node), [14, index, digest], || What::Apply {
+            index,
             text: describe_entry(decided),
         });
         if self.host(node).is_checked() {
-            self.check_agreement(node, decided, reply.as_ref())?;
+            self.check_agreement(node, decided, reply)
+        } else {
+            Ok(())
         }
-        if let (Some(ticket), Some(reply)) = (decided.ticket, reply) {
-            let index = Some(decided.index);
-            let answered = reply.map(|reply| Answered { reply, index });
-            self.respond(node, ticket, answered.map_err(Refusal::Rejected), None);
-        }
-        Ok(())
     }
 
     /// Checks that all replicas apply the same command at an index, and return the same reply.
@@ -329,44 +523,37 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
     ) -> Vec<String> {
         let envelope = decided.command.clone().map(Envelope::decode_all);
         let Some(Ok(Envelope { body, .. })) = envelope else { return Vec::new() };
-        let operation =
-            Identity::of(&body).and_then(|identity| self.engine.operations.identified(&identity));
+        let identity = Identity::of(&body);
         let (Stamped::InSession { command, .. } | Stamped::Keyed { command, .. }) = body else {
             return Vec::new();
         };
+        let (place, command, replies) = first_difference(command, replies);
+        let operation = identity.and_then(|it| self.engine.operations.identified(&it.at(place)));
         let body = Body::Command(command);
-        let line = |(who, reply): (&str, Option<&Reply>)| {
-            let text = reply.map(|reply| log_checker::describe_reply(self.workload, &body, reply));
+        let line = |(who, reply): (&str, Option<Reply>)| {
+            let text = reply.map(|reply| log_checker::describe_reply(self.workload, &body, &reply));
             format!("{who}: {}", text.unwrap_or_else(|| "no reply".to_owned()))
         };
         let told = operation.map(|operation| self.describe_operation(operation));
         told.into_iter().chain([who, "others"].into_iter().zip(replies).map(line)).collect()
     }
+}
 
-    fn answer_reads(&mut self, node: NodeId) {
-        loop {
-            let host = self.host(node);
-            let applied = host.replica.applied();
-            let Some((at, ticket)) = host.waiting.first().copied() else { return };
-            if at > applied {
-                return;
-            }
-            host.waiting.remove(&(at, ticket));
-            let query = host.requesters.get(&ticket).and_then(|requester| requester.query.clone());
-            let Some((query, level)) = query else { continue };
-            let leads = host.leads();
-            let answer = host.replica.query(&query);
-            match level {
-                ReadLevel::Linearizable if leads => {}
-                ReadLevel::Linearizable => self.reads.count(Served::Follower),
-                ReadLevel::Lease => self.reads.count(Served::Lease),
-                ReadLevel::Stale { .. } => self.reads.count(Served::Stale),
-                ReadLevel::After { .. } => self.reads.count(Served::After),
-            }
-            let answered = answer.map(|reply| Answered { reply, index: Some(applied) });
-            self.respond(node, ticket, answered.map_err(Refusal::Rejected), Some(applied));
+/// Returns the first command of a batch whose replies differ, with its place and these replies.
+/// Any other command is returned as it is.
+fn first_difference(
+    command: Bytes,
+    replies: [Option<&Reply>; 2],
+) -> (usize, Bytes, [Option<Reply>; 2]) {
+    for (place, single) in Batch::in_command(&command).into_iter().flatten().enumerate() {
+        let [one, other] = replies.map(|reply| {
+            Some(BatchReplies::new(reply?.as_ref().ok()?).nth(place)?.map(Bytes::copy_from_slice))
+        });
+        if one != other {
+            return (place, command.slice_ref(single), [one, other]);
         }
     }
+    (0, command, replies.map(Option::<&Reply>::cloned))
 }
 
 fn describe_entry(decided: &Decided) -> String {
@@ -376,7 +563,7 @@ fn describe_entry(decided: &Decided) -> String {
     };
     match Identity::of(&envelope.body) {
         None => "opens a session".to_owned(),
-        Some(Identity::Request(session, request)) => {
+        Some(Identity::Request(session, request, _)) => {
             format!("request {} of session {}", request.0, session.0)
         }
         Some(Identity::Key(key)) => format!("key {}", String::from_utf8_lossy(&key)),

@@ -2,7 +2,13 @@
 //! failure.
 
 use super::{
-    Failure, incident::Incident, plan::Plan, report::Report, runner::Run, script::Script,
+    Failure,
+    incident::Incident,
+    plan::Plan,
+    report::Report,
+    runner::{draw_script, run_script},
+    script::Script,
+    workload::AnyWorkload,
     workload::Workload,
 };
 use crate::{log_protocol::LogProtocol, state_machine::StateMachine};
@@ -60,9 +66,18 @@ pub fn shrink<P: LogProtocol, S: StateMachine>(
     plan: &Plan,
     workload: &dyn Workload<S>,
 ) -> Result<Option<Shrunk>, String> {
-    let script = Run::<P, S>::new(plan, workload)?.into_script();
-    let run =
-        |script: &Script| Run::<P, S>::scripted(plan, workload, script.clone()).report().failure;
+    shrink_any::<P>(plan, &workload)
+}
+
+fn shrink_any<P: LogProtocol>(
+    plan: &Plan,
+    workload: &dyn AnyWorkload,
+) -> Result<Option<Shrunk>, String> {
+    let script = draw_script::<P>(plan, workload)?;
+    let run_plan = |plan: &Plan, script: &Script| {
+        run_script::<P>(plan, script.clone(), workload, Default::default())
+    };
+    let run = |script: &Script| run_plan(plan, script).failure;
     let Some(failure) = run(&script) else { return Ok(None) };
     let before = (script.fault_events.len(), script.calls.len());
     let mut shrinking = Shrinking { failure, script, runs: 1, run };
@@ -75,7 +90,7 @@ pub fn shrink<P: LogProtocol, S: StateMachine>(
     let Shrinking { script, runs, .. } = shrinking;
     let after = (script.fault_events.len(), script.calls.len());
     let plan = plan.recording(true);
-    let report = || Run::<P, S>::scripted(&plan, workload, script.clone()).report();
+    let report = || run_plan(&plan, &script);
     let mut last = report();
     // A state machine that is not deterministic fails only sometimes.
     for _ in 0..AGAIN_MAX {

@@ -8,9 +8,8 @@ use crate::mutants::Bug;
 use crate::{
     journal::DiskError,
     process::GroupId,
-    replica::{Program, Replica, RestoreError, StopReason},
+    replica::{AnyReplica, AnyState, RestoreError, StopReason},
     snapshot::{Cut, Draft, Manifest, Opened, Received, SnapshotError, SnapshotId, Store},
-    state_machine::StateMachine,
 };
 
 /// The reason why a replica cannot be read from a snapshot.
@@ -114,10 +113,10 @@ impl SnapshotDisk {
     }
 
     /// Writes a snapshot of `replica`.
-    pub(super) fn save<S: StateMachine>(
+    pub(super) fn save(
         &mut self,
         cut: Cut,
-        replica: Replica<S>,
+        replica: &AnyReplica,
     ) -> Result<Manifest, SnapshotError> {
         let (group, chunk_bytes) = (self.group, self.snapshots.chunk_bytes);
         #[cfg(feature = "mutants")]
@@ -129,21 +128,21 @@ impl SnapshotDisk {
             Some(mutant) => draft.with_mutant(mutant),
             None => draft,
         };
-        let manifest = draft.save_and_drop(replica)?;
+        let manifest = draft.save_within::<dyn AnyState>(replica, || u64::MAX)?;
         store.add(manifest.clone());
         Ok(manifest)
     }
 
-    /// Reads a replica from a snapshot, with this release of the program.
-    pub(super) fn restore<S: StateMachine>(
+    /// Reads a snapshot into a new replica.
+    pub(super) fn restore(
         &mut self,
-        program: Program,
+        mut replica: Box<AnyReplica>,
         id: SnapshotId,
-    ) -> Result<Replica<S>, SnapshotReadError> {
+    ) -> Result<Box<AnyReplica>, SnapshotReadError> {
         let store = self.store();
         let read = store.read(id).map_err(|error| SnapshotReadError::Damaged(error.to_string()));
         let restored = read.and_then(|mut reader| {
-            reader.restore_with(program).map_err(|error| {
+            reader.load(&mut replica).map(|()| replica).map_err(|error| {
                 // The snapshot may also be damaged, so the rest is read too.
                 let rest = io::copy(&mut reader, &mut io::sink());
                 rest.err().map_or(error, RestoreError::from).into()

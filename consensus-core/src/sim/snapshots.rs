@@ -2,26 +2,21 @@
 //! does.
 
 use super::{
-    Failure, Flaw,
-    event::Event,
-    fault::Fault,
-    host::{ProtocolOutput, SnapshotJob},
-    machine::CrashPoint,
-    snapshot_disk::SnapshotReadError,
-    trace::What,
-    world::World,
+    Failure, Flaw, event::Event, fault::Fault, host::SnapshotJob, incident::Incident,
+    machine::CrashPoint, snapshot_disk::SnapshotReadError, trace::What, world::World,
 };
 use crate::{
     journal::DiskError,
     log_protocol::LogProtocol,
     members::NodeId,
     process::{Input, Status},
+    replica::AnyReplica,
+    server::{self, ProtocolOutput},
     sim::journal_disk::CrashKind,
     snapshot::{Cut, Order, Report, Saved, SnapshotError, SnapshotId},
-    state_machine::StateMachine,
 };
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Restores the snapshot at which the log of a starting node begins, and reports the intact
     /// snapshots on its disk to its process.
     pub(super) fn find_snapshots(&mut self, node: NodeId) -> Result<(), Failure> {
@@ -36,11 +31,12 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
             let mine = manifests.iter().map(Saved::from);
             let mine = mine.filter(|it| it.id.index == *index && it.id.term == *term);
             let host = self.host(node);
-            let program = host.settings.program;
-            let mut read = mine.rev().map(|it| host.snapshot_disk.restore::<S>(program, it.id));
+
+            let mut read =
+                mine.rev().map(|it| host.snapshot_disk.restore(host.settings.replica(), it.id));
             let restored = read.find(|read| !matches!(read, Err(SnapshotReadError::Damaged(_))));
             match restored {
-                Some(Ok(replica)) => host.install_replica(replica),
+                Some(Ok(replica)) => self.install(node, replica)?,
                 Some(Err(SnapshotReadError::OfAnotherRelease(reason))) => {
                     self.on_unreadable(node, &reason)?
                 }
@@ -49,6 +45,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
                     return Err(self.engine.failure(Flaw::Durability, what));
                 }
                 Some(Err(SnapshotReadError::Damaged(_))) | None => {
+                    self.serve(node, server::Input::Restored(Err("it is lost".to_owned())))?;
                     self.step(node, Input::Snapshot(Report::Lost))?;
                 }
             }
@@ -77,8 +74,10 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
     /// Carries out an order of a node's process.
     pub(super) fn order(&mut self, node: NodeId, order: Order) {
         match order {
-            Order::Take(cut) => self.queue_output(node, ProtocolOutput::Take(cut)),
-            Order::Restore(snapshot) => self.queue_output(node, ProtocolOutput::Restore(snapshot)),
+            Order::Take(cut) => self.queue_output(node, ProtocolOutput::TakeSnapshot(cut)),
+            Order::Restore(snapshot) => {
+                self.queue_output(node, ProtocolOutput::RestoreSnapshot(snapshot))
+            }
             // No caller waits for this snapshot.
             Order::Decline => {}
             Order::Fetch { .. } | Order::Store { .. } | Order::Prune { .. } => {
@@ -87,22 +86,29 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         }
     }
 
-    /// Copies the state, so that the replica continues while the copy is written.
+    /// Copies or borrows the state, and writes it a little later.
     pub(super) fn take_snapshot(&mut self, node: NodeId, cut: Cut) {
-        let replica = self.host(node).replica.clone();
-        assert!(replica.applied() == cut.index, "a snapshot is taken at the requested index");
-        if !replica.is_saveable() {
-            // Members with the earlier release could not read the snapshot, so the log is kept
-            // instead.
-            return self.queue_snapshot_job(node, SnapshotJob::Skip);
-        }
-        self.queue_snapshot_job(node, SnapshotJob::Save(cut, Box::new(replica)));
+        let replica = match self.script.serving.lends_state {
+            true => {
+                self.engine.counts.count_incident(Incident::LentState);
+                self.host(node).server.lend()
+            }
+            false => self.host(node).server.replica().copy(),
+        };
+        self.queue_snapshot_job(node, SnapshotJob::Save(cut, replica));
+    }
+
+    fn install(&mut self, node: NodeId, mut replica: Box<AnyReplica>) -> Result<(), Failure> {
+        let host = self.host(node);
+        host.settings.add_known_bug(&mut replica);
+        host.is_restored = true;
+        self.serve(node, server::Input::Restored(Ok(replica)))
     }
 
     /// Replaces a replica's state by a snapshot.
     pub(super) fn restore(&mut self, node: NodeId, snapshot: SnapshotId) -> Result<(), Failure> {
         let host = self.host(node);
-        let replica = match host.snapshot_disk.restore::<S>(host.settings.program, snapshot) {
+        let replica = match host.snapshot_disk.restore(host.settings.replica(), snapshot) {
             Ok(replica) => replica,
             Err(SnapshotReadError::Damaged(error)) => return self.fail_disk(node, &error),
             Err(SnapshotReadError::OfAnotherRelease(reason)) => {
@@ -114,12 +120,11 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
                 format!("{node} restores {snapshot}, which covers entries that no replica has");
             return Err(self.engine.failure(Flaw::Invariant, what));
         }
-        self.host(node).install_replica(replica);
-        self.note_stopped(node);
+
         self.last_progress = self.engine.now;
         self.engine.counts.count(Fault::SnapshotInstalled);
         self.note_snapshot(node, snapshot, "restores");
-        Ok(())
+        self.install(node, replica)
     }
 
     fn note_snapshot(&mut self, node: NodeId, snapshot: SnapshotId, what: &str) {
@@ -128,7 +133,7 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         self.engine.note(Some(node), numbers, || What::Snapshot { index, text });
     }
 
-    fn queue_snapshot_job(&mut self, node: NodeId, job: SnapshotJob<S>) {
+    pub(super) fn queue_snapshot_job(&mut self, node: NodeId, job: SnapshotJob) {
         let (shortest, longest) = self.script.environment.sync;
         let host = self.host(node);
         host.snapshot_jobs.push_back(job);
@@ -154,7 +159,10 @@ impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
         match job {
             SnapshotJob::Skip => self.report(node, Ok(Report::Failed)),
             SnapshotJob::Save(cut, replica) => self.with_planned_crash(node, |world| {
-                let saved = world.host(node).snapshot_disk.save(cut, *replica);
+                let saved = world.host(node).snapshot_disk.save(cut, &replica);
+                if world.script.serving.lends_state {
+                    world.serve(node, server::Input::Returned(replica))?;
+                }
                 let report = saved.map(|manifest| Report::Saved(Saved::from(&manifest)));
                 if let Ok(Report::Saved(saved)) = &report {
                     world.engine.counts.count(Fault::SnapshotTaken);

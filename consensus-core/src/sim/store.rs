@@ -139,6 +139,10 @@ impl StateMachine for Store {
         self.texts.get(&key).cloned()
     }
 
+    fn may_batch(command: &Change) -> bool {
+        !matches!(command, Change::Stamp { .. })
+    }
+
     fn since(command: &str) -> u32 {
         if NEW_COMMANDS.contains(&command) { Self::VERSION } else { 1 }
     }

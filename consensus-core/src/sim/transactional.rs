@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::{
     random::Random,
-    workload::{Body, Workload},
+    workload::{AnyWorkload, Body},
 };
 use crate::{
     codec::{Decode, Encode},
     read::ReadLevel,
-    replica::{GroupCommand, Reply},
+    replica::{AnyState, GroupCommand, Reply, StateType},
     state_machine::{StateMachine, operation_name},
     time::WallTime,
     transaction::{Answer, Call, Site, TransactionCommand, TransactionId, carry_out},
@@ -24,28 +24,23 @@ const CALLS_MAX: u64 = 4;
 /// The stream of random numbers for transactions. Other streams do not depend on it.
 const TRANSACTIONS: u64 = 6;
 
-/// Returns whether a state machine has commands that transactions may use.
-pub(super) fn has_commands<S: StateMachine>() -> bool {
-    S::INTERFACE.commands.iter().any(|command| S::is_transactional(command.name))
-}
-
 /// Returns an operation as a call of a transaction, if it can be one.
-fn to_call<S: StateMachine>(body: &Body) -> Option<Call> {
+fn to_call(state: &StateType, body: &Body) -> Option<Call> {
     match body {
         Body::Query(query) => Some(Call::Query(query.clone())),
         Body::Command(command) => {
             let name = operation_name(command).unwrap_or_default();
-            S::is_transactional(name).then(|| Call::Command(command.clone()))
+            (state.is_transactional)(name).then(|| Call::Command(command.clone()))
         }
     }
 }
 
 /// Turns half of the commands that transactions may use into transactions with further calls.
-pub(super) fn combine<S: StateMachine>(bodies: &mut [(Body, ReadLevel)], seed: u64) {
+pub(super) fn combine(state: &StateType, bodies: &mut [(Body, ReadLevel)], seed: u64) {
     let mut random = Random::new(seed, TRANSACTIONS);
-    let calls: Vec<Call> = bodies.iter().filter_map(|(body, _)| to_call::<S>(body)).collect();
+    let calls: Vec<Call> = bodies.iter().filter_map(|(body, _)| to_call(state, body)).collect();
     for (body, _) in bodies {
-        let Some(first @ Call::Command(_)) = to_call::<S>(body) else { continue };
+        let Some(first @ Call::Command(_)) = to_call(state, body) else { continue };
         if random.below(2) == 0 {
             continue;
         }
@@ -75,9 +70,9 @@ pub(super) fn calls_in(command: &[u8]) -> Option<Vec<Call>> {
 }
 
 /// Carries out the calls of a transaction on a state.
-pub(super) fn execute<S: StateMachine>(state: &mut S, site: Site<'_>, calls: &[Call]) -> Reply {
-    let mut changed = state.clone();
-    let answer = match carry_out(&mut changed, site, calls) {
+pub(super) fn execute(state: &mut Box<dyn AnyState>, site: Site<'_>, calls: &[Call]) -> Reply {
+    let mut changed = state.copy(None);
+    let answer = match carry_out(&mut *changed, site, calls) {
         Ok(replies) => {
             *state = changed;
             Answer::Accepted { replies }
@@ -95,7 +90,7 @@ fn to_body(call: &Call) -> Body {
 }
 
 /// Describes an operation, for people.
-pub(super) fn describe<S: StateMachine>(workload: &dyn Workload<S>, body: &Body) -> String {
+pub(super) fn describe(workload: &dyn AnyWorkload, body: &Body) -> String {
     match calls_in(body.bytes()) {
         None => workload.describe(body),
         Some(calls) => {
@@ -106,11 +101,7 @@ pub(super) fn describe<S: StateMachine>(workload: &dyn Workload<S>, body: &Body)
 }
 
 /// Describes the reply to an operation, for people.
-pub(super) fn describe_reply<S: StateMachine>(
-    workload: &dyn Workload<S>,
-    body: &Body,
-    reply: &Bytes,
-) -> String {
+pub(super) fn describe_reply(workload: &dyn AnyWorkload, body: &Body, reply: &Bytes) -> String {
     let Some(calls) = calls_in(body.bytes()) else { return workload.describe_reply(body, reply) };
     let described = |call: usize, reply: &Bytes| match calls.get(call) {
         Some(call) => workload.describe_reply(&to_body(call), reply),

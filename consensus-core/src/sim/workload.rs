@@ -7,8 +7,11 @@ use serde::Serialize;
 
 use super::random::Random;
 use crate::{
+    divergence::StateDigest,
+    encoding::{EncodeError, STATE_DEPTH_MAX, read_back, read_value},
     read::ReadLevel,
     replica::Program,
+    replica::{AnyState, StateType},
     state_machine::{StateMachine, operation_name},
 };
 
@@ -62,6 +65,11 @@ pub trait Workload<S: StateMachine> {
         Ok(())
     }
 
+    /// Returns the digest by which replicas compare their states; `None` if they do not.
+    fn digest(&self, state: &S) -> Option<StateDigest> {
+        StateDigest::of(state)
+    }
+
     /// Describes an operation, for people.
     fn describe(&self, body: &Body) -> String {
         format!("{} bytes", body.bytes().len())
@@ -74,33 +82,92 @@ pub trait Workload<S: StateMachine> {
     }
 }
 
+/// A [`Workload`] of any state machine. With it, the simulator is compiled once for each protocol.
+pub(super) trait AnyWorkload {
+    fn state_type(&self) -> &'static StateType;
+    fn ask(&self, random: &mut Random) -> Result<Body, String>;
+    fn may_batch(&self, command: &[u8]) -> bool;
+    fn former(&self) -> Option<Program>;
+    fn check(&self, state: &dyn AnyState) -> Result<(), String>;
+    fn digest(&self, state: &dyn AnyState) -> Option<StateDigest>;
+    fn describe(&self, body: &Body) -> String;
+    fn describe_reply(&self, body: &Body, reply: &Bytes) -> String;
+    /// Encodes a state, for comparison.
+    fn encode(&self, state: &dyn AnyState) -> Bytes;
+    /// Encodes a state and reads it back, as a snapshot does.
+    fn read_back(&self, state: &dyn AnyState) -> Result<Box<dyn AnyState>, EncodeError>;
+}
+
+impl<S: StateMachine> AnyWorkload for &dyn Workload<S> {
+    fn state_type(&self) -> &'static StateType {
+        StateType::of::<S>()
+    }
+
+    fn ask(&self, random: &mut Random) -> Result<Body, String> {
+        let body = match Workload::ask(*self, random)? {
+            Operation::Command(command) => encoded(&command).map(Body::Command),
+            Operation::Query(query) => encoded(&query).map(Body::Query),
+        };
+        body.map_err(|error| format!("an operation cannot be encoded: {error}"))
+    }
+
+    fn may_batch(&self, command: &[u8]) -> bool {
+        std::panic::catch_unwind(|| read_value(command).is_ok_and(|it| S::may_batch(&it)))
+            .unwrap_or(false)
+    }
+
+    fn former(&self) -> Option<Program> {
+        Workload::former(*self)
+    }
+
+    fn check(&self, state: &dyn AnyState) -> Result<(), String> {
+        Workload::check(*self, state.typed())
+    }
+
+    fn digest(&self, state: &dyn AnyState) -> Option<StateDigest> {
+        Workload::digest(*self, state.typed())
+    }
+
+    fn describe(&self, body: &Body) -> String {
+        Workload::describe(*self, body)
+    }
+
+    fn describe_reply(&self, body: &Body, reply: &Bytes) -> String {
+        Workload::describe_reply(*self, body, reply)
+    }
+
+    fn encode(&self, state: &dyn AnyState) -> Bytes {
+        encoded(state.typed::<S>()).unwrap_or_default()
+    }
+
+    fn read_back(&self, state: &dyn AnyState) -> Result<Box<dyn AnyState>, EncodeError> {
+        Ok(Box::new(read_back(&mut Vec::new(), state.typed::<S>(), STATE_DEPTH_MAX)?))
+    }
+}
+
 /// Draws and encodes `count` operations. Each query comes with the read level that is declared for
 /// it.
-pub(super) fn bodies<S: StateMachine>(
-    workload: &dyn Workload<S>,
+pub(super) fn bodies(
+    workload: &dyn AnyWorkload,
     random: &mut Random,
     count: usize,
 ) -> Result<Vec<(Body, ReadLevel)>, String> {
-    let encode =
-        |error: rmp_serde::encode::Error| format!("an operation cannot be encoded: {error}");
-    (0..count)
-        .map(|_| match workload.ask(random)? {
-            Operation::Command(command) => {
-                let command = encoded(&command).map_err(encode)?;
-                Ok((Body::Command(command), ReadLevel::Linearizable))
+    let draw = |_| {
+        let body = workload.ask(random)?;
+        let level = match &body {
+            Body::Command(_) => ReadLevel::Linearizable,
+            Body::Query(query) => {
+                (workload.state_type().read_level)(operation_name(query).unwrap_or_default())
             }
-            Operation::Query(query) => {
-                let query = encoded(&query).map_err(encode)?;
-                let level = S::read_level(operation_name(&query).unwrap_or_default());
-                Ok((Body::Query(query), level))
-            }
-        })
-        .collect()
+        };
+        Ok((body, level))
+    };
+    (0..count).map(draw).collect()
 }
 
 /// Draws a command whose name is `wanted`, and a query, if the workload has any.
-pub(super) fn probes<S: StateMachine>(
-    workload: &dyn Workload<S>,
+pub(super) fn probes(
+    workload: &dyn AnyWorkload,
     seed: u64,
     wanted: impl Fn(&str) -> bool,
 ) -> Result<Vec<Body>, String> {

@@ -20,6 +20,7 @@ use super::{
     script::Script,
     served::Reads,
     trace::{What, nanoseconds},
+    workload::AnyWorkload,
 };
 use crate::{
     codec::Encode,
@@ -28,6 +29,7 @@ use crate::{
     membership::Membership,
     process::GroupId,
     replica::{Reply, Versions},
+    server,
     sorted::SortedMap,
     state_machine::StateMachine,
     time::Time,
@@ -41,7 +43,7 @@ pub(super) struct Entry {
 }
 
 /// A group that replicates a log, its environment and its callers.
-pub(super) struct World<'a, P: LogProtocol, S: StateMachine> {
+pub(super) struct World<'a, P: LogProtocol> {
     pub(super) plan: &'a Plan,
     pub(super) script: Script,
     pub(super) group: GroupId,
@@ -49,7 +51,7 @@ pub(super) struct World<'a, P: LogProtocol, S: StateMachine> {
     pub(super) membership: Membership,
     /// The changes of membership that operators have requested and that have not ended.
     pub(super) requested_changes: Vec<RequestedChange>,
-    pub(super) hosts: SortedMap<NodeId, Host<P, S>>,
+    pub(super) hosts: SortedMap<NodeId, Host<P>>,
     pub(super) engine: Engine<Event>,
     pub(super) judge: P::Judge,
     pub(super) decided: Vec<Entry>,
@@ -62,7 +64,11 @@ pub(super) struct World<'a, P: LogProtocol, S: StateMachine> {
     pub(super) backlog: u64,
     /// When an entry was applied last.
     pub(super) last_progress: Time,
-    pub(super) workload: &'a dyn super::workload::Workload<S>,
+    /// Until when a backup holds back new commands.
+    pub(super) paused_until: Time,
+    /// The first difference between digests. It is reported last, since other checks say more.
+    pub(super) divergence: Option<Failure>,
+    pub(super) workload: &'a dyn AnyWorkload,
 }
 
 /// How long a node may take to serve after all faults are repaired. Added to this are twenty
@@ -89,12 +95,12 @@ const LATE_COPIES_MAX: usize = 32;
 /// are duplicated, events grow without limit.
 const EVENTS_MAX: (u64, u64, u64) = (10_000, 500, 100_000);
 
-impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
+impl<'a, P: LogProtocol> World<'a, P> {
     /// Starts the nodes with empty disks.
     pub(super) fn new(
         plan: &'a Plan,
         script: Script,
-        workload: &'a dyn super::workload::Workload<S>,
+        workload: &'a dyn AnyWorkload,
         mut adversaries: SortedMap<NodeId, Box<dyn Adversary<P>>>,
     ) -> Result<Self, Failure> {
         let nodes: Vec<NodeId> = (1..=plan.nodes()).filter_map(NodeId::new).collect();
@@ -117,6 +123,8 @@ impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
             versions: script.versions,
             backlog: 0,
             last_progress: Time::ZERO,
+            paused_until: Time::ZERO,
+            divergence: None,
             workload,
             script,
         };
@@ -153,6 +161,7 @@ impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
             group: self.group,
             node,
             seed: self.plan.seed(),
+            state: self.workload.state_type(),
             program: self.script.program,
             versions: self.script.versions,
             #[cfg(feature = "mutants")]
@@ -160,7 +169,7 @@ impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
         };
         self.hosts.insert(node, Host::new(settings, &self.script.environment, adversary));
         if self.script.has(Incident::ClockAhead) {
-            self.host(node).track_peer_clocks();
+            self.host(node).peer_clocks = Some(SortedMap::new());
         }
         if self.script.has(Incident::OldDisk) {
             self.host(node).peer_disks = Some(Box::default());
@@ -169,7 +178,7 @@ impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
         self.set_release(node, newcomer);
     }
 
-    pub(super) fn host(&mut self, node: NodeId) -> &mut Host<P, S> {
+    pub(super) fn host(&mut self, node: NodeId) -> &mut Host<P> {
         self.hosts.get_mut(&node).expect("every node of the group has a host")
     }
 
@@ -341,7 +350,7 @@ impl<'a, P: LogProtocol, S: StateMachine> World<'a, P, S> {
     }
 }
 
-impl<P: LogProtocol, S: StateMachine> Group for World<'_, P, S> {
+impl<P: LogProtocol> Group for World<'_, P> {
     type Event = Event;
 
     fn engine(&mut self) -> &mut Engine<Event> {
@@ -386,7 +395,11 @@ impl<P: LogProtocol, S: StateMachine> Group for World<'_, P, S> {
                 self.on_cut_off(fault_event, node);
                 Ok(())
             }
-            Event::FlushCalls(node, generation) => self.on_flush_calls(node, generation),
+            Event::StartCalls(node, generation) => self.on_start_calls(node, generation),
+            Event::Submit(node, generation) => self.on_submit(node, generation),
+            Event::Digest { from, to, report } => {
+                self.serve(to, server::Input::PeerDigest(from, report))
+            }
             Event::Heartbeat { from, to, generation } => {
                 self.note_contact(to, from, Some(generation))
             }

@@ -20,7 +20,7 @@ use crate::{
     state_machine::StateMachine,
 };
 
-impl<P: LogProtocol, S: StateMachine> World<'_, P, S> {
+impl<P: LogProtocol> World<'_, P> {
     /// Starts to write the records that were handed over, unless a write is in progress.
     pub(super) fn begin_commit(&mut self, node: NodeId) {
         let (shortest, longest) = self.script.environment.sync;

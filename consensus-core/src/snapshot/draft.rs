@@ -16,11 +16,11 @@ use super::{
 };
 use crate::{
     codec::Encode,
-    encoding::{EncodeError, Nils, compare, is_reordered, locate},
+    encoding::{EncodeError, Nils},
     journal::{Disk, DiskError},
     mutation::Bugs,
     process::GroupId,
-    replica::{Program, Replica, RestoreError},
+    replica::{AnyReplica, AnyState, Replica, RestoreError, StateType},
     state_machine::StateMachine,
     time::WallTime,
 };
@@ -113,19 +113,21 @@ impl<D: Disk> Draft<D> {
     ///
     /// # Errors
     /// As [`save`](Self::save), also if the state cannot be divided into such parts.
-    pub fn save_within<S: StateMachine>(
+    pub fn save_within<S: AnyState + ?Sized>(
         mut self,
         replica: impl Borrow<Replica<S>>,
         bytes_max: fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let written = self.write_replica(replica.borrow());
-        let of = (replica.borrow().program(), replica.borrow().now());
+        let (mut empty, at) =
+            (replica.borrow().state_type().replica(self.group), replica.borrow().now());
+        empty.set_program(replica.borrow().program());
         drop(replica);
-        self.finish_if_read_back::<S>(written, of, bytes_max)
+        self.finish_if_read_back(written, empty, at, bytes_max)
     }
 
     /// Writes a replica; returns the data that is needed to compare it later.
-    fn write_replica<S: StateMachine>(
+    fn write_replica<S: AnyState + ?Sized>(
         &mut self,
         replica: &Replica<S>,
     ) -> Result<Nils, SnapshotError> {
@@ -139,10 +141,11 @@ impl<D: Disk> Draft<D> {
     /// Makes the snapshot durable if the state that is read back equals the written one. This is
     /// checked first, because the log may start at the snapshot as soon as it has its final name,
     /// also after a crash.
-    fn finish_if_read_back<S: StateMachine>(
+    fn finish_if_read_back(
         mut self,
         written: Result<Nils, SnapshotError>,
-        (program, at): (Program, WallTime),
+        empty: Box<AnyReplica>,
+        at: WallTime,
         bytes_max: fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let saved = written.and_then(|nils| {
@@ -152,11 +155,11 @@ impl<D: Disk> Draft<D> {
                     let bytes_max =
                         if manifest.length <= WHOLE_BYTES { u64::MAX } else { bytes_max() };
                     if manifest.length <= bytes_max {
-                        return self.read_back::<S>(program, &manifest, &nils);
+                        return self.read_back(empty, &manifest, &nils);
                     }
                     let read = match nils.first_error() {
                         Some(error) => Err(io::Error::other(error)),
-                        None => self.read_back_parts(&manifest, bytes_max, check_part::<S>),
+                        None => self.read_back_parts(&manifest, bytes_max, empty.state_type()),
                     };
                     read.map_err(|error| unreadable(format_args!("{error} ({IN_PARTS})")))
                 }));
@@ -168,15 +171,15 @@ impl<D: Disk> Draft<D> {
     }
 
     /// Reads the state back, and checks that it equals the written one.
-    fn read_back<S: StateMachine>(
+    fn read_back(
         &mut self,
-        program: Program,
+        mut replica: Box<AnyReplica>,
         manifest: &Manifest,
         nils: &Nils,
     ) -> Result<(), SnapshotError> {
         let file = store::draft_name(&self.cut);
         let mut reader = Reader::of_file(&mut self.disk, manifest.clone(), file);
-        let replica = reader.restore_with::<S>(program).map_err(|error| match error {
+        reader.load(&mut replica).map_err(|error| match error {
             RestoreError::Unreadable(error) => match error.downcast::<SnapshotError>() {
                 Ok(failure) => failure,
                 Err(error) => unreadable(error),
@@ -189,12 +192,12 @@ impl<D: Disk> Draft<D> {
         reader.compare(&replica, nils).map_err(unreadable)
     }
 
-    /// Verifies the checksums, and calls `check` with each part of the state.
+    /// Verifies the checksums, and checks each part of the state.
     fn read_back_parts(
         &mut self,
         manifest: &Manifest,
         bytes_max: u64,
-        check: fn(&[u8]) -> Result<(), EncodeError>,
+        state: &StateType,
     ) -> io::Result<()> {
         let file = store::draft_name(&self.cut);
         let mut body =
@@ -212,7 +215,7 @@ impl<D: Disk> Draft<D> {
                 self.disk.read_at(&file, start, (end - start) as usize).map_err(io::Error::other)
             };
             outline.put_part(&range, &mut source, &mut part)?;
-            check(&part).map_err(io::Error::other)?;
+            check_part(state, &part).map_err(io::Error::other)?;
         }
         Ok(())
     }
@@ -301,11 +304,13 @@ impl<D: Disk> io::Write for Draft<D> {
 }
 
 /// Checks that a part decodes to a state with the same encoding.
-fn check_part<S: StateMachine>(part: &[u8]) -> Result<(), EncodeError> {
-    let state = S::restore(S::FORM, &mut &*part)
-        .map_err(|error| EncodeError::unreadable(&locate::<S>(&mut &*part, error)))?;
-    match compare(&state, &mut &*part, &Nils::noted()) {
-        Err(_) if is_reordered(&state, &mut &*part, &Nils::noted()) => Ok(()),
+fn check_part(state_type: &StateType, part: &[u8]) -> Result<(), EncodeError> {
+    let mut state = (state_type.default)();
+    state
+        .read_from(state_type.program.form(), &mut &*part)
+        .map_err(|error| EncodeError::unreadable(&(state_type.locate)(&mut &*part, error)))?;
+    match state.compare_to(&mut &*part, &Nils::noted()) {
+        Err(_) if state.is_reordering_of(&mut &*part, &Nils::noted()) => Ok(()),
         compared => compared,
     }
 }

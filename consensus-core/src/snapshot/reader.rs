@@ -8,7 +8,7 @@ use super::{Manifest, SnapshotError};
 use crate::{
     encoding::{EncodeError, Nils},
     journal::Disk,
-    replica::{Program, Replica, RestoreError},
+    replica::{AnyReplica, Replica, RestoreError},
     state_machine::StateMachine,
 };
 
@@ -47,30 +47,26 @@ impl<D: Disk> Reader<D> {
     /// # Errors
     /// [`RestoreError`].
     pub fn restore<S: StateMachine>(&mut self) -> Result<Replica<S>, RestoreError> {
-        self.restore_with(Program::of::<S>())
+        let mut replica = Replica::<S>::new(self.manifest.group);
+        self.load(&mut replica).map(|()| replica)
     }
 
-    /// Restores the replica from the snapshot, as another release of the program does.
-    pub(crate) fn restore_with<S: StateMachine>(
-        &mut self,
-        program: Program,
-    ) -> Result<Replica<S>, RestoreError> {
-        let group = self.manifest.group;
-        match Replica::restore_with(program, group, &mut self.rewind()) {
+    /// Reads the snapshot into a replica that has applied nothing, as [`Self::restore`] does.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub fn load(&mut self, replica: &mut AnyReplica) -> Result<(), RestoreError> {
+        match replica.load(&mut self.rewind()) {
             Err(RestoreError::OtherState(error)) => {
-                Err(Replica::<S>::locate_error(group, &mut self.rewind(), error))
+                Err(replica.locate_error(&mut self.rewind(), error))
             }
-            restored => restored,
+            loaded => loaded,
         }
     }
 
     /// Checks that the snapshot equals `replica`, which was restored from it. `nils` were noted
     /// when it was written.
-    pub(super) fn compare<S: StateMachine>(
-        &mut self,
-        replica: &Replica<S>,
-        nils: &Nils,
-    ) -> Result<(), EncodeError> {
+    pub(super) fn compare(&mut self, replica: &AnyReplica, nils: &Nils) -> Result<(), EncodeError> {
         match replica.compare(&mut self.rewind(), nils) {
             Err(_) if replica.is_reordered(&mut self.rewind(), nils) => Ok(()),
             compared => compared,

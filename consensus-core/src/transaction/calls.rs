@@ -1,7 +1,5 @@
 //! Carries out the calls of a transaction on a state, or on a copy of it.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
 use bytes::Bytes;
 
 use super::{
@@ -10,9 +8,8 @@ use super::{
     command::Call,
 };
 use crate::{
-    encoding::read_value,
-    replica::{REPLY_BYTES_MAX, Rejection, encode_reply},
-    state_machine::{Cx, StateMachine},
+    replica::{AnyState, REPLY_BYTES_MAX, Rejection},
+    state_machine::Cx,
 };
 
 /// The replies to the calls of a branch, whose total length is limited.
@@ -38,7 +35,7 @@ impl Replies {
 
 /// Carries out calls on `state`, one after the other. Returns the vote if one of them refuses or
 /// fails; then `state` must be dropped.
-pub(crate) fn carry_out<S: StateMachine>(
+pub(crate) fn carry_out<S: AnyState + ?Sized>(
     state: &mut S,
     Site { position, kept_fields }: Site<'_>,
     calls: &[Call],
@@ -50,33 +47,21 @@ pub(crate) fn carry_out<S: StateMachine>(
         let command = match call {
             Call::Command(command) => command,
             Call::Query(query) => {
-                replies.push(answer_query(state, query))?;
+                replies.push(state.answer_encoded(query, None))?;
                 continue;
             }
         };
-        let applied = catch_unwind(AssertUnwindSafe(|| {
-            let command = read_value(command).map_err(|_| Rejection::Malformed)?;
-            let reply = state.apply(&mut cx, command);
-            if let Some(kept) = kept_fields {
-                state.withhold(kept);
-            }
-            Ok((S::refuses(&reply), encode_reply(&mut Vec::new(), &reply, true)?))
-        }));
-        replies.push(match applied.unwrap_or(Err(Rejection::Panicked)) {
-            Ok((true, reply)) => {
+        let applied = state.apply_encoded(command, &mut cx, true);
+        if let Some(kept) = kept_fields {
+            state.keep_fields(kept);
+        }
+        replies.push(match applied {
+            Ok((reply, true)) => {
                 return Err(Answer::Refused { call: replies.list.len() as u32, reply });
             }
-            Ok((false, reply)) => Ok(reply),
+            Ok((reply, false)) => Ok(reply),
             Err(rejection) => Err(rejection),
         })?;
     }
     Ok(replies.list)
-}
-
-pub(super) fn answer_query<S: StateMachine>(state: &S, query: &[u8]) -> Result<Bytes, Rejection> {
-    let answer = catch_unwind(AssertUnwindSafe(|| {
-        let query = read_value(query).map_err(|_| Rejection::Malformed)?;
-        encode_reply(&mut Vec::new(), &state.answer(query), true)
-    }));
-    answer.unwrap_or(Err(Rejection::Panicked))
 }

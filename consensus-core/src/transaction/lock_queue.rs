@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     process::{Submission, Ticket},
-    replica::{GroupCommand, Replica},
+    replica::{AnyState, GroupCommand, Replica, StateType},
     state_machine::StateMachine,
     time::Time,
 };
@@ -44,7 +44,7 @@ struct Lock {
 
 impl Lock {
     /// Returns what an entry of the framework uses; `None` if it must go into the log in any case.
-    fn of_entry<S: StateMachine>(entry: &[u8]) -> Option<Self> {
+    fn of_entry(state: &StateType, entry: &[u8]) -> Option<Self> {
         let Some(GroupCommand::Transaction(command)) = GroupCommand::in_entry(entry) else {
             return None;
         };
@@ -60,7 +60,7 @@ impl Lock {
             | TransactionCommand::Override { .. }
             | TransactionCommand::ForgetOverride { .. } => return None,
         };
-        let parts = || Parts::of_calls::<S>(calls);
+        let parts = || Parts::of_calls(state, calls);
         (!calls.is_empty()).then(|| Self { parts: parts(), holder, waits })
     }
 }
@@ -106,15 +106,21 @@ impl LockQueue {
         submission: Submission,
         now: Time,
     ) -> Admission {
-        if command.is_some() && self.is_empty() && !replica.has_locks() {
-            return Admission::Propose(submission);
-        }
-        let lock = match command {
-            Some(command) => {
-                let parts = Parts::of_key(S::command_key(command));
-                Some(Lock { parts, holder: None, waits: true })
-            }
-            None => Lock::of_entry::<S>(&submission.command),
+        let parts = command.map(|command| Parts::of_key(S::command_key(command)));
+        self.admit_parts(replica, parts, submission, now)
+    }
+
+    /// Decides as [`Self::admit`] does, by the parts that the user's command uses.
+    pub(crate) fn admit_parts<S: AnyState + ?Sized>(
+        &mut self,
+        replica: &Replica<S>,
+        parts: Option<Parts>,
+        submission: Submission,
+        now: Time,
+    ) -> Admission {
+        let lock = match parts {
+            Some(parts) => Some(Lock { parts, holder: None, waits: true }),
+            None => Lock::of_entry(replica.state_type(), &submission.command),
         };
         let Some(lock) = lock else { return Admission::Propose(submission) };
         match self.other_holder(replica, &lock) {
@@ -132,7 +138,7 @@ impl LockQueue {
 
     /// Returns another transaction that has locked what an entry uses. The entry's own transaction
     /// may have locked it already, if the request is repeated.
-    fn other_holder<S: StateMachine>(
+    fn other_holder<S: AnyState + ?Sized>(
         &self,
         replica: &Replica<S>,
         Lock { parts, holder, .. }: &Lock,
@@ -159,7 +165,7 @@ impl LockQueue {
     }
 
     /// Returns the requests that can be put into the log now, in the order in which they arrived.
-    pub fn take_ready<S: StateMachine>(&mut self, replica: &Replica<S>) -> Vec<Submission> {
+    pub fn take_ready<S: AnyState + ?Sized>(&mut self, replica: &Replica<S>) -> Vec<Submission> {
         let mut ready = Vec::new();
         for waiter in std::mem::take(&mut self.waiting) {
             match self.other_holder(replica, &waiter.lock) {

@@ -6,11 +6,7 @@ use std::{
 };
 
 use super::{command::Call, id::TransactionId};
-use crate::{
-    encoding::read_value,
-    log::Index,
-    state_machine::{Key, StateMachine},
-};
+use crate::{log::Index, replica::StateType, state_machine::Key};
 
 /// The parts of a state that a command or a transaction uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,12 +25,9 @@ impl Parts {
 
     /// Returns the parts that these calls use. A call that cannot be read, or that panics while it
     /// is read, uses the whole state.
-    pub(crate) fn of_calls<S: StateMachine>(calls: &[Call]) -> Self {
-        let key = |call: &Call| match call {
-            Call::Command(bytes) => S::command_key(&read_value(bytes).ok()?),
-            Call::Query(bytes) => S::query_key(&read_value(bytes).ok()?),
-        };
-        let keys = catch_unwind(|| calls.iter().map(key).collect::<Option<BTreeSet<Key>>>());
+    pub(crate) fn of_calls(state: &StateType, calls: &[Call]) -> Self {
+        let keys =
+            catch_unwind(|| calls.iter().map(state.key_of).collect::<Option<BTreeSet<Key>>>());
         keys.unwrap_or_default().map_or(Self::All, Self::Keys)
     }
 }

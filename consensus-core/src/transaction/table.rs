@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{
     answer::Answer,
     branch::{Branch, Override, Site, copied},
-    calls::{Replies, answer_query, carry_out},
+    calls::{Replies, carry_out},
     command::{
         Call, Decision, PARTICIPANTS_MAX, Participant, TransactionCommand, TransactionQuery,
     },
@@ -23,7 +23,7 @@ use crate::{
     log::Index,
     mutation::Bugs,
     process::GroupId,
-    state_machine::StateMachine,
+    replica::{AnyState, StateType},
     time::WallTime,
 };
 
@@ -167,7 +167,7 @@ impl TransactionTable {
     ///
     /// # Errors
     /// [`Blocked`] if the entry waits for a lock. Then nothing has changed.
-    pub(crate) fn apply<S: StateMachine>(
+    pub(crate) fn apply<S: AnyState + ?Sized>(
         &mut self,
         state: &mut S,
         site: Site<'_>,
@@ -203,7 +203,7 @@ impl TransactionTable {
     }
 
     /// Tries the calls of a branch, and votes (rule 2 of presumed abort).
-    fn prepare<S: StateMachine>(
+    fn prepare<S: AnyState + ?Sized>(
         &mut self,
         state: &mut S,
         site: Site<'_>,
@@ -220,13 +220,13 @@ impl TransactionTable {
         if self.branches.len() >= UNFINISHED_MAX {
             return Ok(Answer::Full);
         }
-        let parts = Parts::of_calls::<S>(&calls);
+        let parts = Parts::of_calls(state.state_type(), &calls);
         if let Some(answer) = self.check_locks(&parts, waits)? {
             return Ok(answer);
         }
         let tried = match self.bugs.has(Mutant::EffectAtPrepare) {
             true => carry_out(state, site, &calls),
-            false => carry_out(&mut state.copy_parts(&parts), site, &calls),
+            false => carry_out(&mut *state.copy(Some(&parts)), site, &calls),
         };
         let replies = match tried {
             Ok(replies) => replies,
@@ -251,7 +251,7 @@ impl TransactionTable {
     }
 
     /// Commits a transaction whose home is this group, unless a call is refused (rule 3).
-    fn commit<S: StateMachine>(
+    fn commit<S: AnyState + ?Sized>(
         &mut self,
         state: &mut S,
         site: Site<'_>,
@@ -267,7 +267,7 @@ impl TransactionTable {
         if self.committed.len() >= UNFINISHED_MAX && !participants.is_empty() {
             return Ok(Answer::Full);
         }
-        let parts = Parts::of_calls::<S>(calls);
+        let parts = Parts::of_calls(state.state_type(), calls);
         if !calls.is_empty()
             && let Some(answer) = self.check_locks(&parts, waits)?
         {
@@ -281,7 +281,7 @@ impl TransactionTable {
             let leaves_changes = self.bugs.has(Mutant::RefusalLeavesChanges);
             let tried = match leaves_changes {
                 true => carry_out(state, site, calls),
-                false => carry_out(&mut state.copy_parts(&parts), site, calls),
+                false => carry_out(&mut *state.copy(Some(&parts)), site, calls),
             };
             let replies = match tried {
                 Ok(replies) => replies,
@@ -301,7 +301,7 @@ impl TransactionTable {
 
     /// Carries out the decision for a branch (rule 4). An unknown branch was finished before, or
     /// never prepared.
-    fn finish<S: StateMachine>(
+    fn finish<S: AnyState + ?Sized>(
         &mut self,
         state: &mut S,
         site: Site<'_>,
@@ -330,7 +330,7 @@ impl TransactionTable {
 
     /// Carries out an operator's decision for a branch, and keeps it until the operator forgets it
     /// (TPC-P09).
-    fn override_branch<S: StateMachine>(
+    fn override_branch<S: AnyState + ?Sized>(
         &mut self,
         state: &mut S,
         site: Site<'_>,
@@ -366,7 +366,7 @@ impl TransactionTable {
     ///
     /// # Errors
     /// [`Blocked`] if a transaction has locked what the queries read.
-    pub(crate) fn answer<S: StateMachine>(
+    pub(crate) fn answer<S: AnyState + ?Sized>(
         &self,
         state: &S,
         query: TransactionQuery,
@@ -375,20 +375,20 @@ impl TransactionTable {
         match query {
             TransactionQuery::Read(queries) => {
                 let calls = calls(queries);
-                if self.locks.holder(&Parts::of_calls::<S>(&calls)).is_some() {
+                if self.locks.holder(&Parts::of_calls(state.state_type(), &calls)).is_some() {
                     return Err(Blocked);
                 }
                 let mut replies = Replies::default();
                 for call in &calls {
                     let Call::Query(query) = call else { continue };
-                    if let Err(refusal) = replies.push(answer_query(state, query)) {
+                    if let Err(refusal) = replies.push(state.answer_encoded(query, None)) {
                         return Ok(refusal);
                     }
                 }
                 Ok(Answer::Accepted { replies: replies.list })
             }
             TransactionQuery::IsUnchanged { since, queries } => {
-                let parts = Parts::of_calls::<S>(&calls(queries));
+                let parts = Parts::of_calls(state.state_type(), &calls(queries));
                 let is_locked = self.locks.holder(&parts).is_some()
                     && !self.bugs.has(Mutant::LockedReadAccepted);
                 let is_same = self.changes.is_unchanged(&parts, since) && !is_locked;
@@ -433,15 +433,17 @@ impl TransactionTable {
     }
 
     /// Reads what [`Self::put`] wrote for the state of `group` at `index`.
-    pub(crate) fn take<S: StateMachine>(
+    pub(crate) fn take(
         &mut self,
         input: &mut Bytes,
-        (group, index): (GroupId, Index),
+        state: &StateType,
+        group: GroupId,
+        index: Index,
     ) -> Result<(), DecodeError> {
         self.changes = ChangeTable::new(index);
         take_all(input, |input| {
             let id = TransactionId::decode(input)?;
-            let branch = Branch::take(input, group, Parts::of_calls::<S>)?;
+            let branch = Branch::take(input, group, |calls| Parts::of_calls(state, calls))?;
             self.locks.lock(id, &branch.parts);
             self.branches.insert(id, branch);
             Ok(())

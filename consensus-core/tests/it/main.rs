@@ -43,6 +43,7 @@ mod releases;
 mod replica;
 mod role;
 mod saga;
+mod server;
 mod sim;
 mod snapshot;
 mod snapshot_host;

@@ -205,6 +205,13 @@ fn test(bug: Bug) -> fn() {
                 snapshot_contains_the_sessions,
                 snapshot_contains_the_keys,
             },
+            server {
+                read_waits_for_its_index,
+                calls_wait_for_a_lent_state,
+                commands_wait_for_a_backup,
+                new_keys_are_refused_at_the_limit,
+                diverged_replica_serves_nothing,
+            },
             releases {
                 unreadable_command_stops_the_replica,
                 older_program_stops_where_the_group_is_raised,

@@ -1,63 +1,77 @@
-//! What a replica does in addition if it does not trust the others: it takes signed requests, and
-//! reports evidence.
+//! What the actor does in addition under PBFT: it signs replies to remote clients, and reports
+//! evidence.
 
+use bytes::Bytes;
 use consensus_core::{
-    StateMachine,
-    client::{self, Attempted},
-    codec::Decode,
-    pbft::{Evidence, Notice, Request},
+    client::{self, Attempt, Attempted, Response},
+    codec::{Decode, Encode},
+    pbft::{Digest, Evidence, Reply, Request},
 };
 
-use super::{Replica, context::ByzantineContext};
+use super::{ByzantineContext, ReplicaContext, host::Server};
 use crate::{keys::evidence::EvidenceFile, transport::external_client::ExternalClient};
 
-impl<S: StateMachine> Replica<S> {
-    /// Passes the signed request of a remote client to the protocol, which verifies it.
-    pub(super) fn on_signed_request(&mut self, client: &ExternalClient, attempted: Attempted) {
-        let client::Request::Propose(bytes) = attempted.request else { return };
-        let Ok(request) = Request::decode_all(bytes) else { return };
-        if !self.signed_replies.on_request(&self.context, client, &request) {
-            return;
+/// The remote clients that wait for this replica's signed replies.
+#[derive(Default)]
+pub(super) struct SignedReplies {
+    /// The last request on each open connection.
+    waiting: Vec<(ExternalClient, Digest)>,
+}
+
+impl SignedReplies {
+    /// Sends the reply to a request if it is kept. Otherwise returns the request.
+    pub(super) fn on_request(
+        &mut self,
+        context: &ReplicaContext,
+        server: &Server,
+        client: &ExternalClient,
+        attempted: Attempted,
+    ) -> Option<Box<Request>> {
+        let client::Request::Propose(bytes) = attempted.request else { return None };
+        let request = Box::new(Request::decode_all(bytes).ok()?);
+        #[cfg(feature = "mutants")]
+        if let Some(reply) = crate::group::faulty::false_reply(context.node, &request.body) {
+            send(context, client, &reply);
+            return Some(request);
         }
-        // The client sends the request again.
-        if self.context.write_pause.is_on() {
-            return;
+        self.waiting.retain(|(other, _)| other.is_connected() && !other.is_same(client));
+        let digest = request.body.digest();
+        if let Some(reply) = server.signed_reply(digest) {
+            send(context, client, reply);
+            return None;
         }
-        // A refusal would not tell the client that nothing is applied: other replicas may accept.
-        match request.body.commands.iter().find_map(|entry| self.check_entry(entry).err()) {
-            None => self.context.protocol.submit_signed(request),
-            Some(reason) => {
-                tracing::warn!(group = %self.context.name, ?reason, "a client's request is ignored")
-            }
-        }
+        self.waiting.push((client.clone(), digest));
+        Some(request)
     }
 
-    pub(super) fn on_notice(&mut self, notice: Notice) {
-        match notice {
-            Notice::RemoteRequest(request, first) => {
-                self.signed_replies.replies.expect(request, first)
-            }
-            Notice::Evidence(evidence) => self.report_evidence(&evidence),
+    pub(super) fn on_reply(&mut self, context: &ReplicaContext, reply: &Reply) {
+        for (client, _) in self.waiting.extract_if(.., |(_, request)| *request == reply.request) {
+            send(context, &client, reply);
         }
     }
+}
 
-    /// Logs evidence, shows it in the status, and writes its file. The journal has it, too, so this
-    /// is repeated at each start.
-    fn report_evidence(&self, evidence: &Evidence) {
-        let Some(ByzantineContext { signer, cluster }) = &self.context.byzantine else {
-            return;
-        };
-        let (node, group) = (self.context.node, self.context.name.clone());
-        tracing::error!(%node, %group, "a replica is faulty: {evidence}");
-        let file =
-            EvidenceFile::new(cluster, &group, signer.verifier().keyring().epoch(), evidence);
-        let (data, status) = (self.context.data.clone(), self.context.group_status.clone());
-        (self.context.snapshot_services.workers)(Box::new(move || {
-            let path = data.map(|data| file.write(&data)).transpose().unwrap_or_else(|error| {
-                tracing::error!(%node, %group, %error, "cannot write the evidence");
-                None
-            });
-            status.add_evidence(file, path);
-        }));
-    }
+fn send(context: &ReplicaContext, client: &ExternalClient, reply: &Reply) {
+    let Some(byzantine) = &context.byzantine else { return };
+    let signed = Bytes::from(byzantine.signer.sign(context.node, reply.clone()).encoded());
+    client.answer(Response { attempt: Attempt(0), result: Ok(signed.into()) });
+}
+
+/// Logs evidence, shows it in the status, and writes its file. The journal has it, too, so this
+/// is repeated at each start.
+pub(super) fn report_evidence(context: &ReplicaContext, evidence: &Evidence) {
+    let Some(ByzantineContext { signer, cluster }) = &context.byzantine else {
+        return;
+    };
+    let (node, group) = (context.node, context.name.clone());
+    tracing::error!(%node, %group, "a replica is faulty: {evidence}");
+    let file = EvidenceFile::new(cluster, &group, signer.verifier().keyring().epoch(), evidence);
+    let (data, status) = (context.data.clone(), context.group_status.clone());
+    (context.workers)(Box::new(move || {
+        let path = data.map(|data| file.write(&data)).transpose().unwrap_or_else(|error| {
+            tracing::error!(%node, %group, %error, "cannot write the evidence");
+            None
+        });
+        status.add_evidence(file, path);
+    }));
 }

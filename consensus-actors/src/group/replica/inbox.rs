@@ -6,10 +6,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use actix::{Addr, Message};
-use consensus_core::StateMachine;
-
-use super::Replica;
+use super::{Mail, ReplicaHandle};
 use crate::{
     client::pending_call::{CallSink, PendingCall, WAITING_MAX},
     error::Error,
@@ -18,8 +15,8 @@ use crate::{
 };
 
 /// The calls that wait for the replica in this process.
-pub(crate) struct Inbox<S: StateMachine> {
-    replica: Addr<Replica<S>>,
+pub(crate) struct Inbox {
+    replica: ReplicaHandle,
     /// The group, unless only the replica's address is known.
     group: Option<HostedGroupInfo>,
     waiting: Mutex<Waiting>,
@@ -33,18 +30,14 @@ struct Waiting {
 }
 
 /// Wakes the replica, because calls wait in its inbox.
-pub(crate) struct Wake<S: StateMachine> {
-    inbox: Arc<Inbox<S>>,
+pub(crate) struct Wake {
+    inbox: Arc<Inbox>,
     is_handled: bool,
 }
 
-impl<S: StateMachine> Message for Wake<S> {
-    type Result = ();
-}
-
-impl<S: StateMachine> Inbox<S> {
+impl Inbox {
     /// Creates the inbox of a replica.
-    pub(crate) fn new(replica: Addr<Replica<S>>) -> Self {
+    pub(crate) fn new(replica: ReplicaHandle) -> Self {
         Self { replica, group: None, waiting: Mutex::default() }
     }
 
@@ -54,12 +47,12 @@ impl<S: StateMachine> Inbox<S> {
     }
 
     /// Returns the address of the replica.
-    pub(crate) fn replica(&self) -> &Addr<Replica<S>> {
+    pub(crate) fn replica(&self) -> &ReplicaHandle {
         &self.replica
     }
 }
 
-impl<S: StateMachine> CallSink for Inbox<S> {
+impl CallSink for Inbox {
     fn accept(self: Arc<Self>, call: PendingCall) {
         let mut waiting = lock(&self.waiting);
         if waiting.calls.len() >= WAITING_MAX {
@@ -70,7 +63,7 @@ impl<S: StateMachine> CallSink for Inbox<S> {
         let is_wake_sent = mem::replace(&mut waiting.is_wake_sent, true);
         drop(waiting);
         if !is_wake_sent {
-            self.replica.do_send(Wake { inbox: Arc::clone(&self), is_handled: false });
+            self.replica.post(Mail::Wake(Wake { inbox: Arc::clone(&self), is_handled: false }));
         }
     }
 
@@ -79,7 +72,7 @@ impl<S: StateMachine> CallSink for Inbox<S> {
     }
 }
 
-impl<S: StateMachine> Wake<S> {
+impl Wake {
     /// Moves the waiting calls to the end of `calls`.
     pub(crate) fn take_calls(mut self, calls: &mut Vec<PendingCall>) {
         self.is_handled = true;
@@ -92,7 +85,7 @@ impl<S: StateMachine> Wake<S> {
     }
 }
 
-impl<S: StateMachine> Drop for Wake<S> {
+impl Drop for Wake {
     /// Drops the waiting calls if this message was not handled, because the replica has ended.
     fn drop(&mut self) {
         if !self.is_handled {

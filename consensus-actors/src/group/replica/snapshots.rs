@@ -1,89 +1,44 @@
-//! Snapshots of a replica: the state is copied to take one, and replaced to restore one.
+//! Gives workers the state for a snapshot, a digest or a backup: a copy, the standby copy, or the
+//! state itself if the memory has no room for a copy.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    borrow::Borrow,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::mpsc,
+};
 
-use actix::{Addr, AsyncContext, Context, Handler, Message};
+use bytes::Bytes;
 use consensus_core::{
     Decided, Index, StateMachine,
-    replica::{Rejection, Replica as CoreReplica, Reply},
-    snapshot::{Cut, Saved, SnapshotId},
+    divergence::Report,
+    journal::Disk,
+    replica::{AnyReplica, AnyState, Rejection, Reply},
+    server::Input,
+    snapshot::{CHUNK_BYTES_MAX, Cut, Draft, Manifest, Saved, SnapshotError, SnapshotId},
 };
 use tokio::sync::oneshot;
 
-use super::{Replica, Standby};
+use super::{Job, Memory, ReplicaContext, ReplicaHandle, ReplicaHost, standby::Standby};
 use crate::{
-    abort::AbortOnPanic,
-    archive::{Archive, OnRestored, Restore, Save, Skip, Workers},
+    archive::{OnRestored, Restore, Save, SaveState, Skip},
     error::{Code, Error, Result},
 };
 
-/// The parts of the node that take and restore snapshots.
-pub(crate) struct SnapshotServices {
-    pub(crate) archive: Addr<Archive>,
-    pub(crate) workers: Workers,
+/// A state with an encoding of up to this length is copied however little memory is free.
+const SMALL_BYTES: usize = 256 << 10;
+
+#[derive(Default)]
+pub(super) struct Snapshots {
+    /// Callers that wait for a durable snapshot, each at an index or later.
+    waiters: Vec<(Index, oneshot::Sender<Result<Saved>>)>,
+    standby: Option<Standby>,
+    /// The work that waits until the lent state is back.
+    deferred: Vec<Job>,
 }
 
-/// A caller that waits for a snapshot at this index or later.
-pub(super) type SnapshotWaiter = (Index, oneshot::Sender<Result<Saved>>);
-
-/// Requests a snapshot of the currently applied state.
-pub(crate) struct TakeSnapshot(pub(crate) oneshot::Sender<Result<Saved>>);
-
-/// The restored replica, or the reason why it could not be restored.
-struct Restored<S: StateMachine>(Result<CoreReplica<S>, String>);
-
-/// The snapshot in progress is durable, or has failed (`None`).
-struct SnapshotEnded(Option<Saved>);
-
-impl Message for TakeSnapshot {
-    type Result = ();
-}
-
-impl<S: StateMachine> Message for Restored<S> {
-    type Result = ();
-}
-
-impl Message for SnapshotEnded {
-    type Result = ();
-}
-
-impl<S: StateMachine> Replica<S> {
-    /// Returns the function that receives a restored replica.
-    pub(crate) fn restore_callback(replica: Addr<Self>) -> OnRestored<S> {
-        Box::new(move |restored| replica.do_send(Restored(restored)))
-    }
-
-    /// Passes the state to the archive, which writes a snapshot.
-    pub(super) fn take_snapshot(&mut self, cut: Cut, ctx: &mut Context<Self>) {
-        assert!(self.replica.applied() == cut.index, "a snapshot is taken where it was asked for");
-        if !self.replica.is_saveable() {
-            // Members with the previous release could not read the snapshot, so the log is kept
-            // instead.
-            self.context.snapshot_services.archive.do_send(Skip(self.context.group));
-            return self.answer_snapshot_waiters(None);
-        }
-        let me = ctx.address();
-        let done = Box::new(move |saved| me.do_send(SnapshotEnded(saved)));
-        let (group, archive) = (self.context.group, self.context.snapshot_services.archive.clone());
-        let save = move |replica| archive.do_send(Save { group, cut, replica, done });
-        let began = self.context.clock.now();
-        if self.standby.is_none() {
-            self.renew_standby();
-        }
-        self.view_state(Box::new(save), ctx);
-        let took = self.context.clock.now().since(began);
-        self.warn_if_slow("the state takes", took, "to be copied for a snapshot");
-    }
-
-    /// Makes a new standby copy of the state, if the group is to have one and there is room.
-    pub(super) fn renew_standby(&mut self) {
-        let workers = &self.context.snapshot_services.workers;
-        let new = (self.context.has_standby && self.has_room_for_copy())
-            .then(|| Standby::new(&self.replica, workers));
-        std::mem::replace(&mut self.standby, new).into_iter().for_each(Standby::discard);
-    }
-
+impl Snapshots {
     /// Passes an applied entry on to the standby copy.
+    #[inline]
     pub(super) fn feed_standby(&mut self, entry: &Decided, reply: Option<&Reply>) {
         // Only the serving state knows in advance which entries the group skips.
         let is_skipped = matches!(reply, Some(Err(Rejection::Malformed)));
@@ -91,10 +46,128 @@ impl<S: StateMachine> Replica<S> {
             standby.discard();
         }
     }
+}
+
+/// The state of a group for a backup.
+pub(crate) struct StateCopy {
+    /// Whether this is the state itself. Its owner then waits until it is saved or dropped.
+    pub(crate) is_lent: bool,
+    pub(crate) save: SaveState,
+}
+
+/// The state at one index. A lent one returns to its owner when this is dropped.
+struct StateView {
+    /// `None` only during the drop.
+    replica: Option<Box<AnyReplica>>,
+    give_back: Option<GiveBack>,
+}
+
+type GiveBack = Box<dyn FnOnce(Box<AnyReplica>) + Send>;
+
+impl StateView {
+    fn of_copy(copy: Box<AnyReplica>) -> Self {
+        Self { replica: Some(copy), give_back: None }
+    }
+
+    fn replica(&self) -> &AnyReplica {
+        self.borrow()
+    }
+
+    /// Writes a snapshot. The view ends before the snapshot is read back.
+    fn save(self, draft: Draft<&mut dyn Disk>) -> Result<Manifest, SnapshotError> {
+        draft.save_within::<dyn AnyState>(self, || Memory::read().encoded_bytes_max())
+    }
+}
+
+impl Borrow<AnyReplica> for StateView {
+    fn borrow(&self) -> &AnyReplica {
+        self.replica.as_ref().expect("only the drop takes it")
+    }
+}
+
+impl Drop for StateView {
+    fn drop(&mut self) {
+        if let (Some(replica), Some(give_back)) = (self.replica.take(), self.give_back.take()) {
+            give_back(replica);
+        }
+    }
+}
+
+impl ReplicaHandle {
+    /// Returns the function that receives a restored replica.
+    pub(crate) fn on_restored(self) -> OnRestored {
+        Box::new(move |restored| self.run(|host| host.on_restored(restored)))
+    }
+
+    /// Returns a copy of the user's state.
+    pub(crate) fn copy_state<S: StateMachine>(&self) -> oneshot::Receiver<S> {
+        let (answer, copy) = oneshot::channel();
+        let job: Job =
+            Box::new(|host| drop(answer.send(host.replica().machine().typed::<S>().clone())));
+        self.run(|host| host.with_state(job));
+        copy
+    }
+
+    /// Copies the state, and applies the encoded commands `additions` to the copy. There is no
+    /// answer unless the replica is at `index`.
+    pub(crate) fn copy_at(
+        &self,
+        index: Index,
+        additions: Vec<Bytes>,
+    ) -> oneshot::Receiver<StateCopy> {
+        let (answer, copy) = oneshot::channel();
+        let job: Job = Box::new(move |host| host.copy_at(index, additions, answer));
+        self.run(|host| host.with_state(job));
+        copy
+    }
+}
+
+impl ReplicaHost {
+    /// Asks the protocol for a snapshot of the applied state.
+    pub(crate) fn request_snapshot(&mut self, waiter: oneshot::Sender<Result<Saved>>) {
+        let (applied, name) = (self.replica().applied(), &self.context.name);
+        if self.server.is_restoring() || applied == Index::ZERO {
+            let message =
+                format!("{name:?} has no state to take a snapshot of yet; try again later");
+            return drop(waiter.send(Err(Error::new(Code::Starting, message))));
+        }
+        self.snapshots.waiters.push((applied, waiter));
+        self.context.protocol.take_snapshot();
+    }
+
+    pub(super) fn take_snapshot(&mut self, cut: Cut) {
+        let (me, began) = (self.me(), self.context.clock.now());
+        let done = Box::new(move |saved| me.run(|host| host.on_snapshot_ended(saved)));
+        let (group, archive) = (self.context.group, self.context.archive.clone());
+        if self.snapshots.standby.is_none() {
+            self.renew_standby();
+        }
+        self.view_state(Box::new(move |view| {
+            let save: SaveState =
+                Box::new(move |disk| view.save(Draft::begin(disk, group, cut, CHUNK_BYTES_MAX)?));
+            archive.do_send(Save { group, save, done });
+        }));
+        let took = self.context.clock.now().since(began);
+        self.warn_if_slow("the state takes", took, "to be copied for a snapshot");
+    }
+
+    fn on_snapshot_ended(&mut self, saved: Option<Saved>) {
+        if let Some(metrics) = &self.context.metrics {
+            let counter =
+                if saved.is_some() { &metrics.snapshots_taken } else { &metrics.snapshots_failed };
+            counter.increment(1);
+        }
+        self.answer_snapshot_waiters(saved.as_ref());
+    }
+
+    pub(super) fn skip_snapshot(&mut self) {
+        self.context.archive.do_send(Skip(self.context.group));
+        self.answer_snapshot_waiters(None);
+    }
 
     /// Reports to callers that wait for a snapshot that none can be taken.
     pub(super) fn decline_snapshot(&mut self) {
-        for (_, waiter) in std::mem::take(&mut self.snapshot_waiters) {
+        for (_, waiter) in std::mem::take(&mut self.snapshots.waiters) {
             let message = format!(
                 "this node cannot take a snapshot of {:?}: it is a witness, or has not received \
                  the state yet; use a node that stores the data",
@@ -104,38 +177,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Requests that a snapshot is restored. Nothing is applied until that is done.
-    pub(super) fn restore_snapshot(&mut self, snapshot: SnapshotId, ctx: &mut Context<Self>) {
-        self.is_restoring = true;
-        // The held decisions are older than the snapshot.
-        self.held_decisions.clear();
-        let group = self.context.group;
-        let on_restored = Self::restore_callback(ctx.address());
-        self.context.snapshot_services.archive.do_send(Restore { group, snapshot, on_restored });
-    }
-
-    /// Logs a warning if other actors on this thread were delayed for longer than a heartbeat.
-    pub(super) fn warn_if_slow(&mut self, what: &str, took: Duration, why: &str) {
-        if took <= self.context.heartbeat || self.context.is_apart || self.has_warned {
-            return;
-        }
-        self.has_warned = true;
-        tracing::warn!(
-            node = %self.context.node,
-            group = %self.context.name,
-            ?took,
-            "{what} longer {why} than the heartbeat interval, which can cause elections; host this \
-             group with .own_thread(), or with .snapshot_standby() if copies take long"
-        );
-    }
-
     fn answer_snapshot_waiters(&mut self, saved: Option<&Saved>) {
-        let waiters = std::mem::take(&mut self.snapshot_waiters);
+        let waiters = std::mem::take(&mut self.snapshots.waiters);
         for (index, waiter) in waiters {
             match saved {
                 Some(saved) if saved.id.index >= index => drop(waiter.send(Ok(saved.clone()))),
                 // This snapshot was requested earlier and is too old for the caller.
-                Some(_) => self.snapshot_waiters.push((index, waiter)),
+                Some(_) => self.snapshots.waiters.push((index, waiter)),
                 None => {
                     let message = format!(
                         "the snapshot of {:?} could not be taken; see this node's log for the \
@@ -146,71 +194,144 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
         }
-        if !self.snapshot_waiters.is_empty() {
+        if !self.snapshots.waiters.is_empty() {
             self.context.protocol.take_snapshot();
         }
     }
-}
 
-impl<S: StateMachine> Handler<TakeSnapshot> for Replica<S> {
-    type Result = ();
+    pub(super) fn restore_snapshot(&self, snapshot: SnapshotId) {
+        let (group, on_restored) = (self.context.group, self.me().on_restored());
+        self.context.archive.do_send(Restore { group, snapshot, on_restored });
+    }
 
-    fn handle(&mut self, TakeSnapshot(waiter): TakeSnapshot, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        let applied = self.replica.applied();
-        if self.is_restoring || applied == Index::ZERO {
-            let message = format!(
-                "{:?} has no state to take a snapshot of yet; try again later",
-                self.context.name
-            );
-            waiter.send(Err(Error::new(Code::Starting, message))).ok();
+    fn on_restored(&mut self, restored: Result<Box<AnyReplica>, String>) {
+        let is_restored = restored.is_ok();
+        self.input(Input::Restored(restored));
+        if is_restored {
+            self.context.metrics.iter().for_each(|metrics| metrics.snapshots_loaded.increment(1));
+            self.renew_standby();
+            self.context.group_status.set_applied(self.replica().applied());
+        }
+    }
+
+    pub(super) fn compute_digest(&mut self) {
+        let (Index(index), kind, me) = (self.replica().applied(), self.context.kind, self.me());
+        let report = move |state: &dyn AnyState| {
+            let compute = || {
+                Some(Box::new(Report {
+                    index,
+                    schema: (kind.schema)(),
+                    digest: (kind.digest)(state)?,
+                }))
+            };
+            me.input(Input::DigestComputed(catch_unwind(AssertUnwindSafe(compute)).ok().flatten()));
+        };
+        if let Some(standby) = &mut self.snapshots.standby {
+            standby.with_copy(move |copy| report(copy.machine()));
+        } else if self.has_room_for_copy() {
+            let state = self.replica().machine().copy(None);
+            (self.context.workers)(Box::new(move || report(&*state)));
+        } else {
+            // A leader keeps its role, because all replicas compute their digests at this entry.
+            let view = self.lend();
+            (self.context.workers)(Box::new(move || report(view.replica().machine())));
+        }
+    }
+
+    fn copy_at(&mut self, index: Index, additions: Vec<Bytes>, answer: oneshot::Sender<StateCopy>) {
+        if self.replica().applied() != index
+            || self.server.is_stopped()
+            || self.server.is_restoring()
+        {
             return;
         }
-        self.snapshot_waiters.push((applied, waiter));
-        self.context.protocol.take_snapshot();
-    }
-}
-
-impl<S: StateMachine> Handler<SnapshotEnded> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, SnapshotEnded(saved): SnapshotEnded, _: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        if let Some(metrics) = &self.context.metrics {
-            let counter =
-                if saved.is_some() { &metrics.snapshots_taken } else { &metrics.snapshots_failed };
-            counter.increment(1);
-        }
-        self.answer_snapshot_waiters(saved.as_ref());
-    }
-}
-
-impl<S: StateMachine> Handler<Restored<S>> for Replica<S> {
-    type Result = ();
-
-    fn handle(&mut self, Restored(restored): Restored<S>, ctx: &mut Self::Context) {
-        let _guard = AbortOnPanic("replica");
-        self.is_restoring = false;
-        let restored = match restored {
-            Ok(restored) => restored,
-            Err(reason) => {
-                self.restore_error = Some(reason);
-                self.report_stopped();
-                return self.process_backlog(ctx);
-            }
+        let group = self.context.group;
+        let cut = Cut { index, term: 1, membership: self.context.group_status.membership() };
+        let receive = move |mut view: StateView| {
+            let is_lent = view.give_back.is_some();
+            let save: SaveState = Box::new(move |disk| {
+                if !additions.is_empty() {
+                    let mut copy = view.replica().copy();
+                    additions.into_iter().for_each(|command| copy.apply_outside_log(&command));
+                    view = StateView::of_copy(copy);
+                }
+                view.save(Draft::begin(disk, group, cut, CHUNK_BYTES_MAX)?)
+            });
+            answer.send(StateCopy { is_lent, save }).ok();
         };
-        if let Some(metrics) = &self.context.metrics {
-            metrics.snapshots_loaded.increment(1);
+        // The standby copy may be busy, and all groups are paused until this is answered.
+        match self.has_room_for_copy() {
+            true => receive(StateView::of_copy(self.replica().copy())),
+            false => self.view_state(Box::new(receive)),
         }
-        self.restore_error = None;
-        self.report_stopped();
-        let previous = std::mem::replace(&mut self.replica, restored);
-        // Dropping a large state takes long.
-        (Arc::clone(&self.context.snapshot_services.workers))(Box::new(move || drop(previous)));
-        self.renew_standby();
-        self.context.group_status.set_applied(self.replica.applied());
-        // There may be no entry to apply after the snapshot for a long time.
-        self.answer_ready_reads();
-        self.process_backlog(ctx);
+    }
+
+    /// Makes a new standby copy of the state, if the group is to have one and there is room.
+    pub(super) fn renew_standby(&mut self) {
+        let new = (self.context.has_standby && self.has_room_for_copy())
+            .then(|| Standby::new(self.replica(), &self.context.workers));
+        std::mem::replace(&mut self.snapshots.standby, new).into_iter().for_each(Standby::discard);
+    }
+
+    fn has_room_for_copy(&self) -> bool {
+        // A node in memory behaves the same on every machine.
+        self.context.data.is_none() || Memory::read().has_room_for_copy()
+    }
+
+    /// Calls `receive`, on any thread, with the state as it is now.
+    fn view_state(&mut self, receive: Box<dyn FnOnce(StateView) + Send>) {
+        let is_limited = self.context.data.is_some();
+        match (self.has_room_for_copy(), &mut self.snapshots.standby) {
+            (true, None) => receive(StateView::of_copy(self.replica().copy())),
+            (_, Some(standby)) => standby.with_copy(move |copy| {
+                // The standby copy may have grown while it caught up.
+                if !is_limited || Memory::read().has_room_for_copy() {
+                    return receive(StateView::of_copy(copy.copy()));
+                }
+                let (sender, returned) = mpsc::channel();
+                let give_back = Box::new(move |lent| drop(sender.send(lent)));
+                receive(StateView { replica: Some(copy.lend()), give_back: Some(give_back) });
+                copy.take_back(&mut returned.recv().expect("a view returns its state"));
+            }),
+            (false, None) => {
+                let (mut view, me) = (self.lend(), self.me());
+                (self.context.workers)(Box::new(move || {
+                    match view.replica().fits_in(SMALL_BYTES) {
+                        true => view = StateView::of_copy(view.replica().copy()),
+                        false => me.run(Self::on_long_loan),
+                    }
+                    receive(view);
+                }));
+            }
+        }
+    }
+
+    /// Pauses this replica until the view is dropped.
+    fn lend(&mut self) -> StateView {
+        let me = self.me();
+        let give_back = Box::new(move |lent| me.run(|host| host.on_returned(lent)));
+        StateView { replica: Some(self.server.lend()), give_back: Some(give_back) }
+    }
+
+    fn on_long_loan(&mut self) {
+        let ReplicaContext { node, name: group, .. } = &self.context;
+        tracing::warn!(
+            %node, %group,
+            "the memory has no room for a copy of the state, so this replica pauses while the \
+             state is written; raise the memory limit to avoid that"
+        );
+        self.input(Input::LongLoan);
+    }
+
+    fn on_returned(&mut self, lent: Box<AnyReplica>) {
+        self.input(Input::Returned(lent));
+        for job in std::mem::take(&mut self.snapshots.deferred) {
+            self.with_state(job);
+        }
+    }
+
+    /// Runs `job` as soon as the state is here.
+    fn with_state(&mut self, job: Job) {
+        if self.server.is_lent() { self.snapshots.deferred.push(job) } else { job(self) }
     }
 }

@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use consensus_core::{Decided, StateMachine, replica::Replica};
+use consensus_core::{Decided, StateMachine, replica::AnyReplica};
 
 use crate::{archive::Workers, sync::lock};
 
@@ -20,25 +20,25 @@ const BATCH: (usize, usize) = (4_096, 4 << 20);
 const BATCHES_MAX: usize = 64;
 
 /// Work on the standby copy.
-type Job<S> = Box<dyn FnOnce(&mut Replica<S>) + Send>;
+type Job = Box<dyn FnOnce(&mut AnyReplica) + Send>;
 
-pub(super) struct Standby<S> {
-    queue: Arc<Mutex<Queue<S>>>,
+pub(super) struct Standby {
+    queue: Arc<Mutex<Queue>>,
     workers: Workers,
     /// The entries that follow those in the queue, and the bytes of their commands.
     entries: Vec<Decided>,
     bytes: usize,
 }
 
-struct Queue<S> {
+struct Queue {
     /// `None` while a worker has the copy.
-    copy: Option<Replica<S>>,
-    jobs: Vec<Job<S>>,
+    copy: Option<Box<AnyReplica>>,
+    jobs: Vec<Job>,
 }
 
-impl<S: StateMachine> Standby<S> {
-    pub(super) fn new(serving: &Replica<S>, workers: &Workers) -> Self {
-        let queue = Arc::new(Mutex::new(Queue { copy: Some(serving.clone()), jobs: Vec::new() }));
+impl Standby {
+    pub(super) fn new(serving: &AnyReplica, workers: &Workers) -> Self {
+        let queue = Arc::new(Mutex::new(Queue { copy: Some(serving.copy()), jobs: Vec::new() }));
         Self { queue, workers: Arc::clone(workers), entries: Vec::new(), bytes: 0 }
     }
 
@@ -55,7 +55,7 @@ impl<S: StateMachine> Standby<S> {
     }
 
     /// Calls `read` on a worker thread, with the state after all entries so far.
-    pub(super) fn with_copy(&mut self, read: impl FnOnce(&mut Replica<S>) + Send + 'static) {
+    pub(super) fn with_copy(&mut self, read: impl FnOnce(&mut AnyReplica) + Send + 'static) {
         let entries = mem::take(&mut self.entries);
         self.bytes = 0;
         let mut queue = lock(&self.queue);
@@ -77,7 +77,7 @@ impl<S: StateMachine> Standby<S> {
 }
 
 /// Runs jobs until none is left, and then puts the copy back.
-fn work<S>(queue: &Mutex<Queue<S>>, mut copy: Replica<S>) {
+fn work(queue: &Mutex<Queue>, mut copy: Box<AnyReplica>) {
     loop {
         let mut queue = lock(queue);
         let jobs = mem::take(&mut queue.jobs);

@@ -190,7 +190,7 @@ impl EffectSink<Relay> for StatusReport {
         None
     }
     fn send(&mut self, _: Drain<'_, (Address, Count)>) {}
-    fn decide(&mut self, _: Vec<Decision>) {}
+    fn deliver(&mut self, _: Vec<ProtocolOutput>) {}
     fn compact(&mut self, _: Token) {}
     fn order(&mut self, _: Order) {}
 

@@ -20,9 +20,10 @@ use consensus_core::{
 use tokio::sync::{Notify, oneshot};
 pub(super) use upkeep::run;
 
-use super::{Started, data_directory::IdentityStore, first_membership};
+use super::{data_directory::IdentityStore, first_membership};
 use crate::{
     Client, Replicated,
+    group::hosted::Log,
     sync::lock,
     transport::{Feature, GroupReceiver, Identity, Item, Kind, directory_id},
 };
@@ -44,7 +45,7 @@ pub(crate) struct LocalDirectory {
     is_new: bool,
     origins: Mutex<SortedMap<GroupId, Origin>>,
     waiting: Mutex<SortedMap<GroupId, WaitingGroup>>,
-    pub(super) log: OnceLock<Started<Directory>>,
+    pub(super) log: OnceLock<Log>,
     /// The state of the local replica, once that has caught up.
     state: Mutex<Option<Arc<Directory>>>,
     has_work: Notify,

@@ -1,6 +1,6 @@
 //! The tasks that found the directory, follow its state, and send this node's commands to it.
 
-use std::{marker::PhantomData, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use consensus_core::{
@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::LocalDirectory;
 use crate::{
-    Call,
+    Call, Client,
     config::table::{ELECTION_TIMEOUT, HEARTBEAT, REST},
     error::{Code, Error, Result},
-    group::replica::CopyState,
-    node::{NodeActor, Question, Shared, Started},
+    group::hosted::{HostedType, Log},
+    node::{NodeActor, Question, Shared, start_group::NewGroup},
     sync::lock,
     transport::{DIRECTORY, Feature, directory_id},
 };
@@ -66,7 +66,7 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
     if directory.log.get().is_none() && directory.is_founded() {
         node.on_actor(NodeActor::start_directory).await?;
     }
-    let (Some((log, status)), Some(state)) = (directory.log.get(), directory.state()) else {
+    let (Some(log), Some(state)) = (directory.log.get(), directory.state()) else {
         return Ok(true);
     };
     node.follow_acceptors(directory, &state).await?;
@@ -79,11 +79,11 @@ async fn run_round(node: &Arc<Shared>, directory: &LocalDirectory) -> Result<boo
     for command in &commands {
         directory.send(command).await?;
     }
-    let status = status.read().0;
+    let status = log.status.read().0;
     let change = state.next_change(&status.membership).filter(|_| status.leader == Some(node.id));
     let has_work = !commands.is_empty() || change.is_some();
     if let Some(change) = change {
-        let call: Call<Bytes> = log.start(Ok(Ask::Admin(Admin::Change(change))));
+        let call: Call<Bytes> = log.start(Ask::Admin(Admin::Change(change)));
         call.deadline(ANSWER_TIMEOUT).encoded_answer().await?;
     }
     Ok(has_work || !lock(&directory.waiting).is_empty())
@@ -146,7 +146,7 @@ async fn due_commands(
         commands.push(Command::Enroll { node: node.id, first, founders, groups });
     }
     // Only a leader's view is known to be recent.
-    let leads = || node.groups().values().any(|group| group.status().1.leader == Some(node.id));
+    let leads = || node.groups.all().values().any(|group| group.status().1.leader == Some(node.id));
     let view = members_of_groups(&node.identity.peer_table.memberships());
     commands.extend(view.and_then(|view| state.follow(view)).filter(|_| leads()));
     if state.acceptors().awaited().any(|acceptor| acceptor == node.id) {
@@ -158,12 +158,13 @@ async fn due_commands(
 
 /// Copies the state of the local replica whenever it changes. After a start, the replica passes
 /// through old states, which are left out.
-async fn follow_state(directory: Arc<LocalDirectory>, (log, status): Started<Directory>) {
+async fn follow_state(directory: Arc<LocalDirectory>, log: Log) {
+    let status = &log.status;
     let (mut applied, mut members) = (status.follow_applied(), status.follow());
     while !status.has_caught_up() {
         sleep(BUSY_PAUSE).await;
     }
-    while let Ok(state) = log.addr().send(CopyState(PhantomData)).await {
+    while let Ok(state) = log.replica().copy_state().await {
         *lock(&directory.state) = Some(Arc::new(state));
         directory.has_work.notify_one();
         tokio::select! {
@@ -186,8 +187,12 @@ impl NodeActor {
         config.election_timeout = self.settings.get(&ELECTION_TIMEOUT);
         config.heartbeat = self.settings.get(&HEARTBEAT);
         config.rests = self.settings.get(&REST);
-        let name = (DIRECTORY.to_owned(), directory_id());
-        let log = self.start_on_one_slot::<Directory, Raft>(config, name, None)?;
+        let new = NewGroup {
+            name: DIRECTORY.to_owned(),
+            kind: HostedType::of::<Directory>(),
+            arbiter: None,
+        };
+        let log = self.start_on_one_slot::<Raft>(config, new)?;
         directory.log.set(log.clone()).ok();
         crate::runtime::spawn(follow_state(directory, log));
         Ok(())
@@ -196,13 +201,16 @@ impl NodeActor {
 
 impl LocalDirectory {
     async fn send(&self, command: &Command) -> Result {
-        let (log, _) = self.log.get().ok_or_else(|| Error::stopping(Outcome::NotApplied))?;
-        log.apply(command).deadline(ANSWER_TIMEOUT).await
+        let log = self.log.get().ok_or_else(|| Error::stopping(Outcome::NotApplied))?;
+        Client::<Directory>::of_inbox(Arc::clone(&log.inbox))
+            .apply(command)
+            .deadline(ANSWER_TIMEOUT)
+            .await
     }
 
     /// Returns the status of this node's replica, if it has one.
     pub(crate) fn status(&self) -> Option<consensus_core::Status> {
-        Some(self.log.get()?.1.read().0)
+        Some(self.log.get()?.status.read().0)
     }
 }
 
@@ -226,14 +234,16 @@ impl Shared {
     /// Returns whether this node's view of the members counts for the founding.
     fn may_found(&self, directory: &LocalDirectory) -> bool {
         // A replica that reads its log passes through old memberships.
-        let is_current = |group: &Arc<dyn crate::node::Group>| {
+        let is_current = |group: &Arc<crate::node::Group>| {
             let status = group.status().1;
-            group.has_caught_up() || status.last.0 == 0 || !status.membership.is_member(self.id)
+            group.log.status.has_caught_up()
+                || status.last.0 == 0
+                || !status.membership.is_member(self.id)
         };
         !directory.is_founded()
             && !self.is_starting()
             && self.check_membership().is_ok()
-            && self.groups().values().all(is_current)
+            && self.groups.all().values().all(is_current)
     }
 
     /// Answers a peer's question for origins.

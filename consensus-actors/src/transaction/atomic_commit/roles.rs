@@ -8,6 +8,7 @@ use consensus_core::{
     atomic_commit::{CommitRole, HostControl, Report, Transactions, paxos_commit, three_phase},
     codec::{Decode, DecodeError, Encode},
     colocated_roles::Colocated,
+    server::ProtocolOutput,
     snapshot::Order,
 };
 
@@ -15,7 +16,7 @@ use super::branch_host::{BranchHost, Reported};
 use crate::{
     clock::TickReceiver,
     group::{
-        role::{Decision, EffectSink, Hosted, RoleActor, RoleContext},
+        role::{EffectSink, Hosted, RoleActor, RoleContext},
         role_slot::{InputSink, RoleSlot},
     },
     journal::{Durability, Records},
@@ -143,24 +144,24 @@ impl<R: CommitRoles> EffectSink<Transactions<R>> for RoleEffectSink {
         send_all(&self.links, &mut self.arena, self.home, messages);
     }
 
-    fn decide(&mut self, decisions: Vec<Decision>) {
+    fn deliver(&mut self, decisions: Vec<ProtocolOutput>) {
         for decision in decisions {
             match decision {
-                Decision::Apply(reports) => {
+                ProtocolOutput::Apply(reports) => {
                     let reports = reports.filter_map(|report| Report::read(&report));
                     reports.for_each(|report| self.host.do_send(Reported(report)));
                 }
-                Decision::Answer { ticket, .. } => {
+                ProtocolOutput::Answer { ticket, .. } => {
                     self.host.do_send(Reported(Report::Answer(ticket, None)));
                 }
                 // Transactions have no leader, no reads at an index and no snapshots.
-                Decision::ReadReady { .. }
-                | Decision::Done { .. }
-                | Decision::TakeSnapshot(_)
-                | Decision::DeclineSnapshot
-                | Decision::Notice(_)
-                | Decision::RestoreSnapshot(_)
-                | Decision::Route { .. } => {}
+                ProtocolOutput::ReadReady { .. }
+                | ProtocolOutput::Done { .. }
+                | ProtocolOutput::TakeSnapshot(_)
+                | ProtocolOutput::DeclineSnapshot
+                | ProtocolOutput::Notice(_)
+                | ProtocolOutput::RestoreSnapshot(_)
+                | ProtocolOutput::Route { .. } => {}
             }
         }
     }

@@ -37,7 +37,8 @@ impl<const LAZY: bool> World<LAZY> {
         reply: Option<&Reply>,
     ) -> Result<(), Failure> {
         let Some(it) = self.groups.get(group) else { return Ok(()) };
-        let site = Site { group, index: it.replica.applied(), now: it.replica.now() };
+        let site =
+            Site { group, index: it.server.replica().applied(), now: it.server.replica().now() };
         let Some((reply, envelope)) = reply.zip(Envelope::decode_all(entry.clone()).ok()) else {
             let what = format!("group {group} cannot read entry {}", site.index);
             return Err(self.failure(Flaw::Divergence, what));
@@ -151,7 +152,8 @@ impl<const LAZY: bool> World<LAZY> {
             for (group, account) in self.model.waits_for(waiting) {
                 let group = self.groups.get(group);
                 let lock = group.and_then(|it| Some((it, it.parts.get(account)?)));
-                let holder = lock.and_then(|(group, part)| group.replica.lock_holder(part));
+                let holder =
+                    lock.and_then(|(group, part)| group.server.replica().lock_holder(part));
                 if holder == Some(id) && waiting != id && self.checks_invariants {
                     let what = format!("{id:?} and {waiting:?} wait for each other");
                     return Err(self.failure(Flaw::Liveness, what));
@@ -170,7 +172,8 @@ impl<const LAZY: bool> World<LAZY> {
         reply: &Reply,
     ) -> Result<(), Failure> {
         let Some(it) = self.groups.get(group) else { return Ok(()) };
-        let site = Site { group, index: it.replica.applied(), now: it.replica.now() };
+        let site =
+            Site { group, index: it.server.replica().applied(), now: it.server.replica().now() };
         let (queries, replies) = match (query.split_first(), reply) {
             (_, Err(_)) | (None, _) => return Ok(()),
             (Some((mark, rest)), Ok(answer)) if GroupCommand::is_encoded_in(&[*mark]) => {
@@ -205,11 +208,18 @@ impl<const LAZY: bool> World<LAZY> {
         };
         let nothing = Account::default();
         for (account, part) in group.parts.iter().enumerate() {
-            let holder = group.replica.lock_holder(part);
+            let holder = group.server.replica().lock_holder(part);
             if holder.is_some_and(|id| self.model.is_committed(id)) {
                 continue;
             }
-            let state = group.replica.machine().states().get(&name(account)).unwrap_or(&nothing);
+            let state = group
+                .server
+                .replica()
+                .machine()
+                .typed::<super::accounts::Accounts>()
+                .states()
+                .get(&name(account))
+                .unwrap_or(&nothing);
             let expected = self.model.account(at, account);
             if *state != expected {
                 let what = format!(

@@ -1,4 +1,4 @@
-//! The groups of a run: a log, a replica, and the leader with its locks and its recovery.
+//! The groups of a run: a log, and the server of the leader.
 //!
 //! A log is a queue here: how groups agree on it is simulated elsewhere.
 
@@ -13,41 +13,72 @@ use super::{
     super::{
         failure::{Failure, Flaw},
         fault::Fault,
+        host::{Server, ServerInput},
     },
     accounts::{Account, Accounts, Command},
     calls::{ACCOUNTS, Act, GROUPS, SERVICE, Step, name},
     requests::{Content, Message, Waiter},
-    world::{COORDINATORS, REVIEW, SimEvent, World},
+    world::{COORDINATORS, REVIEW, START, SimEvent, World},
 };
 use crate::{
+    client::{self, Attempt, Attempted, Request, Response},
     codec::{Decode, Encode},
     log::{Decided, Index},
+    members::NodeId,
+    membership::Membership,
     mutation::Bugs,
     process::{GroupId, Submission, Ticket},
-    replica::{Envelope, GroupCommand, Rejection, Replica, Reply, Versions},
-    sorted::{SortedMap, SortedSet},
+    read::ReadLevel,
+    replica::{AnyReplica, Body, ClockReading, StateType},
+    replica::{Envelope, GroupCommand, Reply, Versions},
+    server::{self, Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput},
+    sorted::SortedSet,
     state_machine::{Key, StateMachine},
     time::Time,
+    time::WallTime,
     transaction::{
-        Action, Admission, Answer, Decision, LockQueue, Mutant, Participant, Parts, Recovery,
-        TransactionCommand, TransactionId,
+        Action, Answer, Decision, Mutant, Participant, Parts, TransactionCommand, TransactionId,
     },
 };
 
-/// How long a request waits for a lock before the leader refuses it. Then its client repeats it.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The election timeout. A request waits half as long for a lock. Then its client repeats it.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The node of each server, and the sender of each request.
+const NODE: NodeId = NodeId::new(1).expect("1 is an id");
+
+/// The view of a leader that knows only its own wall clock.
+struct OwnClock(WallTime);
+
+impl NodeView for OwnClock {
+    fn clocks(&self, _: Time) -> ClockReading {
+        ClockReading { wall: self.0, steady: self.0 }
+    }
+
+    fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)> {
+        Vec::new()
+    }
+
+    fn membership(&self) -> Membership {
+        Membership::default()
+    }
+
+    fn is_present(&self, _: NodeId) -> bool {
+        true
+    }
+
+    fn is_paused(&self) -> bool {
+        false
+    }
+}
 
 /// A group, or the service, which works like one.
-#[derive(Debug)]
 pub(super) struct Group {
-    pub(super) replica: Replica<Accounts>,
-    /// The entries that are not committed, and when they will be.
-    log: VecDeque<(Time, Submission)>,
-    /// The requests to the present leader.
-    requests: SortedMap<Ticket, u64>,
-    last_ticket: u64,
-    queue: LockQueue,
-    recovery: Recovery,
+    pub(super) server: Server,
+    /// The entries that are not committed: when they will be, and the present leader's tickets.
+    log: VecDeque<(Time, Bytes, Option<Ticket>)>,
+    /// The requests to the present leader by attempt: the client's number, and the query if any.
+    requests: BTreeMap<Attempt, (u64, Option<Bytes>)>,
     /// The transactions that the leader finishes, and the participants that have not answered.
     finishing: BTreeMap<TransactionId, SortedSet<usize>>,
     /// How often the leader has changed.
@@ -90,17 +121,25 @@ fn place_of(participant: &Participant) -> usize {
     }
 }
 
-impl Group {
-    pub(super) fn new(group: usize, bugs: Bugs<Mutant>) -> Self {
-        let replica = Replica::new(id_of(group)).with_versions(Versions::known(Account::VERSION));
+impl<const LAZY: bool> World<LAZY> {
+    /// Makes a group whose first entries have opened a session for each client.
+    pub(super) fn new_group(group: usize, bugs: Bugs<Mutant>) -> Group {
+        let mut replica = StateType::of::<Accounts>().replica(id_of(group));
+        replica.set_versions(Versions::known(Account::VERSION));
+        replica.set_transaction_bugs(bugs);
+        let open = Bytes::from(Envelope { at: WallTime(START), body: Body::Open }.encoded());
+        for _ in 0..COORDINATORS + GROUPS + 1 {
+            replica.apply(&Decided {
+                index: replica.applied().next(),
+                command: Some(open.clone()),
+                ticket: None,
+            });
+        }
         let part = |account| Parts::of_key(Some(Key::new(name(account))));
-        Self {
-            replica: replica.with_transaction_bugs(bugs),
+        Group {
+            server: Self::new_leader(group, replica),
             log: VecDeque::new(),
-            requests: SortedMap::new(),
-            last_ticket: 0,
-            queue: LockQueue::default(),
-            recovery: Recovery::default(),
+            requests: BTreeMap::new(),
             finishing: BTreeMap::new(),
             term: 0,
             fails_soon: false,
@@ -110,18 +149,24 @@ impl Group {
         }
     }
 
+    fn new_leader(group: usize, replica: Box<AnyReplica>) -> Server {
+        let (now, out) =
+            (Now { time: Time::ZERO, node: &OwnClock(WallTime(START)) }, &mut Vec::new());
+        let mut server =
+            Server::new(server::Config::new(NODE, id_of(group), TIMEOUT), replica, out);
+        server.step(now, Input::Protocol(vec![ProtocolOutput::Route { leader: Some(NODE) }]), out);
+        server.step(now, Input::Work { commands: 1 }, out);
+        server
+    }
+}
+
+impl Group {
     /// Tells whether nothing of a transaction is stored, locked or on its way into the log.
     pub(super) fn is_finished(&self) -> bool {
-        self.replica.has_finished_all()
-            && !self.replica.has_locks()
-            && self.queue.is_empty()
+        self.server.replica().has_finished_all()
+            && !self.server.replica().has_locks()
+            && self.server.waiting_for_locks().is_none()
             && self.log.is_empty()
-    }
-
-    /// Applies an entry that follows the last one.
-    pub(super) fn apply(&mut self, entry: &Bytes) -> Option<Reply> {
-        let index = self.replica.applied().next();
-        self.replica.apply(&Decided { index, command: Some(entry.clone()), ticket: None })
     }
 }
 
@@ -154,46 +199,77 @@ impl<const LAZY: bool> World<LAZY> {
         let Some(group) = self.groups.get_mut(to).filter(|group| now >= group.leads_from) else {
             return Ok(());
         };
-        let entry = match message {
-            Message::Entry(entry) => entry,
-            Message::Query(query) => {
-                let (reply, index) = (group.replica.query(&query), group.replica.applied());
-                self.check_query(to, &query, &reply)?;
-                self.transmit(SimEvent::Answer { request, reply, index });
-                return Ok(());
-            }
+        let (asked, query) = match message.clone() {
+            Message::Entry(entry) => (Request::Propose(entry), None),
+            Message::Query(query) => (
+                Request::Query { query: query.clone(), level: ReadLevel::Linearizable },
+                Some(query),
+            ),
         };
-        let command = match group.replica.check(&entry) {
-            Ok(command) => command,
-            Err(reason) => {
-                let what = format!("group {to} refuses a valid request: {reason}");
-                return Err(self.failure(Flaw::Invariant, what));
+        let attempt = Attempt(group.requests.last_key_value().map_or(0, |(last, _)| last.0 + 1));
+        group.requests.insert(attempt, (request, query));
+        let waiting = |group: &Group| group.server.waiting_for_locks().unwrap_or(0);
+        let before = Some(waiting(group));
+        self.serve(to, Input::Request(NODE, Attempted { attempt, request: asked }))?;
+        match message {
+            Message::Entry(entry) if self.groups.get(to).map(waiting) > before => {
+                self.check_waiting(to, &entry)
             }
-        };
-        let ahead = group.ahead;
-        let entry = Envelope::stamped(entry, self.wall(ahead));
-        let Some(group) = self.groups.get_mut(to) else { return Ok(()) };
-        group.last_ticket += 1;
-        let ticket = Ticket(group.last_ticket);
-        group.requests.insert(ticket, request);
-        let submission = Submission { ticket, command: entry.clone() };
-        match group.queue.admit(&group.replica, command.as_ref(), submission, now) {
-            Admission::Propose(submission) => self.propose(to, submission),
-            Admission::Waits => self.check_waiting(to, &entry)?,
-            Admission::Answered(ticket, answer) => {
-                self.answer(to, ticket, Ok(answer.encoded().into()));
+            Message::Entry(_) | Message::Query(_) => Ok(()),
+        }
+    }
+
+    /// Passes an input to the server of a group's leader, and carries out the effects.
+    fn serve(&mut self, at: usize, input: ServerInput) -> Result<(), Failure> {
+        let clock = OwnClock(self.wall(self.groups.get(at).map_or(0, |group| group.ahead)));
+        let (now, mut out) = (Now { time: self.now, node: &clock }, Vec::new());
+        let Some(group) = self.groups.get_mut(at) else { return Ok(()) };
+        for input in [input, Input::Work { commands: 1 }, Input::Flush] {
+            group.server.step(now, input, &mut out);
+        }
+        let index = group.server.replica().applied();
+        for effect in out {
+            match effect {
+                Effect::Protocol(ProtocolInput::Submit(all)) => {
+                    all.into_iter().for_each(|it| self.propose(at, it))
+                }
+                Effect::Protocol(ProtocolInput::Read(reads)) => {
+                    let ready = reads
+                        .iter()
+                        .map(|it| ProtocolOutput::ReadReady { ticket: it.ticket, at: index });
+                    self.serve(at, Input::Protocol(ready.collect()))?;
+                }
+                Effect::Respond(_, response) => self.respond(at, response, index)?,
+                Effect::Recover(action) => self.recover(at, *action),
+                Effect::Note(Event::Applied { entry, reply, .. }) => {
+                    self.tally.entries += 1;
+                    self.check_entry(at, &entry.command.unwrap_or_default(), reply.as_ref())?;
+                }
+                Effect::Note(Event::Unreadable(reason) | Event::Stopped(Some(reason))) => {
+                    let what = format!("group {at} refuses a valid request: {reason}");
+                    return Err(self.failure(Flaw::Invariant, what));
+                }
+                // The other effects are for peers, local callers, disks and operators.
+                _ => {}
             }
-            Admission::Refused(ticket) => self.answer(to, ticket, Err(Rejection::Locked)),
         }
         Ok(())
     }
 
-    fn answer(&mut self, group: usize, ticket: Ticket, reply: Reply) {
-        let Some(group) = self.groups.get_mut(group) else { return };
-        let index = group.replica.applied();
-        if let Some(request) = group.requests.remove(&ticket) {
-            self.transmit(SimEvent::Answer { request, reply, index });
+    fn respond(&mut self, at: usize, response: Response, index: Index) -> Result<(), Failure> {
+        let asked = self.groups.get_mut(at).and_then(|it| it.requests.remove(&response.attempt));
+        let Some((request, query)) = asked else { return Ok(()) };
+        let reply = match response.result {
+            Ok(answered) => Ok(answered.reply),
+            Err(client::Failure::Rejected(rejection)) => Err(rejection),
+            // The client sends the request again.
+            Err(client::Failure::Refused(_)) => return Ok(()),
+        };
+        if let Some(query) = query {
+            self.check_query(at, &query, &reply)?;
         }
+        self.transmit(SimEvent::Answer { request, reply, index });
+        Ok(())
     }
 
     /// Puts an entry into the log. It is committed a little later.
@@ -202,9 +278,9 @@ impl<const LAZY: bool> World<LAZY> {
         let delay = self.random.between(Duration::from_micros(100), Duration::from_micros(most));
         let now = self.now;
         let Some(group) = self.groups.get_mut(at) else { return };
-        let last = group.log.back().map_or(now, |(at, _)| *at);
+        let last = group.log.back().map_or(now, |(at, ..)| *at);
         let committed = last.max(now + delay);
-        group.log.push_back((committed, submission));
+        group.log.push_back((committed, submission.command, Some(submission.ticket)));
         let fails = std::mem::take(&mut group.fails_soon);
         self.schedule(committed, SimEvent::Apply { group: at });
         if fails {
@@ -216,19 +292,16 @@ impl<const LAZY: bool> World<LAZY> {
     pub(super) fn on_apply(&mut self, at: usize) -> Result<(), Failure> {
         let now = self.now;
         while let Some(group) = self.groups.get_mut(at)
-            && let Some((_, entry)) = group.log.pop_front_if(|(committed, _)| *committed <= now)
+            && let Some((_, entry, ticket)) =
+                group.log.pop_front_if(|(committed, ..)| *committed <= now)
         {
-            let reply = group.apply(&entry.command);
-            group.queue.on_finished(entry.ticket);
-            self.tally.entries += 1;
-            self.check_entry(at, &entry.command, reply.as_ref())?;
-            if let Some(reply) = reply {
-                self.answer(at, entry.ticket, reply);
-            }
+            let entry = Decided {
+                index: group.server.replica().applied().next(),
+                command: Some(entry),
+                ticket,
+            };
+            self.serve(at, Input::Protocol(vec![ProtocolOutput::Apply(vec![entry].into_iter())]))?;
         }
-        let Some(group) = self.groups.get_mut(at) else { return Ok(()) };
-        let ready = group.queue.take_ready(&group.replica);
-        ready.into_iter().for_each(|submission| self.propose(at, submission));
         Ok(())
     }
 
@@ -248,9 +321,8 @@ impl<const LAZY: bool> World<LAZY> {
         let kept = self.random.place(kept);
         let Some(group) = self.groups.get_mut(at) else { return };
         group.log.truncate(kept);
-        group.log.iter_mut().for_each(|(at, _)| *at = committed);
-        group.queue.clear();
-        group.recovery.clear();
+        group.log.iter_mut().for_each(|(at, _, ticket)| (*at, *ticket) = (committed, None));
+        group.server = Self::new_leader(at, group.server.lend());
         group.requests.clear();
         group.finishing.clear();
         group.term += 1;
@@ -264,14 +336,14 @@ impl<const LAZY: bool> World<LAZY> {
         let bugs = self.bugs;
         let Some(group) = self.groups.get_mut(at) else { return Ok(()) };
         let mut saved = Vec::new();
-        let result = group.replica.save(&mut saved).map_err(|error| error.to_string());
-        let restored = result.and_then(|()| {
-            let restored = Replica::restore(id_of(at), &mut saved.as_slice());
-            restored.map_err(|error| error.to_string())
-        });
-        match restored {
-            Ok(restored) => {
-                group.replica = restored.with_transaction_bugs(bugs);
+        let mut restored = StateType::of::<Accounts>().replica(id_of(at));
+        let result = group.server.replica().save(&mut saved).map_err(|error| error.to_string());
+        match result
+            .and_then(|()| restored.load(&mut saved.as_slice()).map_err(|it| it.to_string()))
+        {
+            Ok(()) => {
+                restored.set_transaction_bugs(bugs);
+                self.serve(at, Input::Restored(Ok(restored)))?;
                 self.check_state(at)
             }
             Err(error) => {
@@ -284,16 +356,10 @@ impl<const LAZY: bool> World<LAZY> {
     // Recovery.
 
     /// Lets a leader do what is due at regular intervals.
-    pub(super) fn on_review(&mut self, at: usize) {
+    pub(super) fn on_review(&mut self, at: usize) -> Result<(), Failure> {
         self.schedule(self.now + REVIEW, SimEvent::Review { group: at });
-        let now = self.now;
-        let Some(group) = self.groups.get_mut(at).filter(|group| now >= group.leads_from) else {
-            return;
-        };
-        let expired = group.queue.take_expired(now, WAIT_MAX);
-        let actions = group.recovery.due_actions(now, group.replica.unfinished());
-        expired.into_iter().for_each(|ticket| self.answer(at, ticket, Err(Rejection::Locked)));
-        actions.into_iter().for_each(|action| self.recover(at, action));
+        let is_due = |group: &Group| self.now >= group.leads_from && group.server.needs_ticks();
+        if self.groups.get(at).is_some_and(is_due) { self.serve(at, Input::Tick) } else { Ok(()) }
     }
 
     fn recover(&mut self, at: usize, action: Action) {

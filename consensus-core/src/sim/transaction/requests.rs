@@ -210,19 +210,12 @@ impl<const LAZY: bool> World<LAZY> {
         }
     }
 
-    /// Opens the sessions of all clients.
+    /// Gives each client the sessions that the groups have opened for it.
     pub(super) fn open_sessions(&mut self) {
         for client in 0..self.clients.len() {
             let ahead = self.draw_ahead();
-            let envelope = Envelope { at: self.wall(0), body: Body::Open }.encoded();
-            let envelope = Bytes::from(envelope);
-            let groups = self.groups.iter_mut().take(GROUPS + 1);
-            let sessions = groups.map(|group| {
-                group.apply(&envelope);
-                let id = SessionId::from(group.replica.applied());
-                Session { id, last: 0, unanswered: BTreeSet::new() }
-            });
-            let sessions = sessions.collect();
+            let id = SessionId::from(Index(client as u64 + 1));
+            let sessions = vec![Session { id, last: 0, unanswered: BTreeSet::new() }; GROUPS + 1];
             if let Some(client) = self.clients.get_mut(client) {
                 *client = Client { sessions, ahead };
             }

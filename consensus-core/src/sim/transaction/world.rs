@@ -36,7 +36,7 @@ pub(super) const REVIEW: Duration = Duration::from_millis(200);
 /// minute between two attempts to finish a transaction.
 const END_WITHIN: Duration = Duration::from_secs(120);
 /// The time of correct wall clocks at the start of a run.
-const START: u64 = 1_700_000_000_000;
+pub(super) const START: u64 = 1_700_000_000_000;
 /// How many processes coordinate transactions.
 pub(super) const COORDINATORS: usize = 3;
 /// The random stream of what the first caller asks for. Each caller has its own.
@@ -83,7 +83,6 @@ pub(super) enum SimEvent {
 }
 
 /// A run.
-#[derive(Debug)]
 ///
 /// `LAZY` only makes the code generic, so that programs without a simulation do not compile it.
 pub(super) struct World<const LAZY: bool> {
@@ -126,7 +125,7 @@ impl<const LAZY: bool> World<LAZY> {
             random: Random::new(plan.seed(), 0),
             script: BTreeMap::new(),
             scheduled: 0,
-            groups: (0..=GROUPS).map(|group| Group::new(group, bugs)).collect(),
+            groups: (0..=GROUPS).map(|group| Self::new_group(group, bugs)).collect(),
             clients: vec![Client::default(); COORDINATORS + GROUPS + 1],
             requests: BTreeMap::new(),
             last_request: 0,
@@ -291,10 +290,7 @@ impl<const LAZY: bool> World<LAZY> {
             SimEvent::Answer { request, reply, index } => self.on_answer(request, reply, index),
             SimEvent::SendAgain { request, sent } => self.on_send_again(request, sent),
             SimEvent::Apply { group } => self.on_apply(group),
-            SimEvent::Review { group } => {
-                self.on_review(group);
-                Ok(())
-            }
+            SimEvent::Review { group } => self.on_review(group),
             SimEvent::Coordinator { id, event } => self.on_event(id, event),
             SimEvent::ResolveAgain { id } => {
                 self.resolve(id);
@@ -335,7 +331,8 @@ impl<const LAZY: bool> World<LAZY> {
                 self.check_state(at)?;
                 continue;
             };
-            let unfinished: BTreeSet<_> = group.replica.unfinished().map(|it| it.id).collect();
+            let unfinished: BTreeSet<_> =
+                group.server.replica().unfinished().map(|it| it.id).collect();
             let what = format!("group {at} has not finished {unfinished:?}");
             return Err(self.failure(Flaw::Liveness, what));
         }

@@ -1,16 +1,12 @@
-//! The decisions of a role on their way to the replica.
+//! The outputs of a role on their way to the replica.
 //!
 //! No caller waits for the entries that a follower applies. So a follower collects those that come
-//! one by one in quick succession. Any other decision, such as a read, is passed on at once with
+//! one by one in quick succession. Any other output, such as a read, is passed on at once with
 //! the entries before it.
 
-use std::{mem, time::Duration, vec::IntoIter};
+use std::{mem, time::Duration};
 
-use consensus_core::{
-    Decided, Index, NodeId, SubmitError, Ticket, Time,
-    pbft::Notice,
-    snapshot::{Cut, SnapshotId},
-};
+use consensus_core::{Decided, Index, Time, server::ProtocolOutput};
 
 /// Entries are collected up to this number.
 const ENTRIES_MAX: usize = 256;
@@ -22,32 +18,10 @@ const BATCH_MIN: usize = 16;
 /// next input, which is a tick at the latest.
 const GAP_MAX: Duration = Duration::from_micros(100);
 
-/// A message from a role to the replica of its group.
-pub(crate) enum Decision {
-    /// Apply these entries.
-    Apply(IntoIter<Decided>),
-    /// Answer this read once `at` is applied.
-    ReadReady { ticket: Ticket, at: Index },
-    /// This command or read is refused.
-    Answer { ticket: Ticket, error: SubmitError },
-    /// An operator's request is done.
-    Done { ticket: Ticket },
-    /// Take a snapshot of the state at this point.
-    TakeSnapshot(Cut),
-    /// A requested snapshot is not taken.
-    DeclineSnapshot,
-    /// Replace the state with this snapshot.
-    RestoreSnapshot(SnapshotId),
-    /// A remote client needs a signed reply, or a replica is proven to be faulty.
-    Notice(Box<Notice>),
-    /// Send calls to this leader from now on.
-    Route { leader: Option<NodeId> },
-}
-
 #[derive(Default)]
-pub(super) struct DecisionQueue {
-    decisions: Vec<Decision>,
-    /// The entries that follow `decisions`.
+pub(super) struct OutputQueue {
+    outputs: Vec<ProtocolOutput>,
+    /// The entries that follow `outputs`.
     entries: Vec<Decided>,
     /// Whether `entries` must be passed on now.
     is_urgent: bool,
@@ -56,7 +30,7 @@ pub(super) struct DecisionQueue {
     due: Time,
 }
 
-impl DecisionQueue {
+impl OutputQueue {
     pub(super) fn push_entries(&mut self, now: Time, mut entries: Vec<Decided>) {
         let is_awaited = |it: &Decided| it.ticket.is_some() || it.index <= self.read_at;
         self.is_urgent |=
@@ -68,52 +42,54 @@ impl DecisionQueue {
         }
     }
 
-    pub(super) fn push(&mut self, decision: Decision) {
-        if let Decision::ReadReady { at, .. } = decision {
+    pub(super) fn push(&mut self, output: ProtocolOutput) {
+        if let ProtocolOutput::ReadReady { at, .. } = output {
             self.read_at = self.read_at.max(at);
         }
         self.close_entries();
-        self.decisions.push(decision);
+        self.outputs.push(output);
     }
 
     fn close_entries(&mut self) {
         if !self.entries.is_empty() {
-            self.decisions.push(Decision::Apply(mem::take(&mut self.entries).into_iter()));
+            self.outputs.push(ProtocolOutput::Apply(mem::take(&mut self.entries).into_iter()));
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.decisions.is_empty() && self.entries.is_empty()
+        self.outputs.is_empty() && self.entries.is_empty()
     }
 
     /// Returns whether the queue may keep what it has.
     pub(super) fn can_wait(&self, now: Time) -> bool {
-        self.decisions.is_empty()
+        self.outputs.is_empty()
             && !self.is_urgent
             && self.entries.len() < ENTRIES_MAX
             && now < self.due
     }
 
-    pub(super) fn take(&mut self) -> Vec<Decision> {
+    pub(super) fn take(&mut self) -> Vec<ProtocolOutput> {
         self.close_entries();
         self.is_urgent = false;
-        mem::take(&mut self.decisions)
+        mem::take(&mut self.outputs)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use consensus_core::Ticket;
+
     use super::*;
 
     const NOW: Time = Time::ZERO;
 
-    fn push(queue: &mut DecisionQueue, index: u64, ticket: Option<Ticket>) {
+    fn push(queue: &mut OutputQueue, index: u64, ticket: Option<Ticket>) {
         queue.push_entries(NOW, vec![Decided { index: Index(index), command: None, ticket }]);
     }
 
     /// Returns a queue that keeps entry 2.
-    fn collecting() -> DecisionQueue {
-        let mut queue = DecisionQueue::default();
+    fn collecting() -> OutputQueue {
+        let mut queue = OutputQueue::default();
         push(&mut queue, 1, None);
         assert!(!queue.can_wait(NOW), "an idle follower applies at once");
         queue.take();
@@ -137,9 +113,12 @@ mod tests {
         assert!(!queue.can_wait(NOW));
 
         let mut queue = collecting();
-        queue.push(Decision::ReadReady { ticket: Ticket(1), at: Index(3) });
+        queue.push(ProtocolOutput::ReadReady { ticket: Ticket(1), at: Index(3) });
         assert!(!queue.can_wait(NOW));
-        assert!(matches!(queue.take()[..], [Decision::Apply(_), Decision::ReadReady { .. }]));
+        assert!(matches!(
+            queue.take()[..],
+            [ProtocolOutput::Apply(_), ProtocolOutput::ReadReady { .. }]
+        ));
         push(&mut queue, 3, None);
         assert!(!queue.can_wait(NOW));
     }

@@ -1,11 +1,13 @@
 //! A call as a tool sends it: an operation by name, and its arguments as JSON or as text.
 
+use bytes::Bytes;
 use consensus_core::Operation;
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use crate::{
     arguments::{self, OperationName},
+    client::encoding::encode,
     error::{Code, Error, Result},
     eventual::request::EventualOptions,
     suggest::{did_you_mean, listed},
@@ -65,24 +67,26 @@ pub(super) fn find_operation(
     Err(Error::new(Code::UnknownOperation, message))
 }
 
-/// Builds a command or query from its name and arguments.
-pub(super) fn parse<T: DeserializeOwned>(
+/// Builds a command or query from its name and arguments, and encodes it.
+pub(crate) fn encode_call<T: Serialize + DeserializeOwned>(
     operation: &Operation,
     NamedCall { state, arguments, .. }: NamedCall<'_>,
-) -> Result<T> {
+) -> Result<Bytes> {
     let name = OperationName { name: operation.name, key: state };
     let parsed = match arguments {
         Arguments::Json(json) => arguments::from_json(name, json),
         Arguments::Text(pairs) => arguments::from_text(name, pairs),
     };
-    parsed.map_err(|reason| {
-        let wanted: Vec<_> = operation
-            .arguments
-            .iter()
-            .map(|argument| format!("{}: {}", argument.name, argument.kind))
-            .collect();
-        let wanted = if wanted.is_empty() { "no arguments".to_owned() } else { wanted.join(", ") };
-        let message = format!("{reason}; {:?} takes {wanted}", operation.name);
-        Error::new(Code::InvalidArgument, message)
-    })
+    encode::<T>(&parsed.map_err(|reason| invalid_arguments(operation, &reason))?)
+}
+
+fn invalid_arguments(operation: &Operation, reason: &str) -> Error {
+    let wanted: Vec<_> = operation
+        .arguments
+        .iter()
+        .map(|argument| format!("{}: {}", argument.name, argument.kind))
+        .collect();
+    let wanted = if wanted.is_empty() { "no arguments".to_owned() } else { wanted.join(", ") };
+    let message = format!("{reason}; {:?} takes {wanted}", operation.name);
+    Error::new(Code::InvalidArgument, message)
 }

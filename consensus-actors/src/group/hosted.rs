@@ -1,0 +1,371 @@
+//! A hosted group as tools use it: commands and queries by name, arguments as JSON or as text.
+
+use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+
+use actix::ArbiterHandle;
+use bytes::Bytes;
+use consensus_core::{
+    CommitToken, Index, Interface, NodeId, Operation, Outcome, ReadLevel, StateMachine, Status,
+    WallTime,
+    client::{Admin, Ask, Attempted, ClusterInfo},
+    codec::Encode,
+    divergence::StateDigest,
+    eventual::Machine,
+    eventual::SessionToken,
+    replica::GroupCommand,
+    replica::{AnyState, StateType},
+    server::TransactionStatus,
+    snapshot::Saved,
+    transaction::TransactionQuery,
+    transaction::Unfinished,
+};
+use serde_json::Value;
+use tokio::sync::{broadcast, oneshot};
+
+use super::named_call::{NamedCall, find_operation};
+use crate::{
+    Protocol, arguments,
+    client::{
+        call::{self, Call, ReadConsistency},
+        encoding::idempotency_key,
+        key_sink::KeySink,
+        pending_call::CallSink,
+    },
+    error::{Code, Error, Result},
+    eventual::{inbox::Inbox, request::EventualOptions},
+    group::{
+        replica::{self, Mail, Origin, ProtocolHandle, ReplicaHandle, ReplicaHost},
+        status::GroupStatus,
+    },
+    lock::Schemas,
+    suggest::listed,
+    transport::{
+        Identity,
+        external_client::{ClientEndpoint, ExternalClient},
+    },
+};
+
+/// The reply of a group as JSON, and the token of the state that it comes from.
+pub(crate) struct Replied {
+    pub(crate) reply: Value,
+    pub(crate) token: Option<CommitToken>,
+    pub(crate) session: Option<Box<SessionToken>>,
+}
+
+/// The future answer of a group.
+pub(crate) type Answer = Pin<Box<dyn Future<Output = Result<Replied>> + Send>>;
+
+/// The future result of taking a snapshot. It is ready when the snapshot is durable.
+pub(crate) type SnapshotResult = Pin<Box<dyn Future<Output = Result<Saved>> + Send>>;
+
+/// What a node needs of a state machine that it hosts, as values. So the code that hosts groups is
+/// compiled once.
+pub(crate) struct HostedType {
+    pub(crate) state: &'static StateType,
+    pub(crate) name: &'static str,
+    pub(crate) protocol: Protocol,
+    pub(crate) settings: &'static [(&'static str, &'static str)],
+    pub(crate) has_keys: bool,
+    pub(crate) keeps_sagas: bool,
+    pub(crate) merge: Option<Machine>,
+    pub(crate) trusted_field: Option<&'static str>,
+    pub(crate) digest: fn(&dyn AnyState) -> Option<StateDigest>,
+    /// Returns a hash of the version and of the types in the state.
+    pub(crate) schema: fn() -> u64,
+    pub(crate) encode_command: fn(&Operation, NamedCall<'_>) -> Result<Bytes>,
+    pub(crate) encode_query: fn(&Operation, NamedCall<'_>) -> Result<Bytes>,
+    /// Adds the types of the arguments, and those of the replies.
+    pub(crate) add_schemas: fn(&mut Schemas, &mut Schemas),
+    pub(crate) launch: fn(Box<ReplicaHost>, Option<&ArbiterHandle>) -> ReplicaHandle,
+}
+
+/// The running log of a group.
+#[derive(Clone)]
+pub(crate) struct Log {
+    pub(crate) inbox: Arc<replica::Inbox>,
+    pub(crate) protocol: Arc<dyn ProtocolHandle>,
+    pub(crate) status: Arc<GroupStatus>,
+}
+
+impl Log {
+    pub(crate) fn replica(&self) -> &ReplicaHandle {
+        self.inbox.replica()
+    }
+
+    pub(crate) fn start<R>(&self, ask: Ask) -> Call<R> {
+        Call::new(Arc::clone(&self.inbox) as _, Ok(ask))
+    }
+}
+
+/// The transactions of a group, as far as this node knows.
+#[derive(Debug, Default)]
+pub(crate) struct TransactionReport {
+    /// The transactions that the group has not finished.
+    pub(crate) unfinished: Vec<Unfinished>,
+    /// The time in the group's log.
+    pub(crate) now: WallTime,
+}
+
+/// A group that this node hosts.
+pub(crate) struct Group {
+    pub(crate) name: String,
+    pub(crate) kind: &'static HostedType,
+    pub(crate) protocol: Protocol,
+    /// In an eventual group, this is the small log beside the data.
+    pub(crate) log: Log,
+    pub(crate) eventual: Option<Arc<Inbox>>,
+    pub(crate) identity: Identity,
+}
+
+/// Sends a call, and returns its reply as JSON.
+fn answer(call: Call<Bytes>, deadline: Option<Duration>) -> Answer {
+    let call = deadline.into_iter().fold(call, Call::deadline);
+    Box::pin(async move {
+        let call::Answer { reply, token, session } = call.encoded_answer().await?;
+        Ok(Replied { reply: arguments::to_json(&reply)?, token, session })
+    })
+}
+
+impl Group {
+    /// Returns the receiver of calls to the state.
+    pub(crate) fn sink(&self) -> Arc<dyn CallSink> {
+        match &self.eventual {
+            Some(data) => Arc::clone(data) as _,
+            None => Arc::clone(&self.log.inbox) as _,
+        }
+    }
+
+    fn query_request(&self, operation: &Operation, call: NamedCall<'_>) -> Result<Ask> {
+        let level = (self.kind.state.read_level)(operation.name);
+        Ok(Ask::Query { query: (self.kind.encode_query)(operation, call)?, level })
+    }
+
+    /// Applies a command. Commands with the same `key` are applied only once.
+    pub(crate) fn command(
+        &self,
+        call: NamedCall<'_>,
+        key: Option<&str>,
+        deadline: Option<Duration>,
+    ) -> Result<Answer> {
+        let Interface { commands, queries } = self.kind.state.interface;
+        let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
+        let options = call.eventual.clone();
+        let command = (self.kind.encode_command)(operation, call)?;
+        let ask = match key {
+            Some(key) => Ask::Keyed { key: idempotency_key(key)?, command },
+            None => Ask::Command(command),
+        };
+        Ok(answer(Call::new(self.sink(), Ok(ask)).with_eventual(|it| *it = options), deadline))
+    }
+
+    /// Answers a query, at the given consistency level or else at the one that the query declares.
+    pub(crate) fn query(
+        &self,
+        call: NamedCall<'_>,
+        reading: Option<ReadConsistency>,
+        deadline: Option<Duration>,
+    ) -> Result<Answer> {
+        let Interface { commands, queries } = self.kind.state.interface;
+        let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
+        let options = call.eventual.clone();
+        let call = Call::new(self.sink(), Ok(self.query_request(operation, call)?));
+        let answer =
+            answer(call.with_consistency(reading).with_eventual(|it| *it = options), deadline);
+        // Queries change nothing, so a failed one has certainly not been applied.
+        Ok(Box::pin(async { answer.await.map_err(|e| e.with_outcome(Outcome::NotApplied)) }))
+    }
+
+    /// Deletes the state that `call` names, in an eventual group.
+    pub(crate) fn delete(
+        &self,
+        call: NamedCall<'_>,
+        key: Option<&str>,
+        deadline: Option<Duration>,
+    ) -> Result<Answer> {
+        let sink = match call.state {
+            Some(state) => Arc::new(KeySink::new(self.sink(), state)),
+            None => self.sink(),
+        };
+        let delete = Call::new(sink, Ok(Ask::Command(Bytes::new())))
+            .with_eventual(|it| *it = EventualOptions { is_delete: true, ..call.eventual });
+        Ok(answer(key.into_iter().fold(delete, Call::key), deadline))
+    }
+
+    /// Returns the replica of the data, if the group is an eventual one. The group's status is then
+    /// that of the small log beside the data.
+    pub(crate) fn eventual(&self) -> Option<&Inbox> {
+        self.eventual.as_deref()
+    }
+
+    pub(crate) fn is_eventual(&self) -> bool {
+        self.eventual.is_some()
+    }
+
+    /// Returns a call as a part of a transaction.
+    pub(crate) fn transaction_call(&self, call: NamedCall<'_>) -> Result<Ask> {
+        let Interface { commands, queries } = self.kind.state.interface;
+
+        if queries.iter().any(|query| query.name == call.name) {
+            let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
+            return self.query_request(operation, call);
+        }
+        let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
+        if !(self.kind.state.is_transactional)(operation.name) {
+            let can = commands
+                .iter()
+                .map(|it| it.name)
+                .filter(|name| (self.kind.state.is_transactional)(name));
+            let message = format!(
+                "the command {:?} of {:?} cannot be part of a transaction: its method is not \
+                 marked `#[command(tx)]`; those that are: {}",
+                operation.name,
+                self.name,
+                listed(can)
+            );
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        (self.kind.encode_command)(operation, call).map(Ask::Command)
+    }
+
+    /// Returns the transactions that the group has not finished, as far as this node knows.
+    pub(crate) fn transactions(&self) -> oneshot::Receiver<TransactionReport> {
+        let (report, reported) = oneshot::channel();
+        let status = Arc::clone(&self.log.status);
+        self.log.replica().run(move |it| {
+            let unfinished = it.replica().unfinished().collect();
+            report.send(TransactionReport { unfinished, now: status.voter_time() }).ok();
+        });
+        reported
+    }
+
+    /// Sends an operator's request to the group's protocol.
+    pub(crate) fn admin(&self, admin: Admin, deadline: Option<Duration>) -> Answer {
+        answer(self.log.start(Ask::Admin(admin)), deadline)
+    }
+
+    /// Hands over leadership before the node ends. Returns whether nothing is left to do.
+    pub(crate) fn resign(&self) -> oneshot::Receiver<bool> {
+        let (resigned, settled) = oneshot::channel();
+        if self.log.status.first_members().is_some() {
+            self.log.replica().run(|it| it.resign(resigned));
+        }
+        settled
+    }
+
+    /// Returns a receiver that is ready when no caller on this node waits for an answer.
+    pub(crate) fn idle(&self) -> oneshot::Receiver<()> {
+        if let Some(data) = &self.eventual {
+            return data.idle();
+        }
+        let (waits, idle) = oneshot::channel();
+        self.log.replica().run(|it| it.notify_when_idle(waits));
+        idle
+    }
+
+    /// Returns up to which index the log of each follower is known to match, if this node leads.
+    pub(crate) fn followers(&self) -> oneshot::Receiver<Vec<(NodeId, Index)>> {
+        let (answer, answered) = oneshot::channel();
+        self.log.protocol.request_follower_progress(answer);
+        answered
+    }
+
+    /// Takes a snapshot of the state that this node has applied, and returns which snapshot it is.
+    pub(crate) fn take_snapshot(&self) -> SnapshotResult {
+        let replica = self.log.replica().clone();
+        let (node, name) = (self.identity.node, self.name.clone());
+        let is_witness = self.log.status.read().0.membership.is_witness(node);
+        let has_begun = self.log.status.first_members().is_some();
+        Box::pin(async move {
+            if !has_begun {
+                let message = format!("{name:?} has not begun on {node}; ask another node");
+                return Err(Error::new(Code::SnapshotFailed, message));
+            }
+            if is_witness {
+                let message = format!(
+                    "{node} is a witness and has no state of {name:?} to take a snapshot of; ask \
+                     another node"
+                );
+                return Err(Error::new(Code::SnapshotFailed, message));
+            }
+            let (waiter, saved) = oneshot::channel();
+            replica.run(|it| it.request_snapshot(waiter));
+            saved.await.map_err(|_| Error::stopping(Outcome::Unknown))?
+        })
+    }
+
+    /// Returns an applied index that includes all that was committed before the call.
+    pub(crate) fn read_index(&self) -> Pin<Box<dyn Future<Output = Result<Index>>>> {
+        // Every group answers this query, and no lock delays it.
+        let query = TransactionQuery::IsUnchanged { since: Index::ZERO, queries: Vec::new() };
+        let call: Call<()> = self
+            .log
+            .start(Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable });
+        Box::pin(async {
+            Ok(call.encoded_answer().await?.token.ok_or_else(Error::without_token)?.index())
+        })
+    }
+
+    /// Returns what the group's transactions do, and for how long the oldest is in doubt.
+    pub(crate) fn transaction_status(&self) -> (TransactionStatus, Option<Duration>) {
+        let (status, now) = (self.log.status.transactions(), self.log.status.voter_time());
+        (status, status.oldest.map(|oldest| now.since(oldest)))
+    }
+
+    /// Makes all replicas skip the entry at `index`, which no program can read.
+    pub(crate) fn pass_over(&self, index: Index, deadline: Option<Duration>) -> Answer {
+        // The command has a key, since a group that has stopped opens no session.
+        let key = format!("pass over {index}").into_bytes().into();
+        let command = GroupCommand::PassOver { index }.encoded().into();
+        let answer = answer(self.log.start(Ask::Keyed { key, command }), deadline);
+        let name = self.name.clone();
+        Box::pin(async move {
+            answer.await.map_err(|error| match error.code() {
+                Code::InvalidArgument => {
+                    let message = format!(
+                        "the leader of {name:?} can read entry {index}, so the entry is not \
+                         skipped; start the leader's release on the nodes that cannot read it"
+                    );
+                    Error::new(Code::OrderRefused, message)
+                }
+                _ => error,
+            })
+        })
+    }
+
+    /// Returns the name of the group's protocol, the group's status, and the last applied index.
+    pub(crate) fn status(&self) -> (&'static str, Status, Index) {
+        let (status, applied) = self.log.status.read();
+        (self.protocol.name(), status, applied)
+    }
+}
+
+impl ClientEndpoint for Group {
+    fn handle_requests(&self, client: ExternalClient, requests: Vec<Attempted>) {
+        match &self.eventual {
+            Some(data) => data.handle_requests(&client, requests),
+            None => {
+                self.log.replica().post(Mail::Requests(Origin::ExternalClient(client), requests))
+            }
+        }
+    }
+
+    fn is_eventual(&self) -> bool {
+        self.eventual.is_some()
+    }
+
+    fn framework_version(&self) -> u32 {
+        self.log.status.versions().framework
+    }
+
+    fn cluster_info(&self) -> ClusterInfo {
+        let (Status { leader, membership, .. }, _) = self.log.status.read();
+        let addresses = self.identity.addresses();
+        let contact = |member| Some((member, addresses.get(&member)?.clone()));
+        let members = membership.members().filter_map(contact).collect();
+        ClusterInfo { leader, members }
+    }
+
+    fn follow(&self) -> broadcast::Receiver<()> {
+        self.log.status.follow()
+    }
+}

@@ -1,0 +1,151 @@
+//! The groups and families of a node.
+//!
+//! The registry connects a group to the peers, the clock and the store of snapshots, and
+//! disconnects it again. Calls, transactions and tools all find their groups here.
+
+use std::sync::{Arc, Mutex};
+
+use actix::Addr;
+use consensus_core::{
+    GroupId,
+    sorted::{SortedMap, SortedSet},
+};
+
+use super::hosted::Group;
+use crate::{
+    archive::{Archive, Close, Open},
+    client::pending_call::CallSink,
+    clock::TickReceiver,
+    error::{Code, Error, Result},
+    journal::Records,
+    sync::lock,
+    transport::{FailureDetector, GroupReceiver},
+};
+
+/// Starts, finds and stops the groups of a node.
+pub(crate) struct Groups {
+    detector: FailureDetector,
+    records: Records,
+    archive: Addr<Archive>,
+    tables: Mutex<Tables>,
+}
+
+#[derive(Default)]
+struct Tables {
+    running: SortedMap<GroupId, Running>,
+    /// The program's groups, once they take calls. The directory is not among them.
+    by_name: SortedMap<String, Arc<Group>>,
+    /// The number of groups of each family.
+    families: SortedMap<String, usize>,
+    stopped: SortedSet<GroupId>,
+}
+
+/// The actors behind an id. An eventual group has two ids with one name: its log and its data.
+pub(crate) struct Running {
+    pub(crate) name: Arc<str>,
+    /// The receiver of the entries of transactions.
+    pub(crate) sink: Option<Arc<dyn CallSink>>,
+    pub(crate) ticks: Arc<dyn TickReceiver>,
+    pub(crate) end_actors: Box<dyn FnOnce() + Send>,
+}
+
+impl Groups {
+    pub(crate) fn new(detector: FailureDetector, records: Records, archive: Addr<Archive>) -> Self {
+        Self { detector, records, archive, tables: Mutex::default() }
+    }
+
+    /// Checks that a group can be started under this name.
+    pub(crate) fn check_free(&self, name: &str) -> Result {
+        let (tables, id) = (lock(&self.tables), GroupId::named(name));
+        let message = match tables.running.get(&id) {
+            Some(Running { name: other, .. }) => {
+                format!("this node already hosts a group {other:?}; use another name than {name:?}")
+            }
+            // The journal is read once. Without its records, the replica would forget its votes.
+            None if tables.stopped.contains(&id) => {
+                format!("{name:?} was stopped on this node; restart the node to host it again")
+            }
+            None => return Ok(()),
+        };
+        Err(Error::new(Code::GroupExists, message))
+    }
+
+    /// Adds actors, which get ticks from now on, and opens their snapshots.
+    pub(crate) fn start(&self, id: GroupId, running: Running, snapshots: Option<Open>) {
+        snapshots.into_iter().for_each(|open| self.archive.do_send(open));
+        lock(&self.tables).running.insert(id, running);
+    }
+
+    /// Delivers the peers' items for an id to `receiver` from now on.
+    pub(crate) fn connect(&self, id: GroupId, receiver: Arc<dyn GroupReceiver>) {
+        self.detector.dispatch().add(id, Arc::clone(&receiver));
+        self.detector.report_silent_peers(&*receiver);
+    }
+
+    /// Lets tools and remote clients find a group that runs.
+    pub(crate) fn publish(&self, group: Arc<Group>) {
+        let mut tables = lock(&self.tables);
+        if tables.running.contains_key(&GroupId::named(&group.name)) {
+            tables.by_name.insert(group.name.clone(), group);
+        }
+    }
+
+    /// Ends the actors of a group. Its callers get errors, and its data stays on the disk.
+    pub(crate) fn stop(&self, name: &str) {
+        let mut tables = lock(&self.tables);
+        tables.by_name.remove(name);
+        tables.stopped.insert(GroupId::named(name));
+        let ids = tables.running.iter().filter(|(_, it)| *it.name == *name).map(|(id, _)| *id);
+        let ended: Vec<_> = Vec::from_iter(ids)
+            .into_iter()
+            .filter_map(|id| Some((id, tables.running.remove(&id)?)))
+            .collect();
+        drop(tables);
+        for (id, running) in ended {
+            self.detector.dispatch().remove(id);
+            self.records.unregister(id);
+            self.archive.do_send(Close(id));
+            (running.end_actors)();
+        }
+    }
+
+    pub(crate) fn stop_all(&self) {
+        let names =
+            Vec::from_iter(lock(&self.tables).running.values().map(|it| Arc::clone(&it.name)));
+        names.iter().for_each(|name| self.stop(name));
+    }
+
+    pub(crate) fn find(&self, name: &str) -> Option<Arc<Group>> {
+        lock(&self.tables).by_name.get(name).cloned()
+    }
+
+    /// Returns the program's groups by name.
+    pub(crate) fn all(&self) -> SortedMap<String, Arc<Group>> {
+        lock(&self.tables).by_name.clone()
+    }
+
+    /// Returns the name of a group that runs.
+    pub(crate) fn name(&self, id: GroupId) -> Option<Arc<str>> {
+        lock(&self.tables).running.get(&id).map(|it| Arc::clone(&it.name))
+    }
+
+    /// Returns the receiver of calls to the log of a group.
+    pub(crate) fn sink(&self, id: GroupId) -> Option<Arc<dyn CallSink>> {
+        lock(&self.tables).running.get(&id)?.sink.clone()
+    }
+
+    pub(crate) fn add_family(&self, name: &str, groups: usize) {
+        lock(&self.tables).families.insert(name.to_owned(), groups);
+    }
+
+    /// Returns the number of groups of a family.
+    pub(crate) fn family_size(&self, name: &str) -> Option<usize> {
+        lock(&self.tables).families.get(name).copied()
+    }
+}
+
+impl TickReceiver for Groups {
+    fn tick(&self) {
+        lock(&self.tables).running.values().for_each(|running| running.ticks.tick());
+    }
+}

@@ -1,0 +1,581 @@
+//! Runs a group's server: it passes mail to the server, and carries out the effects.
+
+use std::{io, mem, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use consensus_core::{
+    Decided, Index, NodeId, Outcome, Time,
+    client::{Answered, Attempted, CallError, CallId, Failure},
+    codec::Encode,
+    divergence::Verdict,
+    releases::Release,
+    replica::{AnyReplica, BatchReplies, Rejection, Reply, Versions},
+    server::{self, Effect, Event, Input, Now, ProtocolInput, Refusal},
+    sorted::SortedMap,
+};
+use tokio::{sync::oneshot, time::sleep};
+
+use super::{
+    Mail, Origin, ReplicaContext, ReplicaHandle,
+    byzantine::{SignedReplies, report_evidence},
+    slice::{LEADER_COMMANDS_MIN, Slice},
+    snapshots::Snapshots,
+};
+use crate::{
+    abort::AbortOnPanic,
+    archive::Discard,
+    client::{
+        call::{Answer, lacks_leader},
+        pending_call::PendingCall,
+    },
+    durable_file::{PUBLIC, write_file},
+    error::{Code, Error, Result},
+    group::{files::divergence_marker, status::ReleaseStatus},
+    runtime,
+    trace::Spans,
+    transport::{Feature, Item, Kind, known_commands},
+};
+
+/// The channel for the answer to a call.
+type Caller = oneshot::Sender<Result<Answer>>;
+
+pub(super) type Server = server::Server<Caller, Origin>;
+pub(super) type ServerInput = Input<Caller, Origin>;
+
+/// The clock is read once for this number of applied commands.
+const COMMANDS_AT_ONCE: usize = 64;
+
+/// The server of a group, and its connections to the node.
+pub(crate) struct ReplicaHost {
+    pub(super) context: ReplicaContext,
+    pub(super) server: Server,
+    pub(super) snapshots: Snapshots,
+    /// The actor's own address, once it has started. It does not keep the actor alive.
+    me: Option<ReplicaHandle>,
+    /// The buffer for the server's effects.
+    effects: server::Effects<Caller, Origin>,
+    /// Calls that have arrived and are not started yet.
+    new_calls: Vec<PendingCall>,
+    /// The items for each peer. They are sent together, at the end of a handler.
+    items: SortedMap<NodeId, Vec<Item>>,
+    /// Whether the actor goes on with the server's work by itself.
+    is_working: bool,
+    /// The number of commands that the last step has applied.
+    applied: usize,
+    /// Whether a warning about slow work was logged.
+    has_warned: bool,
+    spans: Spans,
+    signed_replies: SignedReplies,
+    /// Channels to notify when no caller on this node waits for an answer.
+    idle: Vec<oneshot::Sender<()>>,
+    resigning: Vec<oneshot::Sender<bool>>,
+}
+
+/// Inputs.
+impl ReplicaHost {
+    pub(crate) fn new(
+        context: ReplicaContext,
+        mut config: server::Config,
+        replica: Box<AnyReplica>,
+    ) -> Box<Self> {
+        let marker = context.data.as_ref().map(|data| divergence_marker(data, context.group));
+        config.divergence = marker.and_then(|path| std::fs::read_to_string(path).ok());
+        if config.divergence.is_some() {
+            context.group_status.set_comparison(Index::ZERO, Verdict::Diverged(Vec::new()));
+        }
+        context.group_status.set_applied(replica.applied());
+        let mut effects = Vec::new();
+        Box::new(Self {
+            server: Server::new(config, replica, &mut effects),
+            spans: Spans::new(context.node, &context.name),
+            context,
+            effects,
+            snapshots: Snapshots::default(),
+            me: None,
+            new_calls: Vec::new(),
+            items: SortedMap::new(),
+            is_working: false,
+            applied: 0,
+            has_warned: false,
+            signed_replies: SignedReplies::default(),
+            idle: Vec::new(),
+            resigning: Vec::new(),
+        })
+    }
+
+    pub(super) fn on_started(&mut self, me: ReplicaHandle) {
+        self.me = Some(me.clone());
+        let interval = self.server.config().digest_every;
+        if !interval.is_zero() && runtime::is_running() {
+            runtime::spawn(async move {
+                sleep(interval).await;
+                while me.input(Input::DigestTimer) {
+                    sleep(interval).await;
+                }
+            });
+        }
+        self.renew_standby();
+        self.flush(self.context.clock.now());
+    }
+
+    pub(super) fn on_stopped(&mut self) {
+        for caller in self.server.drain_callers() {
+            caller.send(Err(Error::stopping(Outcome::Unknown))).ok();
+        }
+    }
+
+    pub(super) fn me(&self) -> ReplicaHandle {
+        self.me.clone().expect("an actor starts before it handles mail")
+    }
+
+    pub(crate) fn replica(&self) -> &AnyReplica {
+        self.server.replica()
+    }
+
+    /// Handles mail. Returns the mail with which the actor must go on, if work is left.
+    pub(super) fn handle(&mut self, mail: Mail) -> Option<Mail> {
+        let _guard = AbortOnPanic("replica");
+        let mut now = self.context.clock.now();
+        let has_role_run = matches!(mail, Mail::Work { has_role_run: true });
+        match mail {
+            Mail::Wake(wake) => {
+                wake.take_calls(&mut self.new_calls);
+                self.start_calls(now);
+            }
+            Mail::StartCalls => self.start_calls(now),
+            Mail::Outputs(outputs) => self.step(now, Input::Protocol(outputs)),
+            Mail::Requests(from, requests) => self.on_requests(now, &from, requests),
+            Mail::Responses(all) => {
+                all.into_iter().for_each(|it| self.step(now, Input::Response(it)))
+            }
+            Mail::Tick => self.step(now, Input::Tick),
+            Mail::Work { .. } => self.is_working = false,
+            Mail::Run(job) => {
+                job(self);
+                now = self.context.clock.now();
+            }
+            Mail::Stop => return None,
+        }
+        let mut next = None;
+        if !self.is_working && self.server.has_work() {
+            // A leader with many commands first lets its role send the newest ones, so that the
+            // followers write them meanwhile.
+            let waits = !has_role_run
+                && self.server.proposed() > LEADER_COMMANDS_MIN
+                && self.context.protocol.has_inputs();
+            if !waits {
+                now = self.work(now);
+            }
+            self.is_working = self.server.has_work();
+            next = self.is_working.then_some(Mail::Work { has_role_run: waits });
+        }
+        self.flush(now);
+        next
+    }
+
+    /// Passes an input to the server. Its effects wait for [`Self::carry_out`].
+    #[inline]
+    fn step(&mut self, time: Time, input: ServerInput) {
+        self.server.step(Now { time, node: &self.context }, input, &mut self.effects);
+    }
+
+    pub(super) fn input(&mut self, input: ServerInput) {
+        let now = self.context.clock.now();
+        self.step(now, input);
+        self.carry_out(now);
+    }
+
+    /// Keeps a call for [`Mail::StartCalls`]. Returns whether it is the first.
+    pub(super) fn add_call(&mut self, call: PendingCall) -> bool {
+        self.new_calls.push(call);
+        self.new_calls.len() == 1
+    }
+
+    fn start_calls(&mut self, now: Time) {
+        let mut calls = mem::take(&mut self.new_calls);
+        for call in calls.drain(..) {
+            let PendingCall {
+                mut ask,
+                after,
+                eventual,
+                may_batch,
+                deadline,
+                answer: caller,
+                parent,
+            } = call;
+            let ReplicaContext { group, name, .. } = &self.context;
+            if let Err(error) = eventual.apply_to_log((&mut ask, after), *group, name) {
+                caller.send(Err(error)).ok();
+                continue;
+            }
+            let (may_batch, parent) = (may_batch && !parent.is_traced(), parent.named_after(&ask));
+            self.step(now, Input::Call { ask, caller, deadline, may_batch });
+            if parent.is_traced()
+                && let Some(Effect::Note(Event::Started(call))) = self.effects.last()
+            {
+                self.spans.on_call(*call, parent);
+            }
+        }
+        self.new_calls = calls;
+    }
+
+    fn on_requests(&mut self, now: Time, from: &Origin, requests: Vec<Attempted>) {
+        for request in requests {
+            let input = match (from, &self.context.byzantine) {
+                (Origin::ExternalClient(client), Some(_)) => self
+                    .signed_replies
+                    .on_request(&self.context, &self.server, client, request)
+                    .map(Input::SignedRequest),
+                _ => Some(Input::Request(from.clone(), request)),
+            };
+            input.into_iter().for_each(|input| self.step(now, input));
+        }
+    }
+
+    /// Lets the server work for one [`Slice`]. Returns the time after that.
+    fn work(&mut self, now: Time) -> Time {
+        let (mut slice, before) =
+            (Slice::begin(now, self.server.proposed()), self.replica().applied());
+        while self.server.has_work() && !slice.is_over() {
+            let began = slice.now;
+            // A traced entry is applied alone, within its span.
+            let next =
+                self.spans.has_contexts().then(|| self.server.next_entry().cloned()).flatten();
+            let commands = if next.is_some() { 1 } else { COMMANDS_AT_ONCE };
+            let Self { server, context: node, effects, spans, .. } = self;
+            spans.in_apply(next.as_ref(), || {
+                server.step(Now { time: began, node }, Input::Work { commands }, effects)
+            });
+            slice.now = self.context.clock.now();
+            self.carry_out(slice.now);
+            if self.applied > 0 {
+                slice.on_applied(mem::take(&mut self.applied));
+                let took = slice.now.since(began);
+                self.context.metrics.iter().for_each(|metrics| metrics.apply.record(took));
+                self.warn_if_slow("commands take", took, "to be applied");
+            }
+        }
+        if self.replica().applied() != before {
+            self.context.group_status.set_applied(self.replica().applied());
+        }
+        slice.now
+    }
+
+    /// Sends what a handler has produced, each kind as one batch.
+    fn flush(&mut self, now: Time) {
+        self.step(now, Input::Flush);
+        self.carry_out(now);
+        self.context.group_status.set_calls(self.server.needs_ticks());
+        while let Some((to, items)) = self.items.pop_first() {
+            self.context.links.send(to, items);
+        }
+        if !self.idle.is_empty() && self.new_calls.is_empty() && self.server.is_quiet() {
+            for idle in self.idle.drain(..) {
+                idle.send(()).ok();
+            }
+        }
+    }
+
+    pub(crate) fn notify_when_idle(&mut self, idle: oneshot::Sender<()>) {
+        self.idle.push(idle);
+    }
+
+    /// Transfers the leadership. The answer says whether nothing is left to do.
+    pub(crate) fn resign(&mut self, answer: oneshot::Sender<bool>) {
+        self.resigning.push(answer);
+        self.input(Input::Resign);
+    }
+
+    pub(crate) fn on_trace_context(&mut self, message: &[u8]) {
+        self.spans.on_context(message);
+    }
+
+    pub(crate) fn on_peer_reachable(&mut self, peer: NodeId) {
+        if self.context.features.has(peer, Feature::Releases) == Some(false)
+            && runtime::is_running()
+        {
+            self.probe(peer);
+        }
+        self.input(Input::PeerReachable(peer));
+    }
+
+    /// Finds out which commands a peer knows that does not report its release.
+    fn probe(&self, peer: NodeId) {
+        let ReplicaContext { network, peer_table, name, kind, .. } = &self.context;
+        let (network, peer_table, name, kind, me) =
+            (Arc::clone(network), peer_table.clone(), Arc::clone(name), *kind, self.me());
+        runtime::spawn(async move {
+            while let Some(address) = peer_table.address(peer) {
+                let commands = kind.state.interface.command_forms(kind.state.optional_arguments);
+                match known_commands(&network, &address, (&*name, kind.name), commands.collect())
+                    .await
+                {
+                    Ok(known) => {
+                        let release = Release::assumed(kind.state, |name| known.contains_key(name));
+                        let release = known.iter().fold(release, |release, (name, lacks)| {
+                            release.without_arguments(name, lacks)
+                        });
+                        me.input(Input::PeerRelease(peer, Box::new(release)));
+                        return;
+                    }
+                    // The peer will host the group soon.
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        sleep(Duration::from_secs(1)).await
+                    }
+                    // The peer is asked again when it can be reached again.
+                    Err(_) => return,
+                }
+            }
+        });
+    }
+}
+
+/// Effects.
+impl ReplicaHost {
+    fn carry_out(&mut self, now: Time) {
+        let mut effects = mem::take(&mut self.effects);
+        for effect in effects.drain(..) {
+            match effect {
+                Effect::Finish { call, caller, result } => self.finish(call, caller, result),
+                Effect::Refuse(caller, refusal) => {
+                    drop(caller.send(Err(refusal_error(&self.context.name, refusal))))
+                }
+                Effect::Protocol(input) => self.send_to_protocol(now, input),
+                Effect::Request(to, request) => self.post(to, Kind::Request, request.encoded()),
+                Effect::Respond(Origin::Peer(to), response) => {
+                    self.post(to, Kind::Response, response.encoded())
+                }
+                Effect::Respond(Origin::ExternalClient(client), response) => {
+                    client.answer(response)
+                }
+                Effect::SignReply(reply) => self.signed_replies.on_reply(&self.context, &reply),
+                Effect::SendRelease(to) => self.send_release(to),
+                Effect::SendDigest(report) => {
+                    let bytes = rmp_serde::to_vec_named(&report).expect("it has plain values");
+                    self.broadcast(Feature::Digests, Kind::Digest, &bytes.into());
+                }
+                Effect::ComputeDigest => self.compute_digest(),
+                Effect::TakeSnapshot(cut) => self.take_snapshot(*cut),
+                Effect::SkipSnapshot => self.skip_snapshot(),
+                Effect::RestoreSnapshot(snapshot) => self.restore_snapshot(snapshot),
+                Effect::DiscardState => self.context.archive.do_send(Discard(self.context.group)),
+                Effect::Free(replica) => (self.context.workers)(Box::new(move || drop(replica))),
+                Effect::MarkDiverged(reason) => self.mark_diverged(&reason),
+                Effect::Recover(action) => (self.context.recover)(*action),
+                Effect::Note(event) => self.on_event(now, event),
+            }
+        }
+        self.effects = effects;
+    }
+
+    #[inline]
+    fn finish(&mut self, call: CallId, caller: Caller, result: Result<Answered, CallError>) {
+        self.spans.on_finish(call, result.as_ref().err());
+        let ReplicaContext { group, name, peer_table, .. } = &self.context;
+        // This node may know no leader although there is one.
+        let cause = || {
+            peer_table.standing().refusal().map(str::to_owned).or_else(|| self.server.stop_reason())
+        };
+        let answer = match lacks_leader(&result).then(cause).flatten() {
+            Some(cause) => Err(Error::without_leader(name, &cause)),
+            None => Answer::from_result(result, *group, name),
+        };
+        caller.send(answer).ok();
+    }
+
+    fn send_to_protocol(&mut self, now: Time, input: ProtocolInput) {
+        let ReplicaContext { node, name: group, metrics, protocol, .. } = &mut self.context;
+        if let ProtocolInput::Submit(entries) = &input {
+            if let Some((metrics, first)) = metrics.as_mut().zip(entries.first()) {
+                metrics.timed.get_or_insert((first.ticket, now));
+            }
+            entries.iter().for_each(|entry| self.spans.on_propose(entry.ticket, &entry.command));
+        } else if let ProtocolInput::Behind(is_behind) = input {
+            let change = if is_behind { "too many" } else { "few enough" };
+            tracing::warn!(%node, %group, "{change} committed entries wait to be applied");
+        }
+        protocol.pass(input);
+    }
+
+    fn post(&mut self, to: NodeId, kind: Kind, bytes: Vec<u8>) {
+        let item = Item { group: self.context.group, kind, bytes: bytes.into() };
+        self.items.entry(to).or_default().push(item);
+    }
+
+    /// Sends an item to the other members that know its kind, ahead of what is collected.
+    fn broadcast(&self, feature: Feature, kind: Kind, bytes: &Bytes) {
+        let ReplicaContext { node, group, group_status, features, links, .. } = &self.context;
+        for peer in group_status.membership().members() {
+            if peer != *node && features.has(peer, feature) == Some(true) {
+                links.send(peer, vec![Item { group: *group, kind, bytes: bytes.clone() }]);
+            }
+        }
+    }
+
+    fn send_release(&mut self, to: Option<NodeId>) {
+        for peer in self.context.features.peers().filter(|peer| to.is_none_or(|to| to == *peer)) {
+            if peer != self.context.node
+                && self.context.features.has(peer, Feature::Releases) == Some(true)
+            {
+                self.post(peer, Kind::Release, self.server.releases().own().encoded());
+            }
+        }
+    }
+
+    fn mark_diverged(&self, reason: &str) {
+        if let Some(data) = &self.context.data
+            && let Err(error) =
+                write_file(&divergence_marker(data, self.context.group), reason, PUBLIC)
+        {
+            tracing::error!(%error, "after a restart, the diverged replica would serve again");
+        }
+    }
+}
+
+/// Status, metrics, logs and traces.
+impl ReplicaHost {
+    #[inline]
+    fn on_event(&mut self, now: Time, event: Event) {
+        let ReplicaContext { node, name: group, group_status: status, metrics, .. } =
+            &mut self.context;
+        match event {
+            Event::Started(_) => {}
+            Event::Attempted(call, entry) => {
+                if let Some(context) = self.spans.on_request(call, &entry) {
+                    self.broadcast(Feature::Traces, Kind::Trace, &context);
+                }
+            }
+            Event::Applied { entry, reply, batched } => {
+                self.applied += usize::from(batched.unwrap_or(1));
+                self.snapshots.feed_standby(&entry, reply.as_ref());
+                reply.inspect(|reply| self.report_results(&entry, reply, batched.is_some()));
+            }
+            Event::Answered { ticket, is_query, failure } => {
+                self.spans.on_answer(ticket);
+                if let Some(metrics) = metrics {
+                    metrics.on_answer(now, ticket, failure.is_none());
+                    failure.filter(|_| !is_query).inspect(|failure| metrics.count_failure(failure));
+                }
+            }
+            Event::Unreadable(reason) => tracing::warn!(
+                %node, %group, %reason, "refused a command that replicas could not apply"
+            ),
+            Event::Ignored(reason) => {
+                tracing::warn!(%group, ?reason, "a client's request is ignored")
+            }
+            Event::Rerouted => metrics.iter_mut().for_each(|metrics| metrics.timed = None),
+            Event::ReleasesChanged => self.publish_releases(),
+            Event::Stopped(Some(reason)) => tracing::error!(
+                %node, %group, %reason,
+                "this node has stopped applying commands to the group; other groups and nodes \
+                 continue"
+            ),
+            Event::Stopped(None) => {
+                tracing::info!(%node, %group, "this node applies the group's commands again")
+            }
+            Event::CaughtUp(is_so) => status.set_caught_up(is_so),
+            Event::VoterTime(time) => status.set_voter_time(now, time),
+            Event::TimeAdvanced => {
+                tracing::info!(%group, "clocks were corrected: advancing the log time")
+            }
+            Event::Compared(index, verdict) => {
+                if status.set_comparison(index, verdict.clone())
+                    && let Verdict::Disputed(fields) = verdict
+                {
+                    tracing::warn!(%node, %group, %index, ?fields, "a peer has another state");
+                }
+            }
+            Event::Transactions(transactions) => status.set_transactions(transactions),
+            Event::Evidence(evidence) => report_evidence(&self.context, &evidence),
+            Event::SnapshotDeclined => self.decline_snapshot(),
+            Event::Resigned(is_done) => {
+                for answer in self.resigning.drain(..) {
+                    answer.send(is_done).ok();
+                }
+            }
+        }
+    }
+
+    /// Logs the commands of an entry that panicked. Counts the results, if this node answers them.
+    fn report_results(&self, entry: &Decided, reply: &Reply, is_batch: bool) {
+        let ReplicaContext { node, name: group, metrics, .. } = &self.context;
+        let metrics = metrics.as_ref().filter(|_| entry.ticket.is_some());
+        let on_rejected = |rejection| {
+            if rejection == Rejection::Panicked {
+                tracing::error!(
+                    %node, %group, index = entry.index.0,
+                    "a command panicked; it has the same outcome on every replica"
+                );
+            }
+            // The failure of a whole entry is counted with its answer.
+            metrics
+                .filter(|_| reply.is_ok())
+                .inspect(|it| it.count_failure(&Failure::Rejected(rejection)));
+        };
+        let succeeded = match reply {
+            Ok(replies) if is_batch => {
+                BatchReplies::new(replies).filter_map(|it| it.map_err(on_rejected).ok()).count()
+            }
+            Ok(_) => 1,
+            Err(rejection) => return on_rejected(*rejection),
+        };
+        metrics.inspect(|metrics| metrics.applied.increment(succeeded as u64));
+    }
+
+    /// Publishes the releases of the members, for operators and for the sending of snapshots.
+    fn publish_releases(&self) {
+        let ReplicaContext { node, name: group, group_status, peer_table, .. } = &self.context;
+        let (versions, releases, membership) =
+            (self.replica().versions(), self.server.releases(), group_status.membership());
+        let version = versions.program;
+        if group_status.versions().program != version {
+            tracing::info!(%node, %group, version, "the group uses this program version");
+        }
+        if versions.framework > Versions::FIRST.framework {
+            peer_table.require_newer_release();
+        }
+        let of = |member| if member == *node { Some(releases.own()) } else { releases.of(member) };
+        group_status.set_release(ReleaseStatus {
+            versions,
+            program: self.replica().program().version(),
+            members: membership.members().map(|it| (it, of(it).map(Release::versions))).collect(),
+            stopped: self.server.stop_reason(),
+            stopped_on: membership
+                .members()
+                .filter(|it| releases.of(*it).is_some_and(Release::is_stopped))
+                .collect(),
+        });
+    }
+
+    /// Logs a warning if other actors on this thread were delayed for longer than a heartbeat.
+    pub(super) fn warn_if_slow(&mut self, what: &str, took: Duration, why: &str) {
+        if took <= self.server.config().heartbeat || self.context.is_apart || self.has_warned {
+            return;
+        }
+        self.has_warned = true;
+        tracing::warn!(
+            node = %self.context.node, group = %self.context.name, ?took,
+            "{what} longer {why} than the heartbeat interval, which can cause elections; host this \
+             group with .own_thread(), or with .snapshot_standby() if copies take long"
+        );
+    }
+}
+
+fn refusal_error(name: &str, refusal: Refusal) -> Error {
+    match refusal {
+        Refusal::Busy(error) => Error::of_call(&error, name),
+        Refusal::LongKey(reason) => Error::new(Code::TooLarge, reason),
+        Refusal::NoTransactions(node) => {
+            let message = format!(
+                "{name:?} takes part in transactions once all its members run a release that knows \
+                 them; {node} does not"
+            );
+            Error::new(Code::NotYet, message)
+        }
+        Refusal::UnknownCommand(reason) => Error::new(Code::NotYet, format!("{name:?}: {reason}")),
+        Refusal::AllStopped(reason) => {
+            let message = format!("no node can apply commands to {name:?} any more: {reason}");
+            Error::new(Code::GroupStopped, message)
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! The actor of a group's replica on this node.
+//!
+//! The core's [server](consensus_core::server) makes all decisions. [`Replica`] gives it a mailbox
+//! with the user's type. `host.rs` does all else, and is compiled once.
+
+mod byzantine;
+mod context;
+mod host;
+mod inbox;
+mod memory_limit;
+mod slice;
+mod snapshots;
+mod standby;
+
+use std::{
+    any::Any,
+    marker::PhantomData,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use actix::{
+    Actor, ActorContext, ActorFutureExt, Addr, ArbiterHandle, AsyncContext, Context, Handler,
+    Message, WeakAddr, WrapFuture,
+};
+use consensus_core::{
+    NodeId, StateMachine,
+    client::{Attempted, Response},
+    server::ProtocolOutput,
+};
+
+pub(crate) use self::{
+    context::{ByzantineContext, ProtocolHandle, ReplicaContext},
+    host::ReplicaHost,
+    inbox::Inbox,
+    memory_limit::Memory,
+    snapshots::StateCopy,
+};
+use crate::{client::pending_call::PendingCall, transport::external_client::ExternalClient};
+
+/// The actor that holds a group's state on this node.
+///
+/// Its address accepts the messages that `#[replicated]` generates for commands and queries:
+/// `addr.send(counter::Add { by: 1 }).await??`.
+pub struct Replica<S: StateMachine> {
+    /// The mutex is never locked. It makes the actor `Sync`.
+    host: Mutex<Box<ReplicaHost>>,
+    state: PhantomData<fn() -> S>,
+}
+
+/// A message of the framework to a replica.
+pub(crate) enum Mail {
+    /// Calls wait in the inbox.
+    Wake(inbox::Wake),
+    /// Calls have arrived as messages.
+    StartCalls,
+    /// Outputs of the protocol, in order.
+    Outputs(Vec<ProtocolOutput>),
+    /// Requests of callers outside this node.
+    Requests(Origin, Vec<Attempted>),
+    /// Answers to requests that were sent to a peer.
+    Responses(Vec<Response>),
+    Tick,
+    /// Go on with the protocol's outputs.
+    Work {
+        has_role_run: bool,
+    },
+    /// Any rare request.
+    Run(Job),
+    Stop,
+}
+
+type Job = Box<dyn FnOnce(&mut ReplicaHost) + Send>;
+
+impl Message for Mail {
+    type Result = ();
+}
+
+/// The source of requests from outside this node.
+#[derive(Clone)]
+pub(crate) enum Origin {
+    /// A peer, for its own callers.
+    Peer(NodeId),
+    /// A client that is not a member.
+    ExternalClient(ExternalClient),
+}
+
+/// The address of a replica of any state machine.
+#[derive(Clone)]
+pub(crate) struct ReplicaHandle(Arc<dyn Mailbox>);
+
+trait Mailbox: Any + Send + Sync {
+    /// Returns false if the actor is known to have ended.
+    fn post(&self, mail: Mail) -> bool;
+}
+
+impl<S: StateMachine> Mailbox for Addr<Replica<S>> {
+    fn post(&self, mail: Mail) -> bool {
+        self.do_send(mail);
+        true
+    }
+}
+
+impl<S: StateMachine> Mailbox for WeakAddr<Replica<S>> {
+    fn post(&self, mail: Mail) -> bool {
+        self.upgrade().is_some_and(|it| it.connected() && it.post(mail))
+    }
+}
+
+impl ReplicaHandle {
+    pub(crate) fn new<S: StateMachine>(address: Addr<Replica<S>>) -> Self {
+        Self(Arc::new(address))
+    }
+
+    /// Returns the typed address.
+    pub(crate) fn address<S: StateMachine>(&self) -> Option<&Addr<Replica<S>>> {
+        (&*self.0 as &dyn Any).downcast_ref()
+    }
+
+    pub(crate) fn post(&self, mail: Mail) {
+        self.0.post(mail);
+    }
+
+    /// Runs `job` on the actor.
+    pub(crate) fn run(&self, job: impl FnOnce(&mut ReplicaHost) + Send + 'static) {
+        self.post(Mail::Run(Box::new(job)));
+    }
+
+    /// Passes an input to the server. Returns false if the actor is known to have ended.
+    pub(crate) fn input(&self, input: host::ServerInput) -> bool {
+        self.0.post(Mail::Run(Box::new(|host| host.input(input))))
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Starts the actor on an arbiter, or else on this thread.
+    pub(crate) fn launch(host: Box<ReplicaHost>, arbiter: Option<&ArbiterHandle>) -> ReplicaHandle {
+        let replica = Self { host: Mutex::new(host), state: PhantomData };
+        ReplicaHandle::new(match arbiter {
+            Some(arbiter) => Self::start_in_arbiter(arbiter, move |_| replica),
+            None => replica.start(),
+        })
+    }
+
+    /// Starts a call that has arrived as a message, together with others that wait in the mailbox.
+    pub(crate) fn call(&mut self, call: PendingCall, ctx: &mut Context<Self>) {
+        if self.host().add_call(call) {
+            ctx.notify(Mail::StartCalls);
+        }
+    }
+
+    pub(crate) fn host(&mut self) -> &mut ReplicaHost {
+        self.host.get_mut().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<S: StateMachine> Actor for Replica<S> {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.host().on_started(ReplicaHandle(Arc::new(ctx.address().downgrade())));
+    }
+
+    fn stopped(&mut self, _: &mut Self::Context) {
+        self.host().on_stopped();
+    }
+}
+
+impl<S: StateMachine> Handler<Mail> for Replica<S> {
+    type Result = ();
+
+    fn handle(&mut self, mail: Mail, ctx: &mut Self::Context) {
+        if matches!(mail, Mail::Stop) {
+            ctx.stop();
+        }
+        // The rest is done once other tasks on this thread have had a turn.
+        if let Some(next) = self.host().handle(mail) {
+            ctx.spawn(
+                tokio::task::yield_now().into_actor(self).map(|(), it, ctx| it.handle(next, ctx)),
+            );
+        }
+    }
+}

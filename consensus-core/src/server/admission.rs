@@ -1,0 +1,81 @@
+//! Which requests the leader takes into the log, and which wait for the end of a pause.
+
+use bytes::Bytes;
+
+use crate::{
+    client::Request,
+    error::SubmitError,
+    process::Submission,
+    replica::{AnyReplica, EnvelopeRef, GroupCommand, Mutant},
+};
+
+/// The maximum size of an encoded command or query, with the key of its state.
+pub const COMMAND_BYTES_MAX: usize = 1 << 20;
+
+/// The maximum size of a request: the largest command and its envelope. A larger entry might not
+/// fit into a frame, and would stop the group.
+const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1_024;
+
+/// What the request of a transaction may have beyond that: the lengths of its calls, and the names
+/// of its participants.
+const TRANSACTION_BYTES_MAX: usize = 48 << 10;
+
+pub(super) struct Admission {
+    keys_max: usize,
+    /// The entries that wait until a backup's pause has ended, or the lent state is back.
+    paused: Vec<Submission>,
+}
+
+impl Admission {
+    pub(super) fn new(keys_max: usize) -> Self {
+        Self { keys_max, paused: Vec::new() }
+    }
+
+    pub(super) fn is_too_large(request: &Request) -> bool {
+        let is_transaction = || match request {
+            Request::Propose(entry) => is_transaction(entry),
+            Request::Query { query, .. } => GroupCommand::is_encoded_in(query),
+            Request::Admin(_) => false,
+        };
+        let excess = request.size().saturating_sub(REQUEST_BYTES_MAX);
+        excess > TRANSACTION_BYTES_MAX || excess > 0 && !is_transaction()
+    }
+
+    /// Checks that the group knows the kind of an entry, and has room for its idempotency key.
+    pub(super) fn check(&self, replica: &AnyReplica, entry: &Bytes) -> Result<(), SubmitError> {
+        if !replica.knows_transactions() && is_transaction(entry) {
+            // The group is raised soon, unless some member runs an earlier release.
+            return Err(SubmitError::NotLeader { leader: None });
+        }
+        if replica.lacks_room_for_key(entry, self.keys_max)
+            && !replica.bugs().has(Mutant::KeyLimitIgnored)
+        {
+            return Err(SubmitError::TooManyKeys { limit: self.keys_max });
+        }
+        Ok(())
+    }
+
+    /// Returns whether an entry must wait for a backup. Transactions that have begun continue, so
+    /// that they end.
+    pub(super) fn must_pause(&self, is_paused: bool, entry: &Bytes) -> bool {
+        (is_paused || self.has_paused())
+            && GroupCommand::in_entry(entry).is_none()
+            && EnvelopeRef::command(entry).is_some()
+    }
+
+    pub(super) fn pause(&mut self, entry: Submission) {
+        self.paused.push(entry);
+    }
+
+    pub(super) fn has_paused(&self) -> bool {
+        !self.paused.is_empty()
+    }
+
+    pub(super) fn take_paused(&mut self) -> Vec<Submission> {
+        std::mem::take(&mut self.paused)
+    }
+}
+
+fn is_transaction(entry: &[u8]) -> bool {
+    matches!(GroupCommand::in_entry(entry), Some(GroupCommand::Transaction(_)))
+}

@@ -1,0 +1,106 @@
+//! The protocol's outputs that the server has not carried out yet. Their number is limited, because
+//! a replica may apply entries more slowly than its group commits them.
+
+use std::collections::VecDeque;
+
+use super::ProtocolOutput;
+use crate::{log::Decided, replica::Batch};
+
+/// The maximum number of waiting entries. With more, the protocol must accept no new commands. A
+/// batch counts as much as its commands.
+const ENTRIES_MAX: usize = 1 << 18;
+
+/// The maximum number of bytes of waiting commands.
+const BYTES_MAX: usize = 256 << 20;
+
+#[derive(Default)]
+pub(super) struct Backlog {
+    outputs: VecDeque<ProtocolOutput>,
+    /// Earlier outputs that need the state, while the replica is stopped or has lent it.
+    held: VecDeque<ProtocolOutput>,
+    entries: usize,
+    bytes: usize,
+    is_behind: bool,
+}
+
+impl Backlog {
+    pub(super) fn push(&mut self, output: ProtocolOutput) {
+        for entry in entries(&output) {
+            self.entries += usize::from(batched_commands(entry).unwrap_or(1));
+            self.bytes += size(entry);
+        }
+        self.outputs.push_back(output);
+    }
+
+    #[inline]
+    pub(super) fn first(&self) -> Option<&ProtocolOutput> {
+        self.outputs.front()
+    }
+
+    #[inline]
+    pub(super) fn pop(&mut self) -> Option<ProtocolOutput> {
+        self.outputs.pop_front()
+    }
+
+    /// Puts back the part of the oldest output that was not carried out.
+    pub(super) fn put_back(&mut self, rest: ProtocolOutput) {
+        self.outputs.push_front(rest);
+    }
+
+    pub(super) fn hold(&mut self, output: ProtocolOutput) {
+        self.held.push_back(output);
+    }
+
+    /// Puts the held outputs back, before all others.
+    pub(super) fn release_held(&mut self) {
+        while let Some(output) = self.held.pop_back() {
+            self.outputs.push_front(output);
+        }
+    }
+
+    /// Drops the held outputs, because a snapshot covers them.
+    pub(super) fn drop_held(&mut self) {
+        for entry in std::mem::take(&mut self.held).iter().flat_map(entries) {
+            self.subtract(entry);
+        }
+    }
+
+    /// Returns the entries that wait and are not held.
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Decided> {
+        self.outputs.iter().flat_map(entries)
+    }
+
+    /// Subtracts an entry that no longer waits. Returns the number of commands, if it is a batch.
+    pub(super) fn subtract(&mut self, entry: &Decided) -> Option<u8> {
+        let batched = batched_commands(entry);
+        self.entries -= usize::from(batched.unwrap_or(1));
+        self.bytes -= size(entry);
+        batched
+    }
+
+    /// Returns whether too much waits, if that has changed. Once a limit was exceeded, this remains
+    /// so until half of it is left. It is never so for an `exempt` replica.
+    #[inline]
+    pub(super) fn behind_change(&mut self, exempt: bool) -> Option<bool> {
+        let share = if self.is_behind { 2 } else { 1 };
+        let is_much = self.entries > ENTRIES_MAX / share || self.bytes > BYTES_MAX / share;
+        let is_behind = is_much && !exempt;
+        let was_behind = std::mem::replace(&mut self.is_behind, is_behind);
+        (was_behind != is_behind).then_some(is_behind)
+    }
+}
+
+#[inline]
+pub(super) fn entries(output: &ProtocolOutput) -> &[Decided] {
+    if let ProtocolOutput::Apply(entries) = output { entries.as_slice() } else { &[] }
+}
+
+/// Returns the number of commands in a batch, at least one; `None` for any other entry.
+fn batched_commands(entry: &Decided) -> Option<u8> {
+    let batch = entry.command.as_deref().and_then(Batch::in_entry);
+    batch.map(|batch| batch.commands_left().max(1) as u8)
+}
+
+fn size(entry: &Decided) -> usize {
+    entry.command.as_ref().map_or(0, bytes::Bytes::len)
+}

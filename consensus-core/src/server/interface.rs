@@ -1,0 +1,288 @@
+//! What a host passes to a server, and what it gets back.
+
+use std::{time::Duration, vec::IntoIter};
+
+use bytes::Bytes;
+
+use crate::{
+    client::{
+        Admin, Answered, Ask, Attempt, Attempted, CallError, CallId, Failure, Patience, Response,
+    },
+    divergence::{Report, Verdict},
+    error::SubmitError,
+    log::{Decided, Index},
+    members::NodeId,
+    membership::Membership,
+    pbft,
+    process::{GroupId, Submission, Ticket},
+    read::Read,
+    releases::Release,
+    replica::{AnyReplica, ClockReading, KEYS_MAX, Reply},
+    snapshot::{Cut, SnapshotId},
+    time::{Time, WallTime},
+    transaction::{Action, Heuristic},
+};
+
+/// The settings of a server.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// This node.
+    pub node: NodeId,
+    /// The group.
+    pub group: GroupId,
+    /// When calls are sent again.
+    pub timeouts: Patience,
+    /// The number of the first attempt, below 2^62. It must differ at each start, so that late
+    /// answers to the previous process are not mistaken for new ones.
+    pub first_attempt: Attempt,
+    /// The deadline of calls that have none of their own.
+    pub deadline: Duration,
+    /// How often peers report their clocks.
+    pub heartbeat: Duration,
+    /// The highest version of its program to which the group is raised.
+    pub version_max: u32,
+    /// The number of idempotency keys at which the leader refuses new ones.
+    pub keys_max: usize,
+    /// How often replicas compare their states; zero for never.
+    pub digest_every: Duration,
+    /// What the group decides alone for transactions that stay in doubt.
+    pub heuristic: Option<Heuristic>,
+    /// How many replicas may lie; `None` if replicas trust each other.
+    pub faulty_max: Option<usize>,
+    /// Whether the replica waits for [`Input::Restored`] before it applies an entry.
+    pub is_restoring: bool,
+    /// The reason, if an earlier process has found that the state has diverged.
+    pub divergence: Option<String>,
+    /// For the simulator: the first release checks no entry, and raises no version.
+    pub(crate) is_first_release: bool,
+    #[cfg(feature = "mutants")]
+    pub(crate) client_bug: Option<crate::client::Mutant>,
+}
+
+impl Config {
+    /// Returns the defaults for a group with this election timeout.
+    pub fn new(node: NodeId, group: GroupId, timeout: Duration) -> Self {
+        Self {
+            node,
+            group,
+            timeouts: Patience { retry_after: timeout, pause: timeout / 10 },
+            first_attempt: Attempt(1),
+            deadline: timeout * 10,
+            heartbeat: timeout / 10,
+            version_max: u32::MAX,
+            keys_max: KEYS_MAX,
+            digest_every: Duration::ZERO,
+            heuristic: None,
+            faulty_max: None,
+            is_restoring: false,
+            divergence: None,
+            is_first_release: false,
+            #[cfg(feature = "mutants")]
+            client_bug: None,
+        }
+    }
+}
+
+/// The time of a step, and what the node knows at that time.
+#[derive(Clone, Copy)]
+pub struct Now<'a> {
+    /// The node's monotonic clock.
+    pub time: Time,
+    /// The rest.
+    pub node: &'a dyn NodeView,
+}
+
+/// What a node knows outside the server. Most steps need none of it, so the server asks.
+pub trait NodeView {
+    /// Returns the node's wall clocks.
+    fn clocks(&self, now: Time) -> ClockReading;
+    /// Returns the last clock reading of each peer, and when it arrived.
+    fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)>;
+    /// Returns the group's members, as the protocol has them.
+    fn membership(&self) -> Membership;
+    /// Returns whether a peer can be reached.
+    fn is_present(&self, peer: NodeId) -> bool;
+    /// Returns whether a backup holds back new commands.
+    fn is_paused(&self) -> bool;
+}
+
+/// An output of the protocol for the server.
+#[derive(Debug)]
+pub enum ProtocolOutput {
+    /// Apply these entries.
+    Apply(IntoIter<Decided>),
+    /// Answer a read once `at` is applied.
+    ReadReady { ticket: Ticket, at: Index },
+    /// A command or read is refused.
+    Answer { ticket: Ticket, error: SubmitError },
+    /// An operator's request is done.
+    Done { ticket: Ticket },
+    /// Take a snapshot of the state at this point.
+    TakeSnapshot(Cut),
+    /// A requested snapshot is not taken.
+    DeclineSnapshot,
+    /// Replace the state with this snapshot.
+    RestoreSnapshot(SnapshotId),
+    /// A remote client needs a signed reply, or a replica is proven to be faulty.
+    Notice(Box<pbft::Notice>),
+    /// Send calls to this leader from now on.
+    Route { leader: Option<NodeId> },
+}
+
+/// An input of a server. `C` is a caller on this node, and `R` the sender of a request.
+pub enum Input<C, R> {
+    /// A caller on this node calls. With `may_batch`, its command may share an entry.
+    Call { ask: Ask, caller: C, deadline: Option<Duration>, may_batch: bool },
+    /// A peer or a remote client sends a request.
+    Request(R, Attempted),
+    /// A remote client sends a signed request, under PBFT.
+    SignedRequest(Box<pbft::Request>),
+    /// A peer answers a request of this node.
+    Response(Response),
+    /// The protocol has these outputs. They wait for [`Self::Work`].
+    Protocol(Vec<ProtocolOutput>),
+    /// Carry out waiting outputs, until so many commands are applied or an effect needs the state.
+    Work { commands: usize },
+    /// Send what the inputs since the last flush have produced.
+    Flush,
+    /// Time has passed.
+    Tick,
+    /// A peer reports its release.
+    PeerRelease(NodeId, Box<Release>),
+    /// A peer can be reached again.
+    PeerReachable(NodeId),
+    /// A peer reports the digest of its state.
+    PeerDigest(NodeId, Box<Report>),
+    /// The result of [`Effect::ComputeDigest`].
+    DigestComputed(Option<Box<Report>>),
+    /// [`Config::digest_every`] has passed.
+    DigestTimer,
+    /// The replica from a snapshot, or why this program cannot read it.
+    Restored(Result<Box<AnyReplica>, String>),
+    /// The lent state will be away for long, so another node should lead.
+    LongLoan,
+    /// The lent state is back.
+    Returned(Box<AnyReplica>),
+    /// The node shuts down, so another one must lead.
+    Resign,
+}
+
+/// An action for the host.
+pub enum Effect<C, R> {
+    /// Answer a caller.
+    Finish { call: CallId, caller: C, result: Result<Answered, CallError> },
+    /// Answer a caller whose call was not started.
+    Refuse(C, Refusal),
+    /// Pass this to the protocol.
+    Protocol(ProtocolInput),
+    /// Send a request to a peer.
+    Request(NodeId, Attempted),
+    /// Answer a request.
+    Respond(R, Response),
+    /// Sign a reply, and send it to the remote clients that wait for it.
+    SignReply(pbft::Reply),
+    /// Send this node's release to a peer, or to all.
+    SendRelease(Option<NodeId>),
+    /// Send a digest to the other members.
+    SendDigest(Box<Report>),
+    /// Compute the digest of the state. Copy or borrow the state before the next step.
+    ComputeDigest,
+    /// Write a snapshot. Copy or borrow the state before the next step.
+    TakeSnapshot(Box<Cut>),
+    /// Report a failed snapshot to the protocol: some member could not read it.
+    SkipSnapshot,
+    /// Read a snapshot, and answer with [`Input::Restored`].
+    RestoreSnapshot(SnapshotId),
+    /// Report to the protocol that the state is lost, so that a peer sends a snapshot.
+    DiscardState,
+    /// Drop a replaced state, which may take long.
+    Free(Box<AnyReplica>),
+    /// Store why the state has diverged, for [`Config::divergence`].
+    MarkDiverged(String),
+    /// Finish a transaction whose coordinator has failed.
+    Recover(Box<Action>),
+    /// Take note of an event.
+    Note(Event),
+}
+
+/// An input for the protocol.
+#[derive(Debug)]
+pub enum ProtocolInput {
+    /// Propose commands.
+    Submit(Vec<Submission>),
+    /// Propose the signed request of a remote client.
+    SubmitSigned(Box<pbft::Request>),
+    /// Confirm reads.
+    Read(Vec<Read>),
+    /// Carry out an operator's request.
+    Admin(Ticket, Admin),
+    /// Give up the leadership.
+    Resign(Ticket),
+    /// Too many entries wait to be applied (true), or few enough again (false).
+    Behind(bool),
+}
+
+/// What has happened, for status, metrics, logs, traces and the simulator's checks.
+#[derive(Debug)]
+pub enum Event {
+    /// A call that shares no request has got this id.
+    Started(CallId),
+    /// A call is sent as this entry.
+    Attempted(CallId, Bytes),
+    /// An entry was applied. `batched` is the number of its commands, if it is a batch.
+    Applied { entry: Decided, reply: Option<Reply>, batched: Option<u8> },
+    /// A request to the protocol has ended.
+    Answered { ticket: Ticket, is_query: bool, failure: Option<Failure> },
+    /// An entry was refused because some replica could not apply it.
+    Unreadable(String),
+    /// A signed request is ignored.
+    Ignored(Failure),
+    /// Calls go to another leader.
+    Rerouted,
+    /// The group's versions, or the release of a member, have changed.
+    ReleasesChanged,
+    /// The replica has stopped applying entries for this reason, or continues.
+    Stopped(Option<String>),
+    /// Whether the replica has all that was committed while it knew no leader.
+    CaughtUp(bool),
+    /// The time by the voters' clocks.
+    VoterTime(WallTime),
+    /// The leader advances the time in the log, since clocks were corrected.
+    TimeAdvanced,
+    /// The state at an index was compared with those of the peers.
+    Compared(Index, Verdict),
+    /// The present state of transactions.
+    Transactions(TransactionStatus),
+    /// A replica is proven to be faulty.
+    Evidence(Box<pbft::Evidence>),
+    /// The protocol takes no snapshot on this node.
+    SnapshotDeclined,
+    /// The result of [`Input::Resign`]: whether the node no longer leads, or no other node can.
+    Resigned(bool),
+}
+
+/// Why a call is not started.
+#[derive(Debug)]
+pub enum Refusal {
+    /// Too many calls are in flight.
+    Busy(CallError),
+    /// The key of a state is too long.
+    LongKey(String),
+    /// This member runs a release without transactions.
+    NoTransactions(NodeId),
+    /// The group's version, or the release of a member, lacks the command.
+    UnknownCommand(String),
+    /// The replicas of all voters have stopped, this one for this reason.
+    AllStopped(String),
+}
+
+/// What the transactions of a group do, as far as this node knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransactionStatus {
+    /// The number of transactions for which the group waits for the decision.
+    pub in_doubt: usize,
+    /// Since when it waits for the oldest of them.
+    pub oldest: Option<WallTime>,
+    /// The number of requests that wait for locks on this node.
+    pub waiting: usize,
+}

@@ -1,0 +1,125 @@
+//! Requests that wait for the locks of transactions, and transactions whose coordinator has failed.
+
+use std::{collections::VecDeque, time::Duration};
+
+use super::{Config, TransactionStatus};
+use crate::{
+    process::{Submission, Ticket},
+    replica::{AnyReplica, Commands},
+    time::Time,
+    transaction::{Action, Admission, LockQueue, Recovery, WaitsFor},
+};
+
+pub(super) struct Locks {
+    /// The entries that wait at the leader.
+    queue: LockQueue,
+    /// The queries that wait, each with the time since which it does.
+    reads: VecDeque<(Ticket, Time)>,
+    /// How long a request waits. Then its client sends it again, or gives up.
+    wait_max: Duration,
+    recovery: Recovery,
+    /// The status that the host knows of.
+    reported: TransactionStatus,
+}
+
+impl Locks {
+    pub(super) fn new(config: &Config) -> Self {
+        let recovery = match config.heuristic {
+            Some(heuristic) => Recovery::default().with_heuristic(config.group, heuristic),
+            None => Recovery::default(),
+        };
+        Self {
+            queue: LockQueue::default(),
+            reads: VecDeque::new(),
+            wait_max: config.timeouts.retry_after / 2,
+            recovery,
+            reported: TransactionStatus::default(),
+        }
+    }
+
+    /// Decides whether the leader proposes an entry now.
+    pub(super) fn admit(
+        &mut self,
+        now: Time,
+        replica: &AnyReplica,
+        commands: Option<&dyn Commands>,
+        entry: Submission,
+    ) -> Admission {
+        if commands.is_some() && self.queue.is_empty() && !replica.has_locks() {
+            return Admission::Propose(entry);
+        }
+        // The replicas end a batch at a locked command.
+        let single = commands.filter(|commands| commands.batched().is_none());
+        self.queue.admit_parts(replica, single.and_then(|it| it.first_parts(true)), entry, now)
+    }
+
+    /// Notes that an entry was applied or refused.
+    #[inline]
+    pub(super) fn on_finished(&mut self, ticket: Ticket) {
+        self.queue.on_finished(ticket);
+    }
+
+    /// Returns whether no request waits, and no entry that locks something is on its way.
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty() && self.reads.is_empty()
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.queue.len() + self.reads.len()
+    }
+
+    /// Removes the entries whose locks are free.
+    pub(super) fn take_ready(&mut self, replica: &AnyReplica) -> Vec<Submission> {
+        self.queue.take_ready(replica)
+    }
+
+    pub(super) fn hold_read(&mut self, ticket: Ticket, since: Time) {
+        self.reads.push_back((ticket, since));
+    }
+
+    pub(super) fn take_reads(&mut self) -> VecDeque<(Ticket, Time)> {
+        std::mem::take(&mut self.reads)
+    }
+
+    /// Removes the requests that have waited too long.
+    pub(super) fn take_expired(&mut self, now: Time) -> Vec<Ticket> {
+        let mut expired = self.queue.take_expired(now, self.wait_max);
+        while let Some((ticket, _)) =
+            self.reads.pop_front_if(|(_, since)| now >= *since + self.wait_max)
+        {
+            expired.push(ticket);
+        }
+        expired
+    }
+
+    /// Removes the waiting entries, because another node leads.
+    pub(super) fn step_down(&mut self) -> Vec<Ticket> {
+        self.recovery.clear();
+        self.queue.clear()
+    }
+
+    /// Returns what the leader must do for transactions whose coordinator has failed.
+    pub(super) fn due_actions(&mut self, now: Time, replica: &AnyReplica) -> Vec<Action> {
+        self.recovery.due_actions(now, replica.unfinished())
+    }
+
+    /// Returns the status, if it has changed.
+    pub(super) fn new_status(&mut self, replica: &AnyReplica) -> Option<TransactionStatus> {
+        let in_doubt =
+            || replica.unfinished().filter(|it| matches!(it.waits_for, WaitsFor::Decision { .. }));
+        let status = TransactionStatus {
+            in_doubt: in_doubt().count(),
+            oldest: in_doubt().map(|it| it.since).min(),
+            waiting: self.waiting(),
+        };
+        (std::mem::replace(&mut self.reported, status) != status).then_some(status)
+    }
+
+    #[inline]
+    pub(super) fn needs_ticks(&self, replica: &AnyReplica) -> bool {
+        !self.is_empty()
+            || !replica.has_finished_all()
+            || self.reported != TransactionStatus::default()
+    }
+}

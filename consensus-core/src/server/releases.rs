@@ -1,0 +1,108 @@
+//! The releases that the members run: which calls they allow, and when the leader acts on them.
+
+use std::time::Duration;
+
+use super::{Config, Now, Refusal};
+use crate::{
+    codec::Decode,
+    members::NodeId,
+    releases::{Duty, Release, Releases},
+    replica::{AnyReplica, GroupCommand, TRANSACTIONS_FROM, Versions},
+    time::Time,
+};
+
+/// The pause before the leader repeats a request that had no effect.
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(super) struct MemberReleases {
+    node: NodeId,
+    known: Releases,
+    /// When the leader must check next whether it has to act.
+    review_at: Option<Time>,
+    /// The group's versions that the host knows of.
+    reported: Versions,
+}
+
+impl MemberReleases {
+    pub(super) fn new(config: &Config, replica: &AnyReplica) -> Self {
+        let own = Release::of_type(replica.state_type(), replica.program());
+        let known =
+            Releases::new(own, config.version_max).tolerating(config.faulty_max.unwrap_or(0));
+        Self { node: config.node, known, review_at: None, reported: Versions::FIRST }
+    }
+
+    pub(super) fn known(&self) -> &Releases {
+        &self.known
+    }
+
+    /// Notes the release of a peer. Returns whether it is new.
+    pub(super) fn hear(&mut self, peer: NodeId, release: Release) -> bool {
+        let is_new = self.known.of(peer) != Some(&release);
+        if is_new {
+            self.known.hear(peer, release);
+            self.review_soon();
+        }
+        is_new
+    }
+
+    /// Notes whether this replica has stopped. Returns whether that has changed.
+    pub(super) fn set_stopped(&mut self, is_stopped: bool) -> bool {
+        self.known.set_stopped(is_stopped)
+    }
+
+    /// Notes the group's versions. Returns whether they have changed.
+    #[inline]
+    pub(super) fn set_versions(&mut self, versions: Versions) -> bool {
+        std::mem::replace(&mut self.reported, versions) != versions
+    }
+
+    pub(super) fn review_soon(&mut self) {
+        self.review_at = Some(Time::ZERO);
+    }
+
+    pub(super) fn has_review(&self) -> bool {
+        self.review_at.is_some()
+    }
+
+    /// Returns whether a review is due, once for each.
+    #[inline]
+    pub(super) fn take_review(&mut self, now: Time) -> bool {
+        self.review_at.take_if(|due| now >= *due).is_some()
+    }
+
+    /// Returns what the leader must do. If there is something, it is reviewed again later.
+    pub(super) fn duty(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<Duty> {
+        let is_present = |peer| now.node.is_present(peer);
+        let duty = self.known.duty(replica, (self.node, &now.node.membership()), is_present)?;
+        self.review_at = Some(now.time + RETRY);
+        Some(duty)
+    }
+
+    /// Checks a command before it is sent, because a leader of the first release checks none.
+    #[inline]
+    pub(super) fn check_call(
+        &self,
+        now: Now<'_>,
+        replica: &AnyReplica,
+        command: &bytes::Bytes,
+    ) -> Result<(), Refusal> {
+        let membership = || now.node.membership();
+        if !GroupCommand::is_encoded_in(command) {
+            return self
+                .known
+                .accept(replica, membership, command)
+                .map_err(Refusal::UnknownCommand);
+        }
+        if !replica.knows_transactions()
+            && let Ok(GroupCommand::Transaction(_)) = GroupCommand::decode_all(command.clone())
+            && let Some(node) = self.known.find_older(TRANSACTIONS_FROM, membership().members())
+        {
+            return Err(Refusal::NoTransactions(node));
+        }
+        Ok(())
+    }
+
+    pub(super) fn are_all_stopped(&self, now: Now<'_>) -> bool {
+        self.known.are_all_stopped(self.node, now.node.membership().voters().voters())
+    }
+}

@@ -1,0 +1,70 @@
+//! The time stamps of commands. They follow the clocks of a majority of the voters.
+
+use std::time::Duration;
+
+use super::Now;
+use crate::{
+    replica::{AnyReplica, VoterClocks},
+    time::{Time, WallTime},
+};
+
+/// The first version of the framework in which replicas know `GroupCommand::Advance`.
+const ADVANCES_FROM: u32 = 1;
+
+pub(super) struct Stamps {
+    clocks: VoterClocks,
+    /// How often the peers' reports are evaluated. Their readings are advanced in between.
+    interval: Duration,
+    due: Time,
+    latest: WallTime,
+    /// When the clocks were read for `latest`. All steps at that time share the reading.
+    read_at: Time,
+}
+
+impl Stamps {
+    pub(super) fn new(clocks: VoterClocks, interval: Duration) -> Self {
+        Self { clocks, interval, due: Time::ZERO, latest: WallTime::default(), read_at: Time::ZERO }
+    }
+
+    /// Returns the time stamp for commands.
+    pub(super) fn latest(&self) -> WallTime {
+        self.latest
+    }
+
+    /// Makes sure that the peers' reports are evaluated before the next time stamp. The leader of a
+    /// new term has received reports from a majority.
+    pub(super) fn expire(&mut self) {
+        self.due = Time::ZERO;
+    }
+
+    #[inline]
+    pub(super) fn is_current(&self, now: Time, log: WallTime) -> bool {
+        now == self.read_at && now < self.due && log <= self.latest
+    }
+
+    /// Reads the clocks. Returns whether the time stamp may have jumped.
+    pub(super) fn read(&mut self, Now { time, node }: Now<'_>, log: WallTime) -> bool {
+        let is_due = time >= self.due;
+        if is_due {
+            self.clocks.update(&node.membership(), node.peer_clocks());
+            self.due = time + self.interval;
+        }
+        // Under PBFT, the primary's clock may have moved the time in the log far ahead.
+        let has_jumped = log > self.latest;
+        (self.latest, self.read_at) = (self.clocks.stamp(time, node.clocks(time), log), time);
+        is_due || has_jumped
+    }
+
+    /// Returns whether the voters' clocks allow the time in the log to advance to `to`.
+    pub(super) fn may_advance(&self, Now { time, node }: Now<'_>, to: WallTime) -> bool {
+        self.clocks.have_reached(to, time, node.clocks(time))
+    }
+
+    /// Returns the time to which the leader must advance the log, if clocks were corrected.
+    pub(super) fn due_advance(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<WallTime> {
+        if replica.versions().framework < ADVANCES_FROM {
+            return None;
+        }
+        self.clocks.advance(now.time, now.node.clocks(now.time), replica.now())
+    }
+}

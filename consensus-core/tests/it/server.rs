@@ -1,0 +1,236 @@
+//! Tests of the server. It leads a group of three, and the tests play its protocol and its peers.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus_core::{
+    Decided, GroupId, Index, Members, Membership, NodeId, ReadLevel, SubmitError, Time, WallTime,
+    client::{Attempt, Attempted, Failure, Request},
+    codec::Encode,
+    divergence::{Report, StateDigest},
+    replica::{Body, ClockReading, GroupCommand, Replica, Versions},
+    server::{Config, Effect, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Server},
+    sim::{Change, Look, Store},
+    snapshot::SnapshotId,
+};
+
+use crate::{bug, kv, node::id};
+
+const NOON: WallTime = WallTime(43_200_000);
+
+struct View {
+    is_paused: bool,
+}
+
+impl NodeView for View {
+    fn clocks(&self, _: Time) -> ClockReading {
+        ClockReading { wall: NOON, steady: NOON }
+    }
+
+    fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)> {
+        Vec::new()
+    }
+
+    fn membership(&self) -> Membership {
+        Members::new([1, 2, 3].map(id)).unwrap().into()
+    }
+
+    fn is_present(&self, _: NodeId) -> bool {
+        false
+    }
+
+    fn is_paused(&self) -> bool {
+        self.is_paused
+    }
+}
+
+type Answers = Vec<Result<Option<String>, Failure>>;
+
+struct Leader {
+    server: Server<(), ()>,
+    view: View,
+    /// The index at which reads are confirmed.
+    read_index: Index,
+    is_behind: bool,
+}
+
+fn entry(key: &str, command: Vec<u8>) -> Bytes {
+    kv::envelope(
+        NOON,
+        Body::Keyed { key: key.to_owned().into(), digest: 0, command: command.into() },
+    )
+}
+
+/// Returns an entry that puts `value`, which is also its idempotency key.
+fn put(value: &str) -> Bytes {
+    entry(
+        value,
+        rmp_serde::to_vec_named(&Change::Put { key: "k".into(), value: value.into() }).unwrap(),
+    )
+}
+
+fn apply(first: u64, entries: Vec<Option<Bytes>>) -> Input<(), ()> {
+    let decided = |(index, command)| Decided { index: Index(index), command, ticket: None };
+    Input::Protocol(vec![ProtocolOutput::Apply(
+        Vec::from_iter((first..).zip(entries).map(decided)).into_iter(),
+    )])
+}
+
+fn value(text: &str) -> Answers {
+    vec![Ok(Some(text.to_owned()))]
+}
+
+impl Leader {
+    /// Returns a leader that has put "a" at index 2, and has room for one more idempotency key.
+    fn new() -> Self {
+        let mut config = Config::new(id(1), GroupId(1), Duration::from_secs(1));
+        config.keys_max = 3;
+        let replica = Box::new(bug::replica(Replica::<Store>::new(GroupId(1))));
+        let server = Server::new(config, replica, &mut Vec::new());
+        let mut leader = Self {
+            server,
+            view: View { is_paused: false },
+            read_index: Index(2),
+            is_behind: false,
+        };
+        let raise = GroupCommand::Raise { to: Versions::known(1), fields: Vec::new() };
+        leader.step(apply(1, vec![Some(entry("raise", raise.encoded())), Some(put("a"))]));
+        leader.step(Input::Protocol(vec![ProtocolOutput::Route { leader: Some(id(1)) }]));
+        leader
+    }
+
+    /// Passes on an input, commits what is proposed, and returns the answers to requests.
+    fn step(&mut self, input: Input<(), ()>) -> Answers {
+        let (mut effects, mut outputs, mut answers) = (Vec::new(), Vec::new(), Vec::new());
+        for input in [input, Input::Work { commands: usize::MAX }, Input::Flush] {
+            self.server.step(Now { time: Time::ZERO, node: &self.view }, input, &mut effects);
+        }
+        for effect in effects {
+            match effect {
+                Effect::Protocol(ProtocolInput::Submit(all)) => {
+                    let indexes = self.server.replica().applied().0 + 1..;
+                    let all = indexes.zip(all).map(|(index, it)| Decided {
+                        index: Index(index),
+                        command: Some(it.command),
+                        ticket: Some(it.ticket),
+                    });
+                    outputs.push(ProtocolOutput::Apply(Vec::from_iter(all).into_iter()));
+                }
+                Effect::Protocol(ProtocolInput::Read(all)) => {
+                    outputs.extend(all.iter().map(|it| ProtocolOutput::ReadReady {
+                        ticket: it.ticket,
+                        at: self.read_index,
+                    }))
+                }
+                Effect::Protocol(ProtocolInput::Behind(is_behind)) => self.is_behind = is_behind,
+                Effect::Respond((), response) => answers
+                    .push(response.result.map(|it| rmp_serde::from_slice(&it.reply).unwrap())),
+                _ => {}
+            }
+        }
+        if !outputs.is_empty() {
+            answers.extend(self.step(Input::Protocol(outputs)));
+        }
+        answers
+    }
+
+    fn request(&mut self, request: Request) -> Answers {
+        self.step(Input::Request((), Attempted { attempt: Attempt(1), request }))
+    }
+
+    fn put(&mut self, value: &str) -> Answers {
+        self.request(Request::Propose(put(value)))
+    }
+
+    fn get(&mut self) -> Answers {
+        let query = rmp_serde::to_vec_named(&Look::Get { key: "k".into() }).unwrap().into();
+        self.request(Request::Query { query, level: ReadLevel::Linearizable })
+    }
+
+    fn begin_restore(&mut self) {
+        let snapshot = SnapshotId { index: Index(2), term: 1, digest: 0 };
+        self.step(Input::Protocol(vec![ProtocolOutput::RestoreSnapshot(snapshot)]));
+    }
+}
+
+// Goal: a read is answered from the state at its index, and not from an earlier one.
+#[test]
+pub(crate) fn read_waits_for_its_index() {
+    let mut leader = Leader::new();
+    leader.read_index = Index(3);
+    assert_eq!(leader.get(), []);
+    assert_eq!(leader.step(apply(3, vec![Some(put("b"))])), value("b"));
+}
+
+// Goal: while a worker has the state, queries and commands wait. Then they see all of it.
+#[test]
+pub(crate) fn calls_wait_for_a_lent_state() {
+    let mut leader = Leader::new();
+    let lent = leader.server.lend();
+    assert_eq!((leader.get(), leader.put("b")), (vec![], vec![]));
+    assert_eq!(leader.step(Input::Returned(lent)), [value("a"), value("a")].concat());
+    assert_eq!(leader.get(), value("b"));
+}
+
+// Goal: the pause of a backup holds back commands, but no queries.
+#[test]
+pub(crate) fn commands_wait_for_a_backup() {
+    let mut leader = Leader::new();
+    leader.view.is_paused = true;
+    assert_eq!((leader.put("b"), leader.step(Input::Tick)), (vec![], vec![]));
+    assert_eq!(leader.get(), value("a"));
+    leader.view.is_paused = false;
+    assert!(leader.server.needs_ticks());
+    assert_eq!(leader.step(Input::Tick), value("a"));
+}
+
+// Goal: at the limit, a new idempotency key is refused, and a known one gets its first reply.
+#[test]
+pub(crate) fn new_keys_are_refused_at_the_limit() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.put("b"), value("a"));
+    assert_eq!(leader.put("c"), [Err(Failure::Refused(SubmitError::TooManyKeys { limit: 3 }))]);
+    assert_eq!(leader.put("b"), value("a"));
+}
+
+// Goal: a replica serves while one peer has another state, and stops when a majority has.
+#[test]
+pub(crate) fn diverged_replica_serves_nothing() {
+    let report = |state: u8| {
+        Box::new(Report { index: 2, schema: 0, digest: StateDigest::of(&state).unwrap() })
+    };
+    let mut leader = Leader::new();
+    leader.step(Input::DigestComputed(Some(report(1))));
+    leader.step(Input::PeerDigest(id(2), report(2)));
+    assert_eq!(leader.get(), value("a"));
+    leader.step(Input::PeerDigest(id(3), report(2)));
+    let refused = [Err(Failure::Refused(SubmitError::NotLeader { leader: None }))];
+    assert_eq!(leader.get(), refused);
+    assert_eq!(leader.put("b"), refused);
+}
+
+// Goal: an entry is also skipped if the command to skip it arrives while a snapshot is read.
+#[test]
+fn restored_replica_knows_which_entries_are_skipped() {
+    let mut leader = Leader::new();
+    let saved = leader.server.replica().copy();
+    leader.begin_restore();
+    let skip = entry("skip", GroupCommand::PassOver { index: Index(3) }.encoded());
+    leader.step(apply(3, vec![Some(entry("unreadable", vec![0])), Some(skip)]));
+    leader.step(Input::Restored(Ok(saved)));
+    assert_eq!(leader.server.replica().applied(), Index(4));
+}
+
+// Goal: after a snapshot has replaced a stopped replica, it counts neither as stopped nor as behind.
+#[test]
+fn snapshot_ends_a_stop() {
+    let mut node = Leader::new();
+    let saved = node.server.replica().copy();
+    node.step(Input::Protocol(vec![ProtocolOutput::Route { leader: Some(id(2)) }]));
+    node.step(apply(3, vec![Some(entry("unreadable", vec![0]))]));
+    node.step(apply(4, vec![None; 1 << 18]));
+    assert!(node.is_behind && node.server.releases().own().is_stopped());
+    node.begin_restore();
+    node.step(Input::Restored(Ok(saved)));
+    assert!(!node.is_behind && !node.server.releases().own().is_stopped());
+}
