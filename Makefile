@@ -66,6 +66,7 @@ format:
 # First with the features that users get, then with all features and the tests.
 lint:
 	.ci/lint-scripts
+	.ci/check-imports
 	cargo clippy --workspace -- -D warnings
 	cargo clippy $(EVERYTHING) --all-targets -- -D warnings
 

@@ -81,7 +81,8 @@ impl Account {
 /// Moves `cents` from one account to another: on both sides, or on neither.
 async fn transfer(
     bank: &Family<Account>,
-    (from, to): (&str, &str),
+    from: &str,
+    to: &str,
     cents: u64,
 ) -> consensus_actors::Result<(u64, u64)> {
     let withdraw = bank.at(from).withdraw(cents);
@@ -108,7 +109,7 @@ async fn move_money(bank: Family<Account>, node: u64) {
         let random = XxHash3_64::oneshot(format!("{node} {number}").as_bytes());
         let account = |random: u64| ACCOUNTS[random as usize % ACCOUNTS.len()];
         let (from, to) = (account(random), account(random >> 16));
-        match transfer(&bank, (from, to), random >> 32 & 0xff).await {
+        match transfer(&bank, from, to, random >> 32 & 0xff).await {
             Ok(_) => moved += 1,
             Err(error) if error.refusal::<BankError>().is_some() => refused += 1,
             Err(_) => failed += 1,

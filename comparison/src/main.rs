@@ -20,7 +20,7 @@ mod floor;
 mod load;
 mod process;
 mod put;
-#[path = "../../consensus-actors/src/journal/sequential.rs"]
+#[path = "../../consensus-actors/src/storage/journal/sequential.rs"]
 #[allow(dead_code, reason = "the framework uses all of it")]
 mod sequential;
 mod with_etcd;

@@ -41,81 +41,36 @@
 #[cfg(test)]
 extern crate self as consensus_actors;
 
-mod abort;
-mod access;
-mod archive;
-mod arguments;
-mod backup;
-mod cli;
-mod client;
-mod clock;
+// Each module imports only from those above it.
+
+// Errors, clocks, tasks and parsers.
+mod base;
+// Settings.
 mod config;
-mod decisions;
-mod descriptors;
-mod deterministic;
-mod durable_file;
-mod duration;
-mod error;
-mod family;
+// Metrics and traces.
+mod telemetry;
+// Journal and snapshots.
+mod storage;
+// Connections, TLS, keys and roles.
+mod net;
+// What is known of a user's types.
+mod schema;
+// The actors of a group, and the registry of groups.
 mod group;
-mod http;
-mod journal;
-mod json;
-mod keys;
-mod lock;
-mod memory;
-mod node;
-#[cfg(test)]
-mod paused;
-#[cfg(feature = "postgres")]
-mod postgres;
-mod recorder;
+// What a replicated type gets: traits, clients, families, `#[simulate]`.
 mod replicated;
-mod runtime;
-mod simulation;
-mod suggest;
-mod sync;
-mod tls;
-#[cfg_attr(not(feature = "opentelemetry"), path = "trace/disabled.rs")]
-mod trace;
-mod transport;
-
-pub mod eventual;
-pub mod prelude;
+// The coordinator of transactions, and their recovery.
+mod transactions;
+// Starts and stops all of the above.
+mod node;
+// Sagas, whose logs are a replicated state.
 pub mod saga;
-pub mod transaction;
+// PostgreSQL in transactions.
+mod participants;
+// The builder, HTTP and the command line.
+mod api;
+// Whole clusters in one process.
+mod testing;
 
-#[doc(hidden)]
-pub mod __private;
-
-pub use access::{Access, Role};
-pub use client::{
-    Client,
-    call::{Call, Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes},
-    encoding::COMMAND_BYTES_MAX,
-    remote::Connecting,
-};
-pub use consensus_core::{
-    Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
-    Outcome, ReadLevel, StateError, StateMachine, WallTime, divergence::StateDigest, is_default,
-    read_state,
-};
-pub use consensus_macros::{
-    Deterministic, Replicated, command, main, query, replicated, saga, simulate, step,
-};
-pub use decisions::DecisionProtocol;
-pub use deterministic::Deterministic;
-pub use duration::IntoDuration;
-pub use error::{Code, Error, Result};
-pub use family::{Family, HostingFamily};
-pub use group::{placement::Placement, protocols::Protocol, replica::Replica};
-pub use keys::files::generate_keys;
-pub use memory::MemoryCluster;
-pub use metrics;
-pub use node::{Decided, Deciding, Hosting, Node, NodeBuilder};
-#[cfg(feature = "opentelemetry")]
-pub use opentelemetry;
-pub use recorder::install_metrics_recorder;
-pub use replicated::{Answer, Apply, Command, Commands, KeyedState, Query, Replicated};
-pub use simulation::{Checked, Generator, Sim, Whole};
-pub use tls::TlsMode;
+mod exports;
+pub use exports::*;

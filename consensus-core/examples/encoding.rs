@@ -16,8 +16,8 @@ use std::{collections::BTreeMap, hint::black_box, time::Instant};
 use consensus_core::{
     Cx, Decided, GroupId, Interface, Members, NodeId, StateMachine, WallTime,
     codec::Encode,
-    encoding::write_command,
     journal::MemoryDisk,
+    msgpack::write_command,
     replica::{Body, Envelope, Replica},
     snapshot::{Cut, Draft, Mutant},
 };

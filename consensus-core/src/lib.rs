@@ -1,89 +1,46 @@
 //! Pure, deterministic logic of a framework for replicated actors.
 //!
-//! Protocols, client sessions, the replica, a client's routing and retries, and the journal's
-//! format and recovery, without a clock, file, socket, thread, or hidden randomness. A host (the
-//! actors of `consensus-actors`, or a simulator) feeds [`Input`]s to a [`Process`] and carries out
-//! its [`Effect`]s.
+//! It has no clock, file, socket, thread, or hidden randomness. A host (the actors of
+//! `consensus-actors`, or the simulator) feeds [`Input`]s to a [`Process`] and carries out its
+//! [`Effect`]s.
+//!
+//! # What is meant for users
+//!
+//! Most programs need only `consensus-actors`, which re-exports what they use of this crate.
+//!
+//! | to | use |
+//! | --- | --- |
+//! | write a state machine by hand | [`StateMachine`], [`Cx`], [`eventual`], [`clocks`] |
+//! | simulate it, or check a history | [`sim`] |
+//! | run a protocol without actix | [`raft`], [`multi_paxos`], [`pbft`], [`paxos`], [`fast_paxos`] |
+//! | write a protocol | [`Process`], [`LogProtocol`], [`role`], [`codec`] |
+//!
+//! All other modules are public because the hosts need them.
 #![forbid(unsafe_code)]
 #![cfg_attr(
     not(test),
     deny(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, clippy::disallowed_types)
 )]
 
-pub mod atomic_commit;
+// Each module imports only from those above it.
+
+// Time, encodings and collections.
+mod base;
+// What a protocol and its host exchange.
+mod contract;
+// The user's state machine, its replica, and transactions.
+mod state;
+// Journal, snapshots, and the identity of a disk.
+mod storage;
+// Where a call is sent, and when it is repeated.
 pub mod client;
-pub mod clocks;
-pub mod codec;
-pub mod colocated_roles;
-pub mod decisions;
-#[doc(hidden)]
-pub mod directory;
-pub mod divergence;
-pub mod encoding;
-pub mod eventual;
-pub mod identity;
-mod instances;
-pub mod journal;
-pub mod multi_paxos;
-#[cfg(feature = "mutants")]
-pub mod mutants;
-pub mod pbft;
-pub mod phi_accrual;
-pub mod quorum;
-pub mod raft;
-pub mod record_mux;
-pub mod releases;
-pub mod replica;
-pub mod role;
-pub mod saga;
+// Raft, Paxos, PBFT, eventual consistency, atomic commit, sagas, the directory.
+mod protocols;
+// Serves a group on a node.
 #[doc(hidden)]
 pub mod server;
+// Runs all of the above under faults.
 pub mod sim;
-pub mod snapshot;
-#[doc(hidden)]
-pub mod sorted;
-pub mod table;
-pub mod transaction;
 
-mod change;
-mod deferred_drop;
-mod encoded;
-mod error;
-mod interface;
-mod keyed;
-mod leadership;
-mod log;
-mod log_protocol;
-mod members;
-mod membership;
-mod mutation;
-mod process;
-mod read;
-mod single_decree;
-mod state_machine;
-mod time;
-
-pub use change::{CONTACT_BYTES_MAX, Change, ChangeError, MEMBERS_MAX};
-#[deprecated(note = "renamed to `colocated_roles`")]
-pub use colocated_roles as ensemble;
-pub use encoded::{encoded_fields, is_default};
-pub use error::{Outcome, RecoverError, SubmitError, TransferError};
-pub use interface::{Argument, Form, Interface, Operation};
-pub use keyed::{ForKey, Keyed, STATE_KEY_BYTES_MAX};
-pub use log::{Decided, Index};
-pub use log_protocol::{LogConfig, LogProtocol, StoredLog};
-pub use members::{InvalidNodeId, Members, NodeId};
-pub use membership::Membership;
-#[allow(deprecated, reason = "the former name")]
-pub use process::Seat;
-pub use process::{
-    Address, Effect, Effects, GroupId, Input, Process, RoleId, Status, Submission, Ticket, Token,
-};
-/// The trait with the methods of the generator that [`Cx::rng`] returns.
-pub use rand_chacha::rand_core::Rng;
-pub use read::{CommitToken, InvalidCommitToken, Read, ReadLevel};
-#[deprecated(note = "renamed to `record_mux`")]
-pub use record_mux as numbering;
-pub use single_decree::{fast_paxos, paxos};
-pub use state_machine::{Cx, Key, StateError, StateMachine, operation_name, read_state};
-pub use time::{Time, WallTime};
+mod exports;
+pub use exports::*;

@@ -112,15 +112,15 @@ pub(crate) struct Member {
 
 impl Member {
     /// Runs a member until it is killed.
-    pub(crate) fn run(&self, (id, replication): (u64, Replication), data: &Path) -> Result {
+    pub(crate) fn run(&self, id: u64, replication: Replication, data: &Path) -> Result {
         actix_rt::System::new().block_on(async {
-            let node = self.node((id, replication), data).start()?;
+            let node = self.node(id, replication, data).start()?;
             self.groups.host(&node).await?;
             node.run().await
         })
     }
 
-    fn node(&self, (id, replication): (u64, Replication), data: &Path) -> NodeBuilder {
+    fn node(&self, id: u64, replication: Replication, data: &Path) -> NodeBuilder {
         // Links can be cut only in a cluster named "dev".
         let cluster = if self.groups == HostedGroups::Eventual { "dev" } else { "bench" };
         let node = Node::builder().id(id).data(data.join(id.to_string())).cluster(cluster);
@@ -171,7 +171,8 @@ impl Members {
     /// Starts the members `ids` of a cluster with `nodes` nodes.
     pub(crate) fn start(
         setup: &Setup<'_>,
-        (nodes, groups): (u64, HostedGroups),
+        nodes: u64,
+        groups: HostedGroups,
         ids: impl IntoIterator<Item = u64>,
     ) -> Result<Self> {
         let port = free_ports(2 * nodes)?;
@@ -301,13 +302,14 @@ impl<C> LeaderCluster<C> {
     /// Starts the other members, and then this one. `host` hosts the groups on this member.
     pub(crate) fn start<F: Future<Output = Result<C>>>(
         setup: &Setup<'_>,
-        (nodes, groups): (u64, HostedGroups),
+        nodes: u64,
+        groups: HostedGroups,
         host: impl FnOnce(Node) -> F,
     ) -> Result<Self> {
-        let members = Members::start(setup, (nodes, groups), 2..=nodes)?;
+        let members = Members::start(setup, nodes, groups, 2..=nodes)?;
         let runtime = actix_rt::System::new();
         let (node, hosted) = runtime.block_on(async {
-            let node = members.options.node((1, setup.replication), &members.data).start()?;
+            let node = members.options.node(1, setup.replication, &members.data).start()?;
             let hosted = host(node.clone()).await?;
             Ok::<_, Error>((node, hosted))
         })?;
@@ -328,19 +330,15 @@ impl<C> LeaderCluster<C> {
 impl LeaderCluster<Vec<MapClient>> {
     /// Starts the cluster that most modes use.
     pub(crate) fn map(setup: &Setup<'_>) -> Result<Self> {
-        Self::start(
-            setup,
-            (setup.replication.nodes(), HostedGroups::MapWithoutHttp),
-            async |node| {
-                let clients = [node.host::<Map>("map").await?];
-                Ok(vec![setup.replication.client_of_leader(&clients).await?])
-            },
-        )
+        Self::start(setup, setup.replication.nodes(), HostedGroups::MapWithoutHttp, async |node| {
+            let clients = [node.host::<Map>("map").await?];
+            Ok(vec![setup.replication.client_of_leader(&clients).await?])
+        })
     }
 
     /// Starts a cluster with many groups.
     pub(crate) fn maps(setup: &Setup<'_>) -> Result<Self> {
-        Self::start(setup, (setup.replication.nodes(), HostedGroups::Maps), async |node| {
+        Self::start(setup, setup.replication.nodes(), HostedGroups::Maps, async |node| {
             let clients = host_maps(&node).await?;
             setup.replication.client_of_leader(&clients).await?;
             Ok(clients)
@@ -369,7 +367,7 @@ pub(crate) fn group_status(address: &str, name: &str) -> Result<Value> {
 }
 
 /// The maximum time to wait for the next client to end.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs clients on the arbiters that `make` returns, and adds up their results.
 pub(crate) fn run_clients<F>(clients: usize, make: impl FnMut(u64) -> (ArbiterHandle, F)) -> Tally
@@ -403,7 +401,7 @@ where
     }
     drop(done);
     let mut all = Vec::with_capacity(clients);
-    while let Ok(result) = results.recv_timeout(PATIENCE) {
+    while let Ok(result) = results.recv_timeout(TIME_LIMIT) {
         all.push(result);
     }
     assert!(all.len() == clients, "every client ends its work");

@@ -28,14 +28,15 @@ pub(crate) fn puts(setup: &Setup<'_>, mode: &str, value_bytes: usize) -> Result<
 /// Measures queries at a read level.
 pub(crate) fn reads(setup: &Setup<'_>, mode: &str, level: Level) -> Result<Row> {
     let cluster = LeaderCluster::map(setup)?;
-    Ok(reads_by(setup, mode, (&cluster.hosted[0], cluster.arbiter()), level))
+    Ok(reads_by(setup, mode, &cluster.hosted[0], cluster.arbiter(), level))
 }
 
 /// Measures queries at a read level. The clients run on the given arbiter of a node.
 pub(crate) fn reads_by(
     setup: &Setup<'_>,
     mode: &str,
-    (client, arbiter): (&MapClient, ArbiterHandle),
+    client: &MapClient,
+    arbiter: ArbiterHandle,
     level: Level,
 ) -> Row {
     let load = Load::begin(setup.span.warm_up, setup.span.measured);

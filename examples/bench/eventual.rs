@@ -55,7 +55,7 @@ pub(crate) async fn host(node: &Node) -> Result<Family<Entry>> {
 }
 
 fn start(setup: &Setup<'_>) -> Result<LeaderCluster<Family<Entry>>> {
-    LeaderCluster::start(setup, (NODES, HostedGroups::Eventual), async |node| {
+    LeaderCluster::start(setup, NODES, HostedGroups::Eventual, async |node| {
         let entries = host(&node).await?;
         entries.at("").put("").write(Level::All).deadline("20s").await?;
         Ok(entries)

@@ -127,7 +127,7 @@ fn main() -> consensus_actors::Result {
         let Some(replication) = options.replications().first().copied() else {
             return Ok(());
         };
-        return options.member.run((id, Replication { tls, ..replication }), &options.data);
+        return options.member.run(id, Replication { tls, ..replication }, &options.data);
     }
     if let Some(block) = options.floor_block {
         return floor::disk::write_blocks(block, &options.data, span);

@@ -150,8 +150,8 @@ impl Mode {
             Self::Groups100 => report.add(durable::groups(setup, 100)?),
             Self::Threads => threads::measure(setup, report)?,
             Self::Replica => replica::measure(setup, report)?,
-            Self::Sagas => sagas::trips(setup, ("sagas", setup.replication.nodes()), report)?,
-            Self::SagasAlone => sagas::trips(setup, ("sagas-alone", 1), report)?,
+            Self::Sagas => sagas::trips(setup, "sagas", setup.replication.nodes(), report)?,
+            Self::SagasAlone => sagas::trips(setup, "sagas-alone", 1, report)?,
             Self::Transfers => {
                 report.add(transfers::measure(setup, "transfers", Accounts::Uniform)?)
             }

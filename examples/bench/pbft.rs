@@ -46,7 +46,7 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
 /// Measures puts by clients in the first node's process. Under PBFT, also reports the work of all
 /// nodes together for each put.
 fn puts(setup: &Setup<'_>, nodes: u64, report: &mut Report) -> Result {
-    let cluster = LeaderCluster::start(setup, (nodes, HostedGroups::Map), async |node| {
+    let cluster = LeaderCluster::start(setup, nodes, HostedGroups::Map, async |node| {
         setup.replication.client_of_leader(&[node.host::<Map>("map").await?]).await
     })?;
     let load = Load::begin(setup.span.warm_up, setup.span.measured);
@@ -90,11 +90,9 @@ fn puts_signed_singly(setup: &Setup<'_>) -> Result<Row> {
     let replication =
         Replication { tls: None, protocol: Protocol::Pbft, placement: Placement::Together };
     let setup = Setup { replication, ..*setup };
-    let members = Members::start(&setup, (4, HostedGroups::Map), 1..=4)?;
+    let members = Members::start(&setup, 4, HostedGroups::Map, 1..=4)?;
     let value = "v".repeat(VALUE_BYTES);
-    remote::calls(&setup, "remote-n4", (&members, setup.clients), |client| {
-        map::puts(client, &value)
-    })
+    remote::calls(&setup, "remote-n4", &members, setup.clients, |client| map::puts(client, &value))
 }
 
 /// Returns how often this thread can call `work` in a second.

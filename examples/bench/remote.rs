@@ -16,9 +16,9 @@ use crate::{
 /// Puts over one connection.
 pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
     let nodes = setup.replication.nodes();
-    let members = Members::start(setup, (nodes, HostedGroups::MapWithoutHttp), 1..=nodes)?;
+    let members = Members::start(setup, nodes, HostedGroups::MapWithoutHttp, 1..=nodes)?;
     let value = "v".repeat(load::VALUE_BYTES);
-    calls(setup, "durable-remote", (&members, 1), |client| map::puts(client, &value))
+    calls(setup, "durable-remote", &members, 1, |client| map::puts(client, &value))
 }
 
 /// Measures calls to the members, over a number of connections. `make` returns the function with
@@ -26,7 +26,8 @@ pub(crate) fn puts(setup: &Setup<'_>) -> Result<Row> {
 pub(crate) fn calls<C, A, T>(
     setup: &Setup<'_>,
     mode: &str,
-    (members, connections): (&Members, usize),
+    members: &Members,
+    connections: usize,
     make: impl Fn(&MapClient) -> C,
 ) -> Result<Row>
 where

@@ -16,19 +16,18 @@ use crate::{
 
 /// Measures reads and puts, without and with the learner.
 pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
-    let members = Members::start(setup, (NODES, HostedGroups::Map), 1..=NODES)?;
+    let members = Members::start(setup, NODES, HostedGroups::Map, 1..=NODES)?;
     let puts = |client: &MapClient| map::puts(client, &"v".repeat(load::VALUE_BYTES));
     let at_leader = |client: &MapClient| map::reads(client, Level::Lease);
-    report.add(remote::calls(setup, "replica-none-puts", (&members, 1), puts)?);
-    report.add(remote::calls(setup, "replica-none-reads", (&members, 1), at_leader)?);
+    report.add(remote::calls(setup, "replica-none-puts", &members, 1, puts)?);
+    report.add(remote::calls(setup, "replica-none-reads", &members, 1, at_leader)?);
 
     let replica = Replica::follow(setup, &members)?;
-    report.add(remote::calls(setup, "replica-puts", (&members, 1), puts)?);
+    report.add(remote::calls(setup, "replica-puts", &members, 1, puts)?);
     for (mode, level) in
         [("replica-reads-linearizable", Level::Linearizable), ("replica-reads-stale", Level::Stale)]
     {
-        let reader = (&replica.client, replica.node.arbiter());
-        report.add(durable::reads_by(setup, mode, reader, level));
+        report.add(durable::reads_by(setup, mode, &replica.client, replica.node.arbiter(), level));
     }
     Ok(())
 }
@@ -52,7 +51,7 @@ impl Replica {
             let node = setup.replication.configure(node).join(members.addresses()).listen(&address);
             let node = RunningNode(node.start()?);
             let client = node.host::<Map>("map").await?;
-            let added = actix_rt::task::spawn_blocking(add(members, (id, address)));
+            let added = actix_rt::task::spawn_blocking(add(members, id, address));
             added.await.expect("nothing here panics")?;
             client.length(load::key(0)).linearizable().deadline("20s").await?;
             Ok::<_, consensus_actors::Error>((node, client))
@@ -62,7 +61,7 @@ impl Replica {
 }
 
 /// Returns a function that asks a member to add a learner.
-fn add(members: &Members, (id, address): (u64, String)) -> impl FnOnce() -> Result + use<> {
+fn add(members: &Members, id: u64, address: String) -> impl FnOnce() -> Result + use<> {
     let url = format!("http://{}/v1/members", members.options.http_address(1));
     move || {
         let asked = ureq::post(&url).header("Consensus-Deadline", "20s");

@@ -76,8 +76,8 @@ fn committed(address: &str) -> Result<u64> {
 /// Measures sagas on a cluster of `nodes` nodes. The clients run in the process that runs the
 /// sagas. Also reports the number of log commands per saga. One command can contain records of many
 /// sagas.
-pub(crate) fn trips(setup: &Setup<'_>, (mode, nodes): (&str, u64), report: &mut Report) -> Result {
-    let cluster = LeaderCluster::start(setup, (nodes, HostedGroups::Sagas), async |node| {
+pub(crate) fn trips(setup: &Setup<'_>, mode: &str, nodes: u64, report: &mut Report) -> Result {
+    let cluster = LeaderCluster::start(setup, nodes, HostedGroups::Sagas, async |node| {
         let sagas = host(&node).await?;
         if !setup.replication.protocol.is_byzantine() {
             sagas.transfer(Some(1)).deadline("20s").await?;

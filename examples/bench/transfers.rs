@@ -60,7 +60,7 @@ pub(crate) async fn host(node: &Node) -> Result<Family<Account>> {
 /// which leads all groups.
 pub(crate) fn measure(setup: &Setup<'_>, mode: &str, accounts: Accounts) -> Result<Row> {
     let nodes = setup.replication.nodes();
-    let cluster = LeaderCluster::start(setup, (nodes, HostedGroups::Bank), async |node| {
+    let cluster = LeaderCluster::start(setup, nodes, HostedGroups::Bank, async |node| {
         let bank = host(&node).await?;
         if !setup.replication.protocol.is_byzantine() {
             for group in bank.groups() {

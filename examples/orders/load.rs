@@ -42,7 +42,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The maximum time for all processes to start.
-const START_PATIENCE: Duration = Duration::from_secs(60);
+const START_TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// The number of orders for each kill, if `--kills` is not given.
 const ORDERS_PER_KILL: u32 = 50;
@@ -86,8 +86,7 @@ pub(crate) fn run(options: &Load) -> Result<ExitCode> {
     if let Some(database) = &database {
         system.block_on(database.create())?;
     }
-    let services = (settings, database.clone());
-    let result = run_and_audit(options, (seed, layout), services, folder.path());
+    let result = run_and_audit(options, seed, layout, settings, database.clone(), folder.path());
     let has_passed = matches!(result, Ok(true));
     if options.keep || !has_passed {
         folder.disable_cleanup(true);
@@ -101,13 +100,15 @@ pub(crate) fn run(options: &Load) -> Result<ExitCode> {
 /// Runs the load and the audit. Returns whether there were no errors.
 fn run_and_audit(
     options: &Load,
-    (seed, layout): (u64, Layout),
-    (settings, database): (ShopSettings, Option<Database>),
+    seed: u64,
+    layout: Layout,
+    settings: ShopSettings,
+    database: Option<Database>,
     folder: &Path,
 ) -> Result<bool> {
     let (shelf, in_database) = (settings.shelf, database.is_some());
     let mut fleet = Fleet::start(layout, settings, database, folder)?;
-    await_all_ready(layout, START_PATIENCE)?;
+    await_all_ready(layout, START_TIME_LIMIT)?;
     let [next, allowed, repeats] = [0, 0, 0].map(AtomicU32::new);
     let (started, results) = (Instant::now(), Mutex::default());
     let run = Run { options, seed, layout, started, next, allowed, results, repeats };
@@ -121,7 +122,7 @@ fn run_and_audit(
     })?;
     let duration = run.started.elapsed();
     let results = run.results.into_inner().unwrap_or_else(PoisonError::into_inner);
-    await_all_ready(layout, START_PATIENCE)?;
+    await_all_ready(layout, START_TIME_LIMIT)?;
     let mut errors = unfinished_sagas(layout)?;
     let books = read_books(layout)?;
     fleet.end();
@@ -225,7 +226,7 @@ impl Run<'_> {
             fleet.start_one(process)?;
             // If two processes of a service are down, the service has no quorum. This run does not
             // test that, so it waits for the process.
-            let deadline = Instant::now() + START_PATIENCE;
+            let deadline = Instant::now() + START_TIME_LIMIT;
             while !answers(self.layout, process) && Instant::now() < deadline {
                 thread::sleep(CHECK_INTERVAL);
             }
@@ -252,7 +253,7 @@ impl Run<'_> {
             let all: Vec<Member> = Member::all().collect();
             return Some((one_of(&all, self.seed, &format!("kill {kill} whom"))?, false));
         }
-        let deadline = Instant::now() + START_PATIENCE;
+        let deadline = Instant::now() + START_TIME_LIMIT;
         while Instant::now() < deadline {
             if let Some(leader) = saga_leader(self.layout) {
                 return Some((leader, true));

@@ -6,7 +6,7 @@ use super::{
     layers::{Layers, Origin},
     setting_name::{SettingName, Spelling},
 };
-use crate::error::{Code, Error};
+use crate::base::error::{Code, Error};
 
 /// The prefix of all variables.
 pub(crate) const PREFIX: &str = "CONSENSUS_";
@@ -16,7 +16,8 @@ pub(super) const CONFIG: &str = "CONSENSUS_CONFIG";
 
 /// Variables that are not settings: the path of the file, the seed for tests of `#[simulate]`, and
 /// the key of remote clients.
-pub(crate) const ADDITIONAL: [&str; 3] = [CONFIG, "CONSENSUS_SEED", crate::keys::CLIENT_KEY];
+pub(crate) const ADDITIONAL: [&str; 3] =
+    [CONFIG, "CONSENSUS_SEED", crate::config::constants::CLIENT_KEY];
 
 /// Returns a name as it is written in a variable.
 pub(super) fn to_variable_case(name: &str) -> String {

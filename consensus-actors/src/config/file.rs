@@ -12,7 +12,7 @@ use super::{
     layers::{Layers, Origin, invalid_value},
     setting_name::{self, SettingName, Spelling},
 };
-use crate::error::{Code, Error};
+use crate::base::error::{Code, Error};
 
 /// The maximum number of characters of the file that an error message quotes.
 const SHOWN_MAX: usize = 40;

@@ -3,8 +3,13 @@
 use std::{fmt, path::PathBuf, time::Duration};
 
 use crate::{
-    DecisionProtocol, Placement, Protocol, duration::IntoDuration, tls::TlsMode,
-    transaction::HeuristicDecision,
+    base::duration::IntoDuration,
+    config::{
+        choices::{DecisionProtocol, TlsMode},
+        heuristic::HeuristicDecision,
+        placement::Placement,
+        protocols::Protocol,
+    },
 };
 
 /// The kind of a setting's value.

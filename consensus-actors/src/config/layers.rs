@@ -8,7 +8,7 @@ use super::{
     setting_name::{AppliesTo, SettingName, Spelling},
     table::{ID, PEERS, TABLE},
 };
-use crate::error::{Code, Error, Result};
+use crate::base::error::{Code, Error, Result};
 
 /// The source of a value. The variants are in the order of precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]

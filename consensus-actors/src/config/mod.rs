@@ -23,17 +23,24 @@
 //! A secret must not be the value of a setting. The setting names the file that contains the
 //! secret.
 
+pub(crate) mod choices;
+pub(crate) mod constants;
 #[cfg(test)]
 mod document;
 mod effective;
 mod environment;
 mod file;
+pub(crate) mod heuristic;
 mod key;
 mod kind;
 mod layers;
+pub(crate) mod node_names;
+pub(crate) mod placement;
+pub(crate) mod protocols;
 mod rules;
 mod setting_name;
 mod settings;
+pub(crate) mod sharding;
 mod source;
 pub(crate) mod table;
 #[cfg(test)]
@@ -47,7 +54,7 @@ pub(crate) use layers::{Layers, Origin, Selector};
 pub(crate) use settings::Settings;
 pub(crate) use source::{Flag, Sources};
 
-use crate::error::{Code, Error};
+use crate::base::error::{Code, Error};
 
 /// Returns the error for required settings that have no value, with the node's id if it is known.
 pub(crate) fn missing_error(keys: &[&Key], node: Option<u64>) -> Error {

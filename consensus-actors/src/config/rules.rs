@@ -11,7 +11,7 @@ use super::{
     layers::{Layers, Selector, Sourced},
     table::{CHECK_QUORUM, CLOCK_DRIFT, ELECTION_TIMEOUT, HEARTBEAT, LEASE},
 };
-use crate::error::{Code, Error, Result};
+use crate::base::error::{Code, Error, Result};
 
 /// Checks the effective values for a node, or for a group on it.
 pub(super) fn check(layers: &Layers, selector: Selector<'_>) -> Result {

@@ -6,7 +6,7 @@ use super::{
     kind::Kind,
     table::{ID, PEERS, TABLE},
 };
-use crate::{group::sharding::family_of, suggest};
+use crate::{base::suggest, config::sharding::family_of};
 
 /// A setting, and what its value applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -21,8 +21,8 @@ use super::{
     },
 };
 use crate::{
-    error::{Code, Error, Result},
-    tls::TlsMode,
+    base::error::{Code, Error, Result},
+    config::choices::TlsMode,
 };
 
 /// The settings of a node. They are always valid.
@@ -76,7 +76,7 @@ impl Settings {
         }
         // All nodes may use a file that lists the founders. A node that joined later is not in this
         // list.
-        if !peers.is_empty() && !is_founder && join.is_none() && !crate::node::has_joined(&data) {
+        if !peers.is_empty() && !is_founder && join.is_none() && !has_joined(&data) {
             return Err(config_error(format!(
                 "node {number} is not listed in {}; add {number}=HOST:PORT, or set --id to one of: \
                  {}",
@@ -203,7 +203,7 @@ impl Settings {
 
 impl Layers {
     /// Returns the default protocol, and those that are set for single groups.
-    pub(crate) fn protocols(&self) -> Vec<crate::Protocol> {
+    pub(crate) fn protocols(&self) -> Vec<crate::config::protocols::Protocol> {
         let groups = self.groups();
         let groups = groups.iter().map(|group| Some(group.as_str())).chain([None]);
         groups
@@ -322,6 +322,13 @@ fn check_loopback(what: &str, address: Option<SocketAddr>) -> Result {
          `tls.mode` unset or required, or use a 127.0.0.1 address"
     );
     Err(Error::new(Code::NotLoopback, message))
+}
+
+/// Returns whether a data directory is that of a node that has joined: it lists no founders.
+fn has_joined(data: &std::path::Path) -> bool {
+    let identity = std::fs::read(data.join("identity.json")).unwrap_or_default();
+    serde_json::from_slice::<serde_json::Value>(&identity)
+        .is_ok_and(|it| it["founders"].as_object().is_none_or(serde_json::Map::is_empty))
 }
 
 fn peers_source(layers: &Layers) -> String {

@@ -8,7 +8,7 @@ use super::{
     layers::{Layers, Origin},
     setting_name::{AppliesTo, SettingName, Spelling},
 };
-use crate::error::{Code, Error};
+use crate::base::error::{Code, Error};
 
 /// The file that is read if it exists and no other file is named.
 const FILE: &str = "consensus.toml";

@@ -9,12 +9,15 @@ use super::{
     kind::{Address, Addresses, Choice, Peers, Size, Typed, Value},
 };
 use crate::{
-    DecisionProtocol, Placement, Protocol,
-    client::encoding::COMMAND_BYTES_MAX,
-    suggest::{did_you_mean, listed},
-    tls::{NODE_NAME_DEFAULT, NodeNames, TlsMode},
-    transaction::HeuristicDecision,
-    transport::FRAME_BYTES_MAX,
+    base::suggest::{did_you_mean, listed},
+    config::{
+        choices::{DecisionProtocol, TlsMode},
+        constants::{COMMAND_BYTES_MAX, FRAME_BYTES_MAX},
+        heuristic::HeuristicDecision,
+        node_names::{NODE_NAME_DEFAULT, NodeNames},
+        placement::Placement,
+        protocols::Protocol,
+    },
 };
 
 macro_rules! settings {

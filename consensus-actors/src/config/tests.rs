@@ -10,7 +10,7 @@ use super::{
         PRE_VOTE,
     },
 };
-use crate::{error::Error, node::Node};
+use crate::{base::error::Error, node::Node};
 
 /// The sources for a node's settings.
 #[derive(Clone, Copy, Debug, Default)]
@@ -334,7 +334,8 @@ fn all_errors_are_reported() {
     };
     let problems = sources.read().expect_err("something is wrong");
     assert_eq!(problems.len(), 4, "{problems:?}");
-    let errors = problems.into_iter().map(|text| Error::new(crate::Code::Config, text));
+    let errors =
+        problems.into_iter().map(|text| Error::new(crate::base::error::Code::Config, text));
     let first = super::first_error(errors.collect());
     assert!(first.message().ends_with("(and 3 more; `config check` lists all)"), "{first}");
 }

@@ -5,44 +5,45 @@ use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
 use actix::ArbiterHandle;
 use bytes::Bytes;
 use consensus_core::{
-    CommitToken, Index, Interface, NodeId, Operation, Outcome, ReadLevel, StateMachine, Status,
-    WallTime,
+    CommitToken, Index, Interface, NodeId, Operation, Outcome, ReadLevel, Status, WallTime,
     client::{Admin, Ask, Attempted, ClusterInfo},
     codec::Encode,
     divergence::StateDigest,
-    eventual::Machine,
-    eventual::SessionToken,
-    replica::GroupCommand,
-    replica::{AnyState, StateType},
+    eventual::{Machine, SessionToken},
+    replica::{AnyState, GroupCommand, StateType},
     server::TransactionStatus,
     snapshot::Saved,
-    transaction::TransactionQuery,
-    transaction::Unfinished,
+    transaction::{TransactionQuery, Unfinished},
 };
 use serde_json::Value;
 use tokio::sync::{broadcast, oneshot};
 
 use super::named_call::{NamedCall, find_operation};
 use crate::{
-    Protocol, arguments,
-    client::{
-        call::{self, Call, ReadConsistency},
-        encoding::idempotency_key,
-        key_sink::KeySink,
-        pending_call::CallSink,
+    base::{
+        arguments,
+        error::{Code, Error, Result},
+        suggest::listed,
     },
-    error::{Code, Error, Result},
-    eventual::{inbox::Inbox, request::EventualOptions},
+    config::protocols::Protocol,
     group::{
-        replica::{self, Mail, Origin, ProtocolHandle, ReplicaHandle, ReplicaHost},
+        calls::{
+            call,
+            call::{Call, ReadConsistency},
+            encoding::idempotency_key,
+            key_sink::KeySink,
+            pending_call::CallSink,
+        },
+        eventual::{inbox::Inbox, request::EventualOptions},
+        replica,
+        replica::{Mail, Origin, ProtocolHandle, ReplicaHandle, ReplicaHost},
         status::GroupStatus,
     },
-    lock::Schemas,
-    suggest::listed,
-    transport::{
+    net::transport::{
         Identity,
         external_client::{ClientEndpoint, ExternalClient},
     },
+    schema::Schemas,
 };
 
 /// The reply of a group as JSON, and the token of the state that it comes from.

@@ -11,23 +11,22 @@
 //! * `sharding.rs`: which group of a family has a key
 //! * `status.rs`: the state of the group, for operators and clients
 
+pub(crate) mod calls;
+pub(crate) mod eventual;
 #[cfg(feature = "mutants")]
 pub(crate) mod faulty;
-pub(crate) mod files;
 pub(crate) mod hosted;
 pub(crate) mod multi_paxos;
 pub(crate) mod named_call;
 mod output_queue;
 pub(crate) mod pbft;
-pub(crate) mod placement;
-pub(crate) mod protocols;
 pub(crate) mod raft;
 pub(crate) mod registry;
 pub(crate) mod replica;
 pub(crate) mod role;
 pub(crate) mod role_slot;
-pub(crate) mod sharding;
 pub(crate) mod split_roles;
 pub(crate) mod status;
 pub(crate) mod threads;
 pub(crate) mod wiring;
+pub(crate) mod write_pause;

@@ -6,11 +6,13 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use crate::{
-    arguments::{self, OperationName},
-    client::encoding::encode,
-    error::{Code, Error, Result},
-    eventual::request::EventualOptions,
-    suggest::{did_you_mean, listed},
+    base::{
+        arguments,
+        arguments::OperationName,
+        error::{Code, Error, Result},
+        suggest::{did_you_mean, listed},
+    },
+    group::{calls::encoding::encode, eventual::request::EventualOptions},
 };
 
 /// The arguments of a command or query, as a tool sends them.

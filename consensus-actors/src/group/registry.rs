@@ -13,13 +13,17 @@ use consensus_core::{
 
 use super::hosted::Group;
 use crate::{
-    archive::{Archive, Close, Open},
-    client::pending_call::CallSink,
-    clock::TickReceiver,
-    error::{Code, Error, Result},
-    journal::Records,
-    sync::lock,
-    transport::{FailureDetector, GroupReceiver},
+    base::{
+        clock::TickReceiver,
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    group::calls::pending_call::CallSink,
+    net::transport::{FailureDetector, GroupReceiver},
+    storage::{
+        journal::Records,
+        snapshots::{Archive, Close, Open},
+    },
 };
 
 /// Starts, finds and stops the groups of a node.

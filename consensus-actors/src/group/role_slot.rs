@@ -15,7 +15,7 @@ use std::{
 use consensus_core::{Index, Input, NodeId, Process, role::Seated};
 use tokio::sync::oneshot;
 
-use crate::sync::lock;
+use crate::base::sync::lock;
 
 /// The channel for how far the log of each follower is known to match.
 pub(crate) type ProgressRequest = oneshot::Sender<Vec<(NodeId, Index)>>;

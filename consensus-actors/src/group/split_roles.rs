@@ -19,16 +19,15 @@ use tokio::sync::oneshot;
 
 use super::wiring::{Channels, StatusPublisher};
 use crate::{
-    clock::NodeClock,
+    base::{clock::NodeClock, sync::lock},
+    config::placement::Part,
     group::{
-        placement::Part,
         role::{EffectSink, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         threads::start_on,
     },
-    journal::{Durability, Records},
-    sync::lock,
-    transport::{Arena, send_all},
+    net::transport::{Arena, send_all},
+    storage::journal::{Durability, Records},
 };
 
 /// The slots of the parts. A part is a set of roles that share an actor.
@@ -109,7 +108,9 @@ where
     pub(crate) fn start(
         self: &Arc<Self>,
         recovered: RecoveredParts<R>,
-        (channels, records, publisher): (Channels, Records, StatusPublisher),
+        channels: Channels,
+        records: Records,
+        publisher: StatusPublisher,
         clock: &NodeClock,
         labels: &Labels,
     ) {
@@ -290,7 +291,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::Placement;
+    use crate::config::placement::Placement;
 
     /// Adds a part's role to a list when the part is woken.
     struct RecordingWaker(RoleId, Arc<Mutex<Vec<RoleId>>>);

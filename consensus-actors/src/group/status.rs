@@ -16,7 +16,9 @@ use consensus_core::{
 use tokio::sync::broadcast;
 
 use crate::{
-    archive::SnapshotListener, clock::NodeClock, keys::evidence::EvidenceFile, sync::lock,
+    base::{clock::NodeClock, sync::lock},
+    net::keys::evidence::EvidenceFile,
+    storage::snapshots::SnapshotListener,
 };
 
 /// The state of a group, for operators and clients.

@@ -8,7 +8,7 @@ use consensus_core::{
     GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Status, Token,
     client::{Attempted, Response},
     codec::{Decode, DecodeError},
-    encoding::read_value,
+    msgpack::read_value,
     releases::Release,
     server::{self, ProtocolInput, ProtocolOutput},
     snapshot::{Order, Report},
@@ -16,16 +16,18 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use crate::{
-    archive::{Archive, Reports, SnapshotJob},
-    clock::{NodeClock, TickReceiver},
+    base::clock::{NodeClock, TickReceiver},
     group::{
         replica::{Mail, Origin, ProtocolHandle, ReplicaHandle},
         role::{EffectSink, Hosted, HostedLog},
         role_slot::{InputSink, RoleSlot},
         status::GroupStatus,
     },
-    journal::{Durability, Records},
-    transport::{Arena, GroupReceiver, Item, Kind, Links, PeerTable, send_all},
+    net::transport::{Arena, GroupReceiver, Item, Kind, Links, PeerTable, send_all},
+    storage::{
+        journal::{Durability, Records},
+        snapshots::{Archive, Reports, SnapshotJob},
+    },
 };
 
 impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {

@@ -17,14 +17,14 @@ use tokio::sync::Notify;
 
 use super::{NodeActor, Shared, directory::LocalDirectory};
 use crate::{
-    DecisionProtocol,
-    backup::seed::Seed,
-    config::table::DECISIONS_PROTOCOL,
-    decisions::DecisionWaiters,
-    error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    config::{choices::DecisionProtocol, table::DECISIONS_PROTOCOL},
     group::role_slot::{InputSink, RoleSlot},
-    sync::lock,
-    transaction::CommitProtocol,
+    node::{backup::seed::Seed, decisions::DecisionWaiters},
+    transactions::CommitProtocol,
 };
 
 /// Returns the id that messages and the journal use for a protocol in a set of acceptors.

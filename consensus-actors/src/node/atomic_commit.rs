@@ -10,17 +10,16 @@ use consensus_core::{
 
 use super::host::NodeActor;
 use crate::{
-    clock,
+    base::{clock, error::Result},
     config::table::{ELECTION_TIMEOUT, HEARTBEAT},
-    error::Result,
     group::{
         role::{Labels, RoleContext},
         role_slot::RoleSlot,
     },
-    transaction::atomic_commit::{
+    net::transport::{Arena, GroupReceiver},
+    transactions::atomic_commit::{
         BranchHost, CommitProtocol, CommitRoles, RoleEffectSink, RoleInput, RoleRequests,
     },
-    transport::{Arena, GroupReceiver},
 };
 
 impl NodeActor {

@@ -9,11 +9,16 @@ use consensus_core::client::Request;
 
 use super::{Node, Shared};
 use crate::{
-    access::{Access, Principal, Role, requests},
-    error::{Code, Error, Result},
-    group::sharding::family_of,
-    sync::lock,
-    tls::PeerCertificate,
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    config::sharding::family_of,
+    net::{
+        access::{Access, Principal, Role},
+        tls::PeerCertificate,
+    },
+    node::request_roles,
 };
 
 impl Node {
@@ -99,10 +104,9 @@ impl Shared {
         }
         let group = self.group(name)?;
         let operations = match group.is_eventual() {
-            true => {
-                requests::eventual_operation(request, group.kind.state.interface).map(|it| vec![it])
-            }
-            false => requests::operations(
+            true => request_roles::eventual_operation(request, group.kind.state.interface)
+                .map(|it| vec![it]),
+            false => request_roles::operations(
                 request,
                 group.kind.state.interface,
                 group.log.status.byzantine().is_some(),

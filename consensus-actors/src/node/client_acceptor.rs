@@ -13,15 +13,16 @@ use tokio::sync::broadcast;
 
 use super::Shared;
 use crate::{
-    access::Principal,
-    error::Code,
-    eventual::inbox,
-    suggest::listed,
-    tls::{PeerCertificate, Tls},
-    transport::{
-        Standing,
-        client_handshake::{Greeting, Ground, Refusal},
-        external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit, ExternalClient},
+    base::{error::Code, suggest::listed},
+    group::eventual::inbox,
+    net::{
+        access::Principal,
+        tls::{PeerCertificate, Tls},
+        transport::{
+            Standing,
+            client_handshake::{Greeting, Ground, Refusal},
+            external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit, ExternalClient},
+        },
     },
 };
 

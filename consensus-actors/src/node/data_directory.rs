@@ -20,12 +20,14 @@ use super::{
     missing_journal,
 };
 use crate::{
-    backup::seed::Seed,
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
     config::Settings,
-    durable_file::{create_durably, replace_file},
-    error::{Code, Error, Result},
-    sync::lock,
-    transport::{Peer, Store},
+    net::transport::{Peer, Store},
+    node::backup::seed::Seed,
+    storage::durable_file::{create_durably, replace_file},
 };
 
 const IDENTITY: &str = "identity.json";

@@ -18,20 +18,25 @@ use super::{
     open_journal::journal_config,
 };
 use crate::{
-    client::encoding::{decode, encode},
-    clock,
-    config::table::{DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT},
-    decisions::{
-        DecisionEffectSink, DecisionInput, DecisionJournal, DecisionProtocol, DecisionRole,
-        DecisionWaiters, OtherProtocolInput,
+    base::{
+        clock,
+        duration::IntoDuration,
+        error::{Code, Error, Result},
     },
-    duration::IntoDuration,
-    error::{Code, Error, Result},
+    config::{
+        choices::DecisionProtocol,
+        table::{DECISIONS_PROTOCOL, ELECTION_TIMEOUT, HEARTBEAT},
+    },
     group::{
+        calls::encoding::{decode, encode},
         role::{Labels, RoleContext},
         role_slot::RoleSlot,
     },
-    transport::{Arena, GroupReceiver},
+    net::transport::{Arena, GroupReceiver},
+    node::decisions::{
+        DecisionEffectSink, DecisionInput, DecisionJournal, DecisionRole, DecisionWaiters,
+        OtherProtocolInput,
+    },
 };
 
 /// How long a peer may work on a decision for this node, and the pause before the peers are asked

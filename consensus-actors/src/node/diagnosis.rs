@@ -6,11 +6,12 @@ use consensus_core::{NodeId, replica::TRANSACTIONS_FROM, sorted::SortedMap};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{Group, Question, Shared, members::describe_members, status::describe_node};
+use super::{Question, Shared, members::describe_members, status::describe_node};
 use crate::{
+    base::runtime,
     config::table::CLOCK_ERROR_MAX,
-    runtime,
-    transport::{Feature, PeerHealth},
+    group::hosted::Group,
+    net::transport::{Feature, PeerHealth},
 };
 
 /// How long a group may take to answer a read, and a peer to send its diagnosis.
@@ -30,7 +31,7 @@ pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<Value> {
 /// Returns the status of a node, with its view of the members and of what can commit.
 pub(super) async fn of_node(node: &Shared) -> Value {
     let (groups, health) = (node.groups.all(), node.identity.reports.health());
-    let probes = groups.iter().map(|(name, group)| probe(node, name, &**group, &health));
+    let probes = groups.iter().map(|(name, group)| probe(node, name, group, &health));
     let probes: serde_json::Map<_, _> = runtime::join_all(probes).await.into_iter().collect();
     let (detector, features) = (&node.identity.failure_detector, &node.identity.features);
     let peers = features.peers().filter(|peer| detector.is_present(*peer)).map(|peer| {

@@ -9,12 +9,12 @@ use tokio::sync::oneshot;
 
 use super::{Shared, start_group::other_protocol_error};
 use crate::{
-    Protocol,
-    config::{Layers, table::GROUPS},
-    durable_file::replace_file,
-    error::{Code, Error, Result},
-    journal::Records,
-    sync::lock,
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    config::{Layers, protocols::Protocol, table::GROUPS},
+    storage::{durable_file::replace_file, journal::Records},
 };
 
 /// The maximum number of groups of a family. Each has a leader, a log, and timers.
@@ -31,7 +31,8 @@ impl Shared {
     pub(crate) async fn found_family(
         self: &Arc<Self>,
         name: &str,
-        (groups, protocol): (Option<u64>, Protocol),
+        groups: Option<u64>,
+        protocol: Protocol,
     ) -> Result<usize> {
         let (configured, is_default, data) = {
             let mut settings = lock(&self.settings);

@@ -14,13 +14,15 @@ use tokio::sync::oneshot;
 
 use super::{AcceptorSets, Shared, directory::LocalDirectory, start_group::NewGroup};
 use crate::{
-    Client, Placement, Protocol,
-    abort::AbortOnPanic,
-    archive::{Archive, Workers},
-    backup::{pause::WritePause, seed::Seed},
-    clock::{Clock, NodeClock},
+    base::{
+        abort::AbortOnPanic,
+        clock::{Clock, NodeClock},
+        error::{Code, Error, Result},
+    },
     config::{
         Layers, Setting, Settings, Typed,
+        placement::Placement,
+        protocols::{Protocol, with_protocol},
         table::{
             APPEND_BYTES_MAX, APPEND_WINDOW, APPEND_WINDOW_BYTES, CATCH_UP_SLACK, CHECK_QUORUM,
             CLOCK_DRIFT, CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, HEARTBEAT, LEASE, OWN_THREAD,
@@ -28,20 +30,25 @@ use crate::{
             PROTOCOL, REST, SNAPSHOT_BYTES, SNAPSHOT_EVERY, SNAPSHOT_STANDBY,
         },
     },
-    error::{Code, Error, Result},
-    eventual::inbox::Inbox,
     group::{
+        eventual::inbox::Inbox,
         hosted::{Group, HostedType, Log},
-        protocols::with_protocol,
         registry::Groups,
         threads::GroupThreads,
+        write_pause::WritePause,
     },
-    journal::Records,
-    keys::Keys,
-    recorder::Metrics,
-    replicated::Replicated,
-    transaction::{TransactionServices, atomic_commit::RoleRequests},
-    transport::{Dispatch, FailureDetector, Features, Links, Network, PeerTable, Reports},
+    net::{
+        keys::Keys,
+        transport::{Dispatch, FailureDetector, Features, Links, Network, PeerTable, Reports},
+    },
+    node::backup::seed::Seed,
+    replicated::{Replicated, client::Client},
+    storage::{
+        journal::Records,
+        snapshots::{Archive, Workers},
+    },
+    telemetry::recorder::Metrics,
+    transactions::{TransactionServices, atomic_commit::RoleRequests},
 };
 
 /// A group about to be hosted: `.await` hosts it and returns its typed client.

@@ -6,9 +6,9 @@ use consensus_core::{GroupId, Membership, NodeId, is_default, sorted::SortedMap}
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    base::error::{Code, Error, Result},
     config::Settings,
-    error::{Code, Error, Result},
-    transport::Peer,
+    net::transport::Peer,
 };
 
 /// The format that is written.
@@ -203,13 +203,6 @@ impl IdentityFile {
     pub(super) fn peer_table(&self) -> SortedMap<NodeId, Peer> {
         self.peers.iter().map(|(node, saved)| (*node, saved.clone().into())).collect()
     }
-}
-
-/// Tells whether a data directory is that of a node that joined its cluster.
-pub(crate) fn has_joined(directory: &Path) -> bool {
-    IdentityFile::read(directory).is_ok_and(|identity_file| {
-        identity_file.is_some_and(|identity_file| identity_file.founders.is_empty())
-    })
 }
 
 impl SavedPeer {

@@ -75,30 +75,37 @@ use super::{
     shutdown,
 };
 use crate::{
-    abort::AbortOnPanic,
-    archive::{Archive, SnapshotDisk, SnapshotDisks, Workers},
-    backup::{peers::BackupPeers, seed::Seed},
-    clock::{self, Clock, NodeClock, NodeTimeSource, TimeSource},
+    base::{
+        abort::AbortOnPanic,
+        clock,
+        clock::{Clock, NodeClock, NodeTimeSource, TimeSource},
+        descriptors,
+        error::{Code, Error, Result},
+        sync::lock,
+    },
     config::{
         Settings,
         table::{ELECTION_TIMEOUT, HEARTBEAT, KEYS},
     },
-    descriptors,
-    durable_file::create_durably,
-    error::{Code, Error, Result},
-    group::files::{read_names, snapshot_directory},
     group::registry::Groups,
-    http,
-    journal::{FileDisk, JournalActor, Records, end_process},
-    keys::Keys,
-    recorder::Metrics,
-    sync::lock,
-    transaction::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
-    transport::{
-        self, Clearance, Disks, FailureDetector, Features, Identity, Incoming, Links, Network,
-        PeerAuth, PeerTable, Reports, Requests, SeedId, check_previous_address, discover_peers,
-        external_client::{ClientAcceptor, ConnectionLimit},
+    net::{
+        keys::Keys,
+        transport,
+        transport::{
+            DiskCheck, Disks, FailureDetector, Features, Identity, Incoming, Links, Network,
+            PeerAuth, PeerTable, Reports, Requests, SeedId, check_previous_address, discover_peers,
+            external_client::{ClientAcceptor, ConnectionLimit},
+        },
     },
+    node::backup::{peers::BackupPeers, seed::Seed},
+    storage::{
+        durable_file::create_durably,
+        group_files::{read_names, snapshot_directory},
+        journal::{FileDisk, JournalActor, Records, end_process},
+        snapshots::{Archive, SnapshotDisk, SnapshotDisks, Workers},
+    },
+    telemetry::recorder::Metrics,
+    transactions::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
 };
 
 /// Returns how often roles and replicas check the time: a fifth of a heartbeat, within limits.
@@ -106,13 +113,21 @@ pub(crate) fn tick_period(heartbeat: Duration) -> Duration {
     (heartbeat / 5).clamp(Duration::from_millis(2), Duration::from_millis(20))
 }
 
+/// Starts the HTTP server of a node on a port, for so many connections.
+pub(crate) type ServeHttp =
+    fn(TcpListener, usize, Arc<Shared>) -> io::Result<actix_web::dev::Server>;
+
 /// Starts a node and returns once it listens.
-pub(crate) fn launch(settings: Settings) -> Result<Node> {
-    launch_at(settings, Arc::new(NodeTimeSource))
+pub(crate) fn launch(settings: Settings, serve_http: ServeHttp) -> Result<Node> {
+    launch_at(settings, serve_http, Arc::new(NodeTimeSource))
 }
 
 /// Starts a node that reads the time from `time_source`.
-pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) -> Result<Node> {
+pub(crate) fn launch_at(
+    settings: Settings,
+    serve_http: ServeHttp,
+    time_source: Arc<dyn TimeSource>,
+) -> Result<Node> {
     let connections = descriptors::prepare();
     // Ports are bound first, so that a port in use is reported before the disk is touched.
     let saved = IdentityFile::read(&settings.data)?
@@ -126,7 +141,7 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
     let keys = settings.find(&KEYS).map(|keys| Keys::of_node(&keys, settings.id)).transpose()?;
     let seed = Seed::open(&settings.data)?.map(Arc::new);
     let directory = DataDirectory::open(&settings, seed.as_deref())?;
-    std::fs::remove_dir_all(settings.data.join(super::backup::SCRATCH)).ok();
+    std::fs::remove_dir_all(settings.data.join(super::save_backup::SCRATCH)).ok();
     let identity_file = directory.identity_file();
     let (journal, recovered) = open_journal(&directory, &settings)?;
     if let Some(cut) = &recovered.cut {
@@ -146,7 +161,7 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
     let (store, earlier_groups) =
         (directory.identity_store(), earlier_groups(&settings, &recovered));
     let was_member = !identity_file.founders.is_empty() || !earlier_groups.is_empty();
-    let identity = build_identity(directory, &settings, reports, (keys, was_member));
+    let identity = build_identity(directory, &settings, reports, keys, was_member);
     let seeded = seed.iter().flat_map(|seed| &seed.groups);
     let with_data = recovered.records.keys().chain(seeded).copied().collect();
     let directory = LocalDirectory::new(identity.clone(), store, with_data);
@@ -185,8 +200,15 @@ pub(crate) fn launch_at(settings: Settings, time_source: Arc<dyn TimeSource>) ->
                 draw: Box::new(|| getrandom::u64().map_err(io::Error::other)),
                 http: http_address,
             };
-            let resources = (ports, peer_disk_file, previous_address);
-            let written = system.block_on(run(deps, resources, started, stopped));
+            let written = system.block_on(run(
+                serve_http,
+                deps,
+                ports,
+                peer_disk_file,
+                previous_address,
+                started,
+                stopped,
+            ));
             archive_thread.stop();
             archive_thread.join().ok();
             disk_thread.stop();
@@ -230,9 +252,10 @@ fn build_identity(
     directory: DataDirectory,
     settings: &Settings,
     reports: Reports,
-    (keys, was_member): (Option<Keys>, bool),
+    keys: Option<Keys>,
+    was_member: bool,
 ) -> Identity {
-    let (identity_file, patience) = (directory.identity_file(), settings.get(&ELECTION_TIMEOUT));
+    let (identity_file, time_limit) = (directory.identity_file(), settings.get(&ELECTION_TIMEOUT));
     let store = directory.identity_store();
     let peer_table = PeerTable::new(
         identity_file.node,
@@ -243,10 +266,10 @@ fn build_identity(
     if keys.is_some() {
         peer_table.set_has_keys();
     }
-    let clearance = Clearance::new(patience);
+    let disk_check = DiskCheck::new(time_limit);
     if let Some(reason) = identity_file.retired() {
         peer_table.restore_retired(reason.clone());
-        clearance.exclude();
+        disk_check.exclude();
     }
     Identity {
         cluster: settings.cluster.as_str().into(),
@@ -255,10 +278,10 @@ fn build_identity(
         incarnation: identity_file.incarnation,
         address: identity_file.address.as_deref().map(Arc::from),
         peer_table,
-        failure_detector: FailureDetector::new(patience),
+        failure_detector: FailureDetector::new(time_limit),
         features: Features::default(),
         reports,
-        clearance,
+        disk_check,
         auth: keys.map(|keys| PeerAuth::new(keys, &settings.cluster, settings.id)),
     }
 }
@@ -283,7 +306,8 @@ pub(crate) fn run_on_new_thread(job: Box<dyn FnOnce() + Send>) {
         });
         spawned.map(|_| sender)
     };
-    let spawned = crate::runtime::with_state_stack(spawn).map(|sender| drop(sender.send(job)));
+    let spawned =
+        crate::base::runtime::with_state_stack(spawn).map(|sender| drop(sender.send(job)));
     if let Err(error) = spawned {
         tracing::error!(%error, "cannot start a thread for a snapshot");
         std::process::abort();
@@ -411,8 +435,9 @@ pub(crate) fn assemble(
     });
     dispatch.add(peer_questions::address(), Arc::new(QuestionInput::new(&shared)));
     let acceptor = Arc::clone(&shared) as Arc<dyn ClientAcceptor>;
-    let listen =
-        |incoming| crate::runtime::spawn(transport::listen(incoming, identity, dispatch, acceptor));
+    let listen = |incoming| {
+        crate::base::runtime::spawn(transport::listen(incoming, identity, dispatch, acceptor))
+    };
     tasks.extend(incoming.map(listen));
     Ok((shared, tasks))
 }
@@ -427,11 +452,11 @@ fn connect_to_peers(
     links.sync(network, identity);
     let link_updates = links.clone().follow(Arc::clone(network), identity.clone());
     let discovery = discover_peers(Arc::clone(network), identity.clone(), join);
-    let clearance_wait = identity.clearance.clone().wait(identity.peer_table.clone());
+    let disk_check_wait = identity.disk_check.clone().wait(identity.peer_table.clone());
     vec![
-        crate::runtime::spawn(link_updates),
-        crate::runtime::spawn(discovery),
-        crate::runtime::spawn(clearance_wait),
+        crate::base::runtime::spawn(link_updates),
+        crate::base::runtime::spawn(discovery),
+        crate::base::runtime::spawn(disk_check_wait),
     ]
 }
 
@@ -442,11 +467,13 @@ fn serve_peer_requests(
     first_number: u64,
 ) -> Arc<BackupPeers> {
     let NodeActor { dispatch, transactions, write_pause, acceptors, .. } = actor;
-    let peers = (actor.links.clone(), actor.features.clone(), actor.failure_detector.clone());
     let peer_requests = PeerRequests::launch(
-        (identity.node, actor.time.clone()),
+        identity.node,
+        actor.time.clone(),
         transactions,
-        peers,
+        actor.links.clone(),
+        actor.features.clone(),
+        actor.failure_detector.clone(),
         first_number,
     );
     dispatch.add(peer_requests_address(), peer_requests);
@@ -463,8 +490,11 @@ fn serve_peer_requests(
 /// Runs the node's thread until the node ends. Returns whether the journal has written everything
 /// that was queued.
 async fn run(
+    serve_http: ServeHttp,
     deps: NodeDeps,
-    (ports, peer_disk_file, previous_address): (Ports, PeerDiskFile, Option<String>),
+    ports: Ports,
+    peer_disk_file: PeerDiskFile,
+    previous_address: Option<String>,
     started: std::sync::mpsc::Sender<Result<Arc<Shared>>>,
     stopped: oneshot::Receiver<Duration>,
 ) -> bool {
@@ -483,34 +513,32 @@ async fn run(
             return true;
         }
     };
-    let server = match ports
-        .http
-        .map(|port| http::serve(port, connections, Arc::clone(&shared)))
-        .transpose()
-    {
-        Ok(server) => server,
-        Err(error) => {
-            started.send(Err(error.into())).ok();
-            return true;
-        }
-    };
-    tasks.push(crate::runtime::spawn(Arc::clone(&shared.security).watch()));
-    tasks.push(crate::runtime::spawn(shared.metrics.clone().run_upkeep()));
+    let server =
+        match ports.http.map(|port| serve_http(port, connections, Arc::clone(&shared))).transpose()
+        {
+            Ok(server) => server,
+            Err(error) => {
+                started.send(Err(error.into())).ok();
+                return true;
+            }
+        };
+    tasks.push(crate::base::runtime::spawn(Arc::clone(&shared.security).watch()));
+    tasks.push(crate::base::runtime::spawn(shared.metrics.clone().run_upkeep()));
     if let Some(directory) = shared.directory.clone() {
-        tasks.push(crate::runtime::spawn(directory::run(Arc::clone(&shared), directory)));
+        tasks.push(crate::base::runtime::spawn(directory::run(Arc::clone(&shared), directory)));
     }
     shared.identity.reports.watch_journal(records.clone());
     let disks = shared.identity.reports.disks().clone();
-    tasks.push(crate::runtime::spawn(peer_disk_file.store_changes(disks)));
+    tasks.push(crate::base::runtime::spawn(peer_disk_file.store_changes(disks)));
     if let Some(previous_address) = previous_address {
         let (network, identity) = (Arc::clone(&shared.network), shared.identity.clone());
-        tasks.push(crate::runtime::spawn(check_previous_address(
+        tasks.push(crate::base::runtime::spawn(check_previous_address(
             network,
             identity,
             previous_address,
         )));
     }
-    let serving = server.map(|server| (server.handle(), crate::runtime::spawn(server)));
+    let serving = server.map(|server| (server.handle(), crate::base::runtime::spawn(server)));
     tracing::info!(node = %shared.id, cluster = %shared.cluster, "started");
     started.send(Ok(Arc::clone(&shared))).ok();
     let grace = stopped.await.unwrap_or_default();

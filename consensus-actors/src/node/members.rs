@@ -8,10 +8,7 @@ use std::{
 use consensus_core::{Index, Membership, NodeId, Status, sorted::SortedMap};
 use serde_json::{Value, json};
 
-use crate::{
-    node::{Group, Shared},
-    transport::DIRECTORY,
-};
+use crate::{config::constants::DIRECTORY, group::hosted::Group, node::Shared};
 
 /// Returns the members with their groups, and the state of this node's contact with each.
 pub(crate) async fn describe_members(node: &Shared) -> Value {

@@ -5,8 +5,8 @@ use std::{fs, io, path::Path};
 
 use super::identity_file::{IdentityFile, SavedPeer};
 use crate::{
+    base::error::{Code, Error},
     config::Settings,
-    error::{Code, Error},
 };
 
 /// The directory that file systems create in their root.

@@ -3,16 +3,18 @@
 mod acceptors;
 mod atomic_commit;
 mod authorization;
-mod backup;
-pub(crate) mod builder;
+pub(crate) mod backup;
 mod client_acceptor;
 mod data_directory;
 mod deciding;
+pub(crate) mod decisions;
 pub(crate) mod diagnosis;
 mod directory;
 mod family_file;
-#[cfg(test)]
-mod first_release_data;
+pub(crate) mod host_family;
+pub(crate) mod host_participant;
+pub(crate) mod request_roles;
+mod save_backup;
 
 mod host;
 mod identity_file;
@@ -42,43 +44,41 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub(crate) use crate::group::hosted::{Group, Replied};
-pub(crate) use crate::group::named_call::{Arguments, NamedCall};
 pub(crate) use acceptors::{AcceptorSets, id_in_set};
 use actix::{Addr, ArbiterHandle};
-pub use builder::NodeBuilder;
 use consensus_core::{NodeId, sorted::SortedMap};
 pub(crate) use deciding::check_decision_name;
 pub use deciding::{Decided, Deciding};
 pub(crate) use family_file::{FILE as FAMILIES_FILE, read_all as read_families};
 pub use host::Hosting;
 pub(crate) use host::{HostingPlan, NodeActor, first_membership};
-pub(crate) use identity_file::{IdentityFile, has_joined};
+pub(crate) use identity_file::IdentityFile;
 pub(crate) use membership_request::{Effect, MemberRole, MembershipRequest};
 pub(crate) use missing_journal::is_empty as is_empty_directory;
 use peer_questions::Question;
 pub(crate) use shutdown::{RequestGate, RunningRequest};
-
 use tokio::sync::oneshot;
 
+pub(crate) use crate::group::hosted::Group;
 use crate::{
-    backup::{peers::BackupPeers, seed::Seed},
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
     config::{
         Layers, Settings,
+        sharding::{group_name, group_of},
         table::{DEADLINE, HTTP_HOSTS, SHUTDOWN_GRACE},
     },
-    error::{Code, Error, Result},
-    group::{
-        registry::Groups,
-        sharding::{group_name, group_of},
+    group::registry::Groups,
+    net::transport::{
+        Identity, Network, REMOVED, Requests, Standing, external_client::ConnectionLimit,
     },
-    journal::Records,
-    recorder::{Metrics, install_metrics_recorder},
+    node::backup::{peers::BackupPeers, seed::Seed},
     replicated::Replicated,
-    saga::Sagas,
-    sync::lock,
-    transaction::TransactionServices,
-    transport::{Identity, Network, REMOVED, Requests, Standing, external_client::ConnectionLimit},
+    storage::journal::Records,
+    telemetry::recorder::{Metrics, install_metrics_recorder},
+    transactions::TransactionServices,
 };
 
 /// A running node. Clones refer to the same node. The node ends when [`Node::stop`] is called or
@@ -109,8 +109,9 @@ pub(crate) struct Shared {
     /// All settings, including those that code sets for hosted groups.
     settings: Mutex<Settings>,
     pub(crate) groups: Arc<Groups>,
-    /// The hosted sagas, by the names of the groups that keep their logs.
-    sagas: Mutex<SortedMap<String, Sagas>>,
+    /// The hosted sagas, by the names of the groups that keep their logs. Only `saga` knows their
+    /// type.
+    pub(crate) sagas: Mutex<SortedMap<String, Box<dyn std::any::Any + Send>>>,
     pub(crate) transactions: Arc<TransactionServices>,
     /// Whether all groups are hosted. Until then, an unknown group may still be added.
     all_hosted: AtomicBool,
@@ -128,11 +129,6 @@ pub(crate) struct Shared {
 }
 
 impl Node {
-    /// Returns a builder that configures a node in code.
-    pub fn builder() -> NodeBuilder {
-        NodeBuilder::default()
-    }
-
     /// Returns the node's id.
     pub fn id(&self) -> u64 {
         self.shared.id.number()
@@ -196,7 +192,7 @@ impl Node {
         }
     }
 
-    /// Ends the node gracefully, within the time that [`NodeBuilder::shutdown_grace`] allows. The
+    /// Ends the node gracefully, within the time that the setting `shutdown_grace` allows. The
     /// node refuses new calls over HTTP, hands over the groups that it leads, answers requests in
     /// flight, and writes what is queued for the disk.
     pub async fn shutdown(&self) {
@@ -244,21 +240,6 @@ impl Shared {
         !self.all_hosted.load(Ordering::Acquire) && self.started.elapsed() <= STARTING_PERIOD
     }
 
-    /// Adds hosted sagas.
-    pub(crate) fn add_sagas(&self, group: &str, sagas: &Sagas) {
-        lock(&self.sagas).insert(group.to_owned(), sagas.clone());
-    }
-
-    /// Returns the sagas whose logs this group keeps.
-    pub(crate) fn sagas(&self, group: &str) -> Result<Sagas> {
-        if let Some(sagas) = lock(&self.sagas).get(group) {
-            return Ok(sagas.clone());
-        }
-        self.group(group)?;
-        let message = format!("the group {group:?} has no sagas");
-        Err(Error::new(Code::UnknownGroup, message))
-    }
-
     /// Adds the settings that code sets for a hosted group.
     fn configure(&self, group: &str, layers: Layers) -> Result {
         lock(&self.settings).add(group, layers)
@@ -296,7 +277,7 @@ impl Shared {
         let groups = self.groups.all();
         let known: Vec<&str> = groups.keys().map(String::as_str).collect();
         for (name, origin) in lock(&self.settings).unknown_groups(&known) {
-            let meant = crate::suggest::did_you_mean(&name, known.iter().copied());
+            let meant = crate::base::suggest::did_you_mean(&name, known.iter().copied());
             tracing::warn!(
                 node = %self.id, "{origin}: this node hosts no group {name:?}{meant}; its settings \
                  have no effect here"
@@ -359,8 +340,8 @@ impl Shared {
         self.groups.find(name).ok_or_else(|| {
             let groups = self.groups.all();
             let names = groups.keys().map(String::as_str);
-            let known = crate::suggest::listed(names.clone());
-            let meant = crate::suggest::did_you_mean(name, names);
+            let known = crate::base::suggest::listed(names.clone());
+            let meant = crate::base::suggest::did_you_mean(name, names);
             let node = self.id.number();
             if !self.is_starting() {
                 let message =

@@ -4,9 +4,9 @@ use consensus_core::journal::{self, Journal, JournalError, JournalId, Recovered}
 
 use super::{data_directory::DataDirectory, identity_file::JournalState, missing_journal};
 use crate::{
+    base::error::{Code, Error, Result},
     config::{Settings, table::JOURNAL_SEGMENT},
-    error::{Code, Error, Result},
-    journal::{FileDisk, NodeDisk},
+    storage::journal::{FileDisk, NodeDisk},
 };
 
 pub(super) fn journal_config(settings: &Settings) -> journal::Config {

@@ -22,7 +22,7 @@ use consensus_core::{
 };
 use tokio::time::{Instant, sleep};
 
-use crate::{journal::sync_directory, transport::Disks};
+use crate::{net::transport::Disks, storage::journal::sync_directory};
 
 /// The size of a sector. A disk writes a sector completely or not at all.
 const SECTOR_BYTES: usize = 512;

@@ -12,8 +12,9 @@ use tokio::{sync::Semaphore, time::timeout};
 
 use super::Shared;
 use crate::{
-    runtime,
-    transport::{FRAME_BYTES_MAX, Feature, GroupReceiver, Item, ReplyTo},
+    base::runtime,
+    config::constants::FRAME_BYTES_MAX,
+    net::transport::{Feature, GroupReceiver, Item, ReplyTo},
 };
 
 /// How many questions a node works on at once. It drops further ones.

@@ -4,12 +4,15 @@ use std::time::Duration;
 
 use consensus_core::{GroupId, NodeId, sorted::SortedMap};
 
-use super::{Group, Shared};
+use super::Shared;
 use crate::{
-    config::table::{CLOCK_ERROR_MAX, PHASE2},
-    group::sharding::family_of,
-    sync::lock,
-    transport::{PeerHealth, REMOVED, Standing},
+    base::sync::lock,
+    config::{
+        sharding::family_of,
+        table::{CLOCK_ERROR_MAX, PHASE2},
+    },
+    group::hosted::Group,
+    net::transport::{PeerHealth, REMOVED, Standing},
 };
 
 impl Shared {
@@ -37,27 +40,27 @@ impl Shared {
             Standing::Refused(it) | Standing::Copy(it) | Standing::OldDisk(it) => return Some(it),
         }
         // A new group begins when enough nodes are updated, so it must not hold up the update.
-        groups.retain(|name, group| only.is_some() || !self.is_pending(name, &**group));
+        groups.retain(|name, group| only.is_some() || !self.is_pending(name, group));
         // A witness never gets the data of an eventual group.
         let is_witness = |group: &Group| group.status().1.membership.is_witness(self.id);
-        groups.retain(|_, it| only.is_some() || !(it.is_eventual() && is_witness(&**it)));
+        groups.retain(|_, it| only.is_some() || !(it.is_eventual() && is_witness(it)));
         if groups.is_empty() && !self.hears_majority() {
             return Some("fewer than a majority of the nodes can be reached".to_owned());
         }
         let names = |test: &dyn Fn(&Group) -> bool| {
-            let found = groups.iter().filter(|(_, group)| test(&***group));
+            let found = groups.iter().filter(|(_, group)| test(group));
             let found: Vec<&str> = found.map(|(name, _)| name.as_str()).collect();
             (!found.is_empty()).then(|| found.join(", "))
         };
         let peers = self.identity.reports.health();
-        let clocks = groups.iter().find_map(|(name, it)| self.clock_obstacle(name, &**it, &peers));
+        let clocks = groups.iter().find_map(|(name, it)| self.clock_obstacle(name, it, &peers));
         // An eventual group needs no leader.
         let leaderless = names(&|it| !it.is_eventual() && it.status().1.leader.is_none());
         let full = "the disk is full: free space; until then, other nodes lead its groups";
         clocks
             .or_else(|| Some(format!("no leader known for {}", leaderless?)))
             .or_else(|| self.records.is_disk_full().then(|| full.to_owned()))
-            .or_else(|| groups.iter().find_map(|(name, it)| self.obstacle(name, &**it, &peers)))
+            .or_else(|| groups.iter().find_map(|(name, it)| self.obstacle(name, it, &peers)))
             .or_else(|| {
                 Some(format!("this node has not copied {}", names(&|it| self.lacks_data(it))?))
             })

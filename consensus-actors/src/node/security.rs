@@ -7,17 +7,22 @@ use std::{
 };
 
 use crate::{
-    access::{
-        Access,
-        list::{ACCESS_FILE, AccessList},
+    base::{
+        error::{Error, Result},
+        sync::lock,
     },
     config::{
         Settings,
+        node_names::NodeNames,
         table::{ACCESS, TLS_DIR, TLS_NODE_NAME},
     },
-    error::{Error, Result},
-    sync::lock,
-    tls::{NodeNames, RELOAD_EVERY, Tls, WARN_DAYS},
+    net::{
+        access::{
+            Access,
+            list::{ACCESS_FILE, AccessList},
+        },
+        tls::{RELOAD_EVERY, Tls, WARN_DAYS},
+    },
 };
 
 /// How often the warning about an expiring certificate is repeated.

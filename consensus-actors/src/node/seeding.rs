@@ -9,8 +9,8 @@ use consensus_core::{
 };
 
 use crate::{
-    backup::seed::Seed, durable_file::create_durably, group::files::snapshot_directory,
-    journal::FileDisk,
+    node::backup::seed::Seed,
+    storage::{durable_file::create_durably, group_files::snapshot_directory, journal::FileDisk},
 };
 
 /// Provides the state at which a group's log begins, if that is the seed's.
@@ -47,7 +47,7 @@ pub(super) fn first_state(
     };
     thread::scope(|scope| {
         let spawn = |bytes| thread::Builder::new().stack_size(bytes).spawn_scoped(scope, provide);
-        let worker = crate::runtime::with_state_stack(spawn)?;
+        let worker = crate::base::runtime::with_state_stack(spawn)?;
         worker.join().map_err(|_| io::Error::other("reading the state panics"))?
     })
 }

@@ -15,8 +15,8 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::{Group, Shared};
-use crate::journal::Records;
+use super::Shared;
+use crate::{group::hosted::Group, storage::journal::Records};
 
 /// The pause before a group that could not hand over its leadership tries again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -72,11 +72,13 @@ impl Drop for RunningRequest {
 /// Prepares the end of the node, for at most `grace`. Returns true if the journal has written
 /// everything that was queued.
 pub(super) async fn prepare(shared: &Shared, records: &Records, grace: Duration) -> bool {
-    let until = Instant::now() + crate::duration::bounded(grace);
+    let until = Instant::now() + crate::base::duration::bounded(grace);
     shared.request_gate.close();
     let groups: Vec<Arc<Group>> = shared.groups.all().values().cloned().collect();
-    let handed_over: Vec<_> =
-        groups.iter().map(|group| crate::runtime::spawn(hand_over(Arc::clone(group)))).collect();
+    let handed_over: Vec<_> = groups
+        .iter()
+        .map(|group| crate::base::runtime::spawn(hand_over(Arc::clone(group))))
+        .collect();
     let finish = async {
         for group in handed_over {
             group.await.ok();

@@ -20,22 +20,26 @@ use super::{
     start_group::{NewGroup, damaged_journal_error, other_protocol_error, version_max},
 };
 use crate::{
-    Client, Protocol,
-    config::table::{
-        CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, THREADS,
-        VERSION_MAX,
-    },
-    error::{Code, Error, Result},
-    eventual::{
-        actor::{EventualReplica, Raise, Services, Stop},
-        data_id,
-        inbox::Inbox,
-        request::Addressee,
+    base::error::{Code, Error, Result},
+    config::{
+        protocols::Protocol,
+        table::{
+            CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, THREADS,
+            VERSION_MAX,
+        },
     },
     group::{
+        calls::pending_call::CallSink,
+        eventual::{
+            actor::{EventualReplica, Raise, Services, Stop},
+            data_id,
+            inbox::Inbox,
+            request::Addressee,
+        },
         hosted::{HostedType, Log},
         registry::Running,
     },
+    replicated::client::Client,
 };
 
 impl NodeActor {
@@ -68,14 +72,19 @@ impl NodeActor {
         let seed_index = config.restored_index;
         Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
         let recovered = self.recover_data(machine, &name, id)?;
-        let (inbox, log_slot) = self.start_data(recovered, (&name, id, kind.has_keys), arbiter);
+        let (inbox, log_slot) = self.start_data(recovered, &name, id, kind.has_keys, arbiter);
         let new =
             NewGroup { name: name.clone(), kind: HostedType::of::<Metadata>(), arbiter: None };
         let log =
             self.start_on_one_slot::<Raft>(config, new).inspect_err(|_| self.groups.stop(&name))?;
-        log_slot.set(Client::of_inbox(Arc::clone(&log.inbox))).ok();
+        log_slot.set(Arc::clone(&log.inbox) as _).ok();
         let (has_seed, seeded) = oneshot::channel();
-        crate::runtime::spawn(follow_log(log.clone(), Arc::clone(&inbox), (seed_index, has_seed)));
+        crate::base::runtime::spawn(follow_log(
+            log.clone(),
+            Arc::clone(&inbox),
+            seed_index,
+            has_seed,
+        ));
         Ok(Started { protocol: Protocol::Eventual, log, eventual: Some((inbox, seeded)) })
     }
 
@@ -83,9 +92,11 @@ impl NodeActor {
     fn start_data(
         &mut self,
         (core, effects): (Replica, Vec<Effect>),
-        (name, id, has_keys): (&str, GroupId, bool),
+        name: &str,
+        id: GroupId,
+        has_keys: bool,
         arbiter: Option<ArbiterHandle>,
-    ) -> (Arc<Inbox>, Arc<OnceLock<Client<Metadata>>>) {
+    ) -> (Arc<Inbox>, Arc<OnceLock<Arc<dyn CallSink>>>) {
         let log = Arc::default();
         let (settings, data) = (self.settings.group(name), data_id(id));
         let deadline = settings.get(&DEADLINE);
@@ -158,11 +169,7 @@ impl NodeActor {
 
 /// Passes the state and the members of the group's log to the replica whenever they change. Drops
 /// `has_seed` once it has passed the state at `seed_index`, or the log cannot be read.
-async fn follow_log(
-    log: Log,
-    inbox: Arc<Inbox>,
-    (seed_index, has_seed): (Index, oneshot::Sender<()>),
-) {
+async fn follow_log(log: Log, inbox: Arc<Inbox>, seed_index: Index, has_seed: oneshot::Sender<()>) {
     let status = &log.status;
     let (mut applied, mut members) = (status.follow_applied(), status.follow());
     let mut has_seed = Some(has_seed);
@@ -181,4 +188,11 @@ async fn follow_log(
             () = sleep(Duration::from_millis(100)), if has_seed.is_some() => {}
         }
     }
+}
+
+#[diagnostic::do_not_recommend]
+impl crate::replicated::Replicated for Metadata {
+    type Client = Client<Self>;
+
+    const NAME: &'static str = "eventual-metadata";
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, Arbiter, ArbiterHandle};
+use actix::{Arbiter, ArbiterHandle};
 use consensus_core::{
     GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
     codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, replica::AnyReplica, server,
@@ -12,18 +12,20 @@ use consensus_core::{
 
 use super::{directory::WaitingInput, host::NodeActor, seeding};
 use crate::{
-    Protocol,
-    archive::Open,
-    config::table::{
-        DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER, HEURISTIC_DECISION,
-        IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP, SNAPSHOT_STANDBY, THREADS,
-        VERSION_MAX,
-    },
-    error::{Code, Error, Result},
-    group::{
-        files,
-        hosted::{HostedType, Log},
+    base::error::{Code, Error, Result},
+    config::{
+        constants::directory_id,
         placement::Part,
+        protocols::Protocol,
+        table::{
+            DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER,
+            HEURISTIC_DECISION, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP,
+            SNAPSHOT_STANDBY, THREADS, VERSION_MAX,
+        },
+    },
+    group::{
+        calls::pending_call::HostedGroupInfo,
+        hosted::{HostedType, Log},
         registry::Running,
         replica::{ByzantineContext, Inbox, Mail, ProtocolHandle, ReplicaContext, ReplicaHost},
         role::{Hosted, HostedLog, Labels, RoleContext},
@@ -33,8 +35,9 @@ use crate::{
         threads::start_on,
         wiring::{Channels, GroupEffectSink, GroupInput, StatusPublisher},
     },
-    transaction::{HostedGroupInfo, carry_out},
-    transport::{Arena, GroupReceiver, directory_id},
+    net::transport::{Arena, GroupReceiver},
+    storage::{group_files, snapshots::Open},
+    transactions::carry_out,
 };
 
 /// A group that is about to start.
@@ -211,7 +214,7 @@ impl NodeActor {
                 let late = late
                     .and_then(|it| RecoveredParts::recover(&it, parts, &clock, Vec::new()).ok());
                 let rebuilt = late.unwrap_or(rebuilt);
-                slots.start(rebuilt, (channels, records, publisher), &clock, &labels);
+                slots.start(rebuilt, channels, records, publisher, &clock, &labels);
             },
         )
     }
@@ -231,7 +234,7 @@ impl NodeActor {
     ) -> Result<Option<Box<AnyReplica>>> {
         let Some(data) = &self.data else { return Ok(None) };
         // A node must start on a full disk, and the name is only for `recover` to show.
-        files::add_name(data, name).ok();
+        group_files::add_name(data, name).ok();
         let Some(seed) = self.seed.as_ref().filter(|seed| seed.groups.contains(&group)) else {
             return Ok(None);
         };
@@ -305,8 +308,8 @@ impl NodeActor {
             workers: Arc::clone(&self.workers),
             has_standby: settings.get(&SNAPSHOT_STANDBY),
             recover: Box::new(move |action| {
-                if crate::runtime::is_running() {
-                    crate::runtime::spawn(carry_out(Arc::clone(&services), group, action));
+                if crate::base::runtime::is_running() {
+                    crate::base::runtime::spawn(carry_out(Arc::clone(&services), group, action));
                 }
             }),
             is_apart: own.is_some(),
@@ -324,7 +327,7 @@ impl NodeActor {
             arbiter: arbiter.or_else(Arbiter::try_current),
             status: Arc::clone(&status),
             deadline,
-            services: Arc::clone(&self.transactions),
+            services: Arc::clone(&self.transactions) as _,
         };
         Ok((Log { inbox: Arc::new(Inbox::new(replica).of_group(info)), protocol, status }, thread))
     }
@@ -366,7 +369,7 @@ impl NodeActor {
         let groups = Arc::clone(&self.groups);
         groups
             .connect(group, Arc::new(WaitingInput { directory, receiver: Arc::clone(&receiver) }));
-        crate::runtime::spawn(async move {
+        crate::base::runtime::spawn(async move {
             let Ok(first) = first.await else { return };
             // The group may have been stopped meanwhile.
             if groups.name(group).is_some() {

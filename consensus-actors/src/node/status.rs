@@ -3,10 +3,12 @@
 use consensus_core::{Index, NodeId, divergence::Verdict, replica::Versions, sorted::SortedMap};
 use serde_json::{Value, json};
 
-use super::{Group, Shared};
+use super::Shared;
 use crate::{
-    config::Choice, group::status::ByzantineStatus, sync::lock,
-    transport::external_client::CLIENTS_MAX,
+    base::sync::lock,
+    config::Choice,
+    group::{hosted::Group, status::ByzantineStatus},
+    net::transport::external_client::CLIENTS_MAX,
 };
 
 pub(crate) fn describe_node(node: &Shared) -> Value {

@@ -47,7 +47,7 @@ pub(super) fn launch(
         let key = report.call.key;
         // The step has a task of its own, so that its panic does not end this task.
         let work = with_reason(registered.definition.run(input, cx, output));
-        let mut work = crate::runtime::spawn_users(work);
+        let mut work = crate::base::runtime::spawn_users(work);
         tokio::select! {
             biased;
             ended = timeout(limit, &mut work) => match ended {
@@ -80,7 +80,7 @@ pub(super) fn launch(
         drop(report);
     };
     match arbiter {
-        Some(arbiter) => drop(arbiter.spawn(crate::runtime::guarded(attempt))),
-        None => drop(crate::runtime::spawn(attempt)),
+        Some(arbiter) => drop(arbiter.spawn(crate::base::runtime::guarded(attempt))),
+        None => drop(crate::base::runtime::spawn(attempt)),
     }
 }

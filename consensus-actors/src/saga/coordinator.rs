@@ -22,12 +22,14 @@ use super::{
     waiters::SagaWaiters,
 };
 use crate::{
-    abort::AbortOnPanic,
-    client::Client,
-    clock::NodeClock,
-    error::{Code, Error, Result},
-    node::Group,
-    runtime,
+    base::{
+        abort::AbortOnPanic,
+        clock::NodeClock,
+        error::{Code, Error, Result},
+        runtime,
+    },
+    group::hosted::Group,
+    replicated::client::Client,
 };
 
 /// The pause before a failed action is repeated.

@@ -13,7 +13,7 @@ use consensus_core::{
 use serde::de::DeserializeOwned;
 
 use super::handle::Sagas;
-use crate::{client::encoding::decode, error::Result};
+use crate::{base::error::Result, group::calls::encoding::decode};
 
 /// The part of the context that is the same for all steps of a coordinator.
 #[derive(Clone, Default)]

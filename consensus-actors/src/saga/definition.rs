@@ -17,8 +17,8 @@ use super::{
     unknown,
 };
 use crate::{
-    client::encoding::decode,
-    error::{Code, Error, Result},
+    base::error::{Code, Error, Result},
+    group::calls::encoding::decode,
 };
 
 /// The future of a step or of its compensation.

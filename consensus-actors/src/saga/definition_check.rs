@@ -13,9 +13,9 @@ use super::{
     store::{Answer, Need, Query, SagaStore},
 };
 use crate::{
-    client::Client,
-    error::{Code, Result},
-    node::Group,
+    base::error::{Code, Result},
+    group::hosted::Group,
+    replicated::client::Client,
 };
 
 /// The pause between two checks.
@@ -120,7 +120,7 @@ mod tests {
     // Goal: the warning about a missing definition names it, how many sagas need it, and what to
     // do.
     #[test]
-    fn s14_missing_definition_is_named() {
+    fn missing_definition_is_named() {
         let need =
             Need { digest: 7, definition: "order version 1".into(), sagas: 3, is_unknown: false };
         let needs = [need];

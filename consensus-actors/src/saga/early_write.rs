@@ -16,7 +16,7 @@ use consensus_core::{
 };
 
 use super::store::{Begin, Command, Fact, is_random};
-use crate::sync::lock;
+use crate::base::sync::lock;
 
 /// The epoch of this node's executor while it writes nothing. A busy executor puts the records of
 /// many sagas into one command, which costs less.

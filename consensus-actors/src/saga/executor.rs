@@ -53,7 +53,7 @@
 //!   for the transactions of the earlier one, because they hold the row of their coordinator with a
 //!   shared lock.
 //! * `Once` (`saga/http/once.rs`) keeps a barrier in a group, together with the runner of each
-//!   request (`requests.rs`), and runs handlers (`carrying.rs`).
+//!   request (`requests.rs`), and runs handlers (`http/once_service.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -167,17 +167,15 @@ impl ExecutorState {
         };
         // All sagas are loaded before any end is handled. A nested saga that has ended is kept for
         // its parent, which may come later in this list.
-        let taken: Vec<_> = logs
-            .iter()
-            .map(|(id, log)| (*id, executor.resume((*id, log.0), &log.1, now)))
-            .collect();
+        let taken: Vec<_> =
+            logs.iter().map(|(id, log)| (*id, executor.resume(*id, log.0, &log.1, now))).collect();
         taken.into_iter().for_each(|(id, out)| executor.handle_effects(id, out));
         executor
     }
 
     /// Continues a saga from the end of its log, and returns the effects to carry out. A saga that
     /// cannot be continued is reported as stuck, and does not affect the others.
-    fn resume(&mut self, (id, place): (SagaId, Place), log: &[Entry], now: Time) -> Vec<Effect> {
+    fn resume(&mut self, id: SagaId, place: Place, log: &[Entry], now: Time) -> Vec<Effect> {
         let (held, parked) = (self.held.contains_key(&id), self.parked.contains_key(&id));
         if held || parked || self.ended.contains_key(&id) {
             return Vec::new();
@@ -267,7 +265,7 @@ impl ExecutorState {
     pub(super) fn handle_news(&mut self, news: &News, now: Time) {
         for (place, saga, first) in &news.begun {
             self.position.begun = self.position.begun.max(*place);
-            let out = self.resume((*saga, *place), std::slice::from_ref(first), now);
+            let out = self.resume(*saga, *place, std::slice::from_ref(first), now);
             let early = news.written_early.as_ref().filter(|(id, _)| id == saga);
             let upto = early.and_then(|(_, written)| written_upto(&out, written));
             if let Some((upto, held)) = upto.zip(self.held.get_mut(saga)) {

@@ -7,9 +7,8 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::outcome::{Outcome, Undo};
 use crate::{
-    client,
-    deterministic::{Deterministic, SeenTypes},
-    error::Error,
+    base::error::Error,
+    schema::deterministic::{Deterministic, SeenTypes},
 };
 
 /// The reply of a guarded state.
@@ -104,7 +103,8 @@ impl Guard {
         }
         self.carry_out(of, |output| {
             let output = output.unwrap_or_default();
-            let output = client::encoding::decode(&output).map_err(|error| error.to_string())?;
+            let output = crate::group::calls::encoding::decode(&output)
+                .map_err(|error| error.to_string())?;
             undo(output).map_err(|error| error.to_string())
         })
     }
@@ -137,7 +137,8 @@ impl Guard {
         };
         let (answer, reply) = match effect(output) {
             Ok(value) => {
-                let bytes = client::encoding::encode_outcome(&value).unwrap_or_default();
+                let bytes =
+                    crate::group::calls::encoding::encode_outcome(&value).unwrap_or_default();
                 (Answer::Done(bytes), Guarded::Done(value))
             }
             Err(cause) => {
@@ -156,10 +157,10 @@ pub(super) fn replayed<T: DeserializeOwned>(op: Op, answer: Answer) -> Guarded<T
         // If there was nothing to undo, the barrier's own answer is empty. It stands for the unit
         // value.
         Answer::Done(output) if output.is_empty() && op == Op::Undo => {
-            client::encoding::decode(&[NIL]).map_or(Guarded::Refused, Guarded::Done)
+            crate::group::calls::encoding::decode(&[NIL]).map_or(Guarded::Refused, Guarded::Done)
         }
         Answer::Done(output) => {
-            client::encoding::decode(&output).map_or(Guarded::Refused, Guarded::Done)
+            crate::group::calls::encoding::decode(&output).map_or(Guarded::Refused, Guarded::Done)
         }
         Answer::Rejected(cause) => Guarded::Rejected(String::from_utf8_lossy(&cause).into_owned()),
     }

@@ -25,12 +25,12 @@ use super::{
     waiters::unknown_saga,
 };
 use crate::{
-    client::{
-        Client,
+    base::error::{Code, Error, Result},
+    group::calls::{
         call::{Call, await_answer},
         encoding::{decode, encode},
     },
-    error::{Code, Error, Result},
+    replicated::client::Client,
 };
 
 /// The maximum length of an operator's reason.
@@ -59,9 +59,11 @@ pub struct Run<S> {
 
 impl Sagas {
     pub(super) fn new(
-        (name, salt): (Arc<str>, u64),
+        name: Arc<str>,
+        salt: u64,
         client: Client<SagaStore>,
-        (coordinator, idle_epoch): (Addr<Coordinator>, Arc<IdleEpoch>),
+        coordinator: Addr<Coordinator>,
+        idle_epoch: Arc<IdleEpoch>,
         definitions: Arc<Definitions>,
     ) -> Self {
         Self { name, salt, client, coordinator, idle_epoch, definitions }

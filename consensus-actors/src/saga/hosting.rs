@@ -14,10 +14,13 @@ use super::{
     store::SagaStore,
 };
 use crate::{
-    Protocol,
-    clock::{MachineTimeSource, NodeClock},
-    error::Result,
-    node::{Hosting, Node},
+    base::{
+        clock::{MachineTimeSource, NodeClock},
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    config::protocols::Protocol,
+    node::{Hosting, Node, Shared},
 };
 
 /// Sagas about to be hosted: `.await` hosts them.
@@ -125,11 +128,17 @@ impl IntoFuture for HostingSagas {
             let check = DefinitionCheck::new(&context);
             match &arbiter {
                 Some(arbiter) => drop(arbiter.spawn(check.run())),
-                None => drop(crate::runtime::spawn_users(check.run())),
+                None => drop(crate::base::runtime::spawn_users(check.run())),
             }
             let coordinator = Coordinator::launch(context, arbiter.as_ref());
-            let coordinator = (coordinator, Arc::clone(&common.idle_epoch));
-            let sagas = Sagas::new((Arc::clone(&name), salt), client, coordinator, definitions);
+            let sagas = Sagas::new(
+                Arc::clone(&name),
+                salt,
+                client,
+                coordinator,
+                Arc::clone(&common.idle_epoch),
+                definitions,
+            );
             // From here on, steps can run nested sagas. A step that tried it earlier has an unknown
             // outcome and is requested again.
             common.sagas.set(sagas.clone()).ok();
@@ -143,4 +152,22 @@ impl IntoFuture for HostingSagas {
 /// clusters, because one service may serve several of them.
 fn salt(cluster: &str, group: &str) -> u64 {
     twox_hash::XxHash3_64::oneshot(format!("{cluster:?}{group:?}").as_bytes())
+}
+
+impl Shared {
+    /// Adds hosted sagas.
+    pub(crate) fn add_sagas(&self, group: &str, sagas: &Sagas) {
+        lock(&self.sagas).insert(group.to_owned(), Box::new(sagas.clone()));
+    }
+
+    /// Returns the sagas whose logs this group keeps.
+    pub(crate) fn sagas(&self, group: &str) -> Result<Sagas> {
+        if let Some(sagas) = lock(&self.sagas).get(group).and_then(|it| it.downcast_ref::<Sagas>())
+        {
+            return Ok(sagas.clone());
+        }
+        self.group(group)?;
+        let message = format!("the group {group:?} has no sagas");
+        Err(Error::new(Code::UnknownGroup, message))
+    }
 }

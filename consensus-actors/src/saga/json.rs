@@ -10,7 +10,7 @@ use super::{
     listed::{Listed, Saga, text},
     tree::{Now, Shown, ShownStep},
 };
-use crate::{
+use crate::base::{
     arguments::to_json,
     error::{Code, Error, Result},
 };

@@ -11,7 +11,7 @@ use super::{
     cx::SagaCx,
     outcome::{Outcome, Undo},
 };
-use crate::client::encoding::decode;
+use crate::group::calls::encoding::decode;
 
 /// The return type of a step.
 #[diagnostic::on_unimplemented(

@@ -11,7 +11,7 @@ use super::{
     listed::Saga,
     outcome::{Outcome, Undo},
 };
-use crate::error::{Code, Error};
+use crate::base::error::{Code, Error};
 
 /// The reason for an unknown outcome if the step does not run on a node with sagas.
 const NO_SAGAS: &str = "the step does not run on a node with sagas";

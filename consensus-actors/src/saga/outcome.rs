@@ -7,7 +7,7 @@ use consensus_core::saga as core;
 use serde::Serialize;
 
 use super::unknown;
-use crate::{client::encoding::encode_outcome, error::Error};
+use crate::{base::error::Error, group::calls::encoding::encode_outcome};
 
 /// The maximum size of a step's output and of a saga's input, encoded. Both are kept in the log,
 /// and many log records must fit into one command.

@@ -7,7 +7,7 @@ use consensus_core::{Index, saga::SagaId};
 use tokio::sync::oneshot;
 
 use super::store::{News, Standing};
-use crate::error::{Code, Error, Result};
+use crate::base::error::{Code, Error, Result};
 
 /// How many callers may wait.
 const WAITING_MAX: usize = 16_384;

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::once::hotel::{Hotel, REFUSED, request, room, start_node, start_service};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 // Goal: an answer that is not final is not stored, and the handler runs again. It also runs again
 // after a panic.
@@ -28,7 +28,7 @@ async fn answer_that_is_not_final_is_not_stored() {
                 }
             }
         };
-        assert_eq!(timeout(PATIENCE, asked).await.unwrap(), room(2), "{how}");
+        assert_eq!(timeout(TIME_LIMIT, asked).await.unwrap(), room(2), "{how}");
         assert_eq!(app.book(how, request(Op::Action)).await, room(2), "{how}");
         assert_eq!(hotel.begun(), 2);
     }
@@ -114,7 +114,7 @@ async fn request_of_a_stopped_service_is_taken_over() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        let told = timeout(PATIENCE, asked).await.unwrap();
+        let told = timeout(TIME_LIMIT, asked).await.unwrap();
         assert!(refused > 0 && begun.elapsed() > LIMIT, "{refused} after {:?}", begun.elapsed());
         if undone {
             assert_eq!(told.0, StatusCode::OK);
@@ -147,6 +147,6 @@ async fn handler_continues_when_its_caller_stops_waiting() {
             }
         }
     };
-    assert_eq!(timeout(PATIENCE, asked).await.unwrap(), room(1));
+    assert_eq!(timeout(TIME_LIMIT, asked).await.unwrap(), room(1));
     assert_eq!(hotel.begun(), 1);
 }

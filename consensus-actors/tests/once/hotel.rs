@@ -23,7 +23,7 @@ use consensus_actors::{
     prelude::*,
     saga::{
         Age, CoordinatorId, EffectKey, Epoch, FromSaga, Op, Place, Request, SagaId, StepId,
-        http::{Brought, Once},
+        http::{Once, StepOutput},
     },
 };
 use tokio::sync::Semaphore;
@@ -80,7 +80,7 @@ async fn book(how: web::Path<String>, hotel: web::Data<Hotel>) -> HttpResponse {
 }
 
 async fn cancel(
-    Brought(room): Brought<String>,
+    StepOutput(room): StepOutput<String>,
     FromSaga(of): FromSaga,
     hotel: web::Data<Hotel>,
 ) -> HttpResponse {

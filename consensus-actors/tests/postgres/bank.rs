@@ -24,7 +24,7 @@ use tokio_postgres::{Config, NoTls, Transaction};
 use crate::postgres::server::Server;
 
 /// How long to wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// A replicated account.
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
@@ -159,7 +159,7 @@ impl Ledger {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(PATIENCE, finished).await.expect("all transactions end");
+        timeout(TIME_LIMIT, finished).await.expect("all transactions end");
     }
 }
 

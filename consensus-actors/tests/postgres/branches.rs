@@ -106,7 +106,7 @@ async fn prepared_branch_keeps_its_locks() {
     ledger.open_account("bob", 5).await;
     let cluster = MemoryCluster::start(1).unwrap();
     let connecting = ledger.connecting(&cluster.nodes()[0], "ledger");
-    let service = connecting.patience(Duration::from_millis(50)).await.unwrap();
+    let service = connecting.lock_timeout(Duration::from_millis(50)).await.unwrap();
     let add = "UPDATE account SET cents = cents + 1";
     let vote = prepare(&service, branch(1), add).await.unwrap();
     assert!(matches!(vote, Vote::Yes(_)), "{vote:?}");

@@ -19,7 +19,7 @@ use tokio_postgres::{Client, Config, NoTls, Transaction};
 use crate::postgres::server::Server;
 
 /// How long to wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub(crate) struct TestDatabase {
@@ -50,7 +50,7 @@ impl TestDatabase {
         let (process, number) = (process::id(), SCHEMAS.fetch_add(1, Ordering::Relaxed));
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
         let schema = format!("saga_test_{now}_{process}_{number}");
-        let barrier = Barrier::default().patience(PATIENCE).idle(PATIENCE);
+        let barrier = Barrier::default().lock_timeout(TIME_LIMIT).idle(TIME_LIMIT);
         let database = Self { server, barrier, schema };
         let client = database.client().await;
         client.batch_execute(&format!("CREATE SCHEMA {}", database.schema)).await.unwrap();
@@ -96,7 +96,7 @@ impl TestDatabase {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, waited).await.expect("somebody waits");
+        timeout(TIME_LIMIT, waited).await.expect("somebody waits");
     }
 
     /// Carries out the step, which inserts a row and returns a text.

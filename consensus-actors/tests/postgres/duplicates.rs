@@ -61,7 +61,7 @@ async fn concurrent_requests_are_carried_out_once() {
 async fn lock_timeout_is_not_a_refusal() {
     let Some(database) = TestDatabase::open().await else { return };
     let (mut first, mut second) = (database.client().await, database.client().await);
-    let hasty = database.barrier.clone().patience(Duration::from_millis(50));
+    let hasty = database.barrier.clone().lock_timeout(Duration::from_millis(50));
     let act = database.barrier.act(&mut first, request(Op::Action), async |transaction| {
         let other =
             hasty.act(&mut second, request(Op::Action), async |other| insert_trace(other).await);

@@ -50,7 +50,7 @@ async fn epoch_is_stored_even_if_the_request_fails() {
 async fn executor_commits_before_the_next_epoch_is_stored() {
     let Some(database) = TestDatabase::open().await else { return };
     let (mut former, mut next) = (database.client().await, database.client().await);
-    let hasty = database.barrier.clone().patience(Duration::from_millis(50));
+    let hasty = database.barrier.clone().lock_timeout(Duration::from_millis(50));
     let other = with_epoch(of_saga(request(Op::Action), 8), 2);
     let act = database.barrier.act(&mut former, request(Op::Action), async |transaction| {
         let early = hasty.act(&mut next, other, async |other| insert_trace(other).await).await;

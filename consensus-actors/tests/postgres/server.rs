@@ -16,7 +16,7 @@ use std::{
 use tempfile::TempDir;
 
 /// How long a server may take to start or to stop.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// How many prepared transactions a server allows, unless a test sets another number.
 const PREPARED_MAX: u32 = 300;
@@ -170,7 +170,7 @@ impl OwnServer {
             }
             self.end();
             let log = fs::read_to_string(self.directory.path().join("log")).unwrap_or_default();
-            assert!(begun.elapsed() < PATIENCE, "PostgreSQL does not start: {log}");
+            assert!(begun.elapsed() < TIME_LIMIT, "PostgreSQL does not start: {log}");
         }
     }
 
@@ -191,7 +191,7 @@ impl OwnServer {
     /// too long. Until the new server writes its status file, the file is still the one of the
     /// earlier server, with the process id `former`.
     fn is_ready(&self, begun: Instant, former: Option<&str>) -> bool {
-        while begun.elapsed() < PATIENCE {
+        while begun.elapsed() < TIME_LIMIT {
             let told = self.status_file();
             let ready = told.lines().nth(7).is_some_and(|line| line.trim() == "ready");
             if ready && told.lines().next() != former {

@@ -22,7 +22,7 @@ fn undone() -> Saga<String> {
 // Goal: compensations run although no caller waits for the saga. One caller drops its `Run` at
 // once, and another is aborted while it waits.
 #[tokio::test]
-async fn s27_saga_is_undone_without_its_caller() {
+async fn saga_is_undone_without_its_caller() {
     let shop = Shop::open(10, 10).await;
     let dropped = shop.sagas[1].start(refused()).await.unwrap().id();
     let (sagas, (tell, told)) = (shop.sagas[2].clone(), tokio::sync::oneshot::channel());
@@ -49,7 +49,7 @@ async fn s27_saga_is_undone_without_its_caller() {
 // Method: three nodes with disks and sockets. The node that started the saga stops during the
 // shipping step.
 #[test]
-fn s27_saga_is_undone_without_its_node() {
+fn saga_is_undone_without_its_node() {
     for in_charge in [2, 3] {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let data = TempDir::new().unwrap();

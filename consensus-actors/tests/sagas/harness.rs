@@ -269,8 +269,8 @@ async fn step_after_its_compensation_is_found() {
     assert_eq!(broken.run(), "no request for goods arrives");
     assert!(broken.expected().ends_with(", after a late request for goods"), "{broken}");
     assert!(broken.came().contains("[8, 100, 5, 5] are left"), "{broken}");
-    let late = broken.story().iter().position(|line| line.contains("late requests")).unwrap();
-    assert!(broken.story()[late + 1].contains("goods: done 2"), "{broken}");
+    let late = broken.event_log().iter().position(|line| line.contains("late requests")).unwrap();
+    assert!(broken.event_log()[late + 1].contains("goods: done 2"), "{broken}");
 
     let broken = failure_of(fetch(Flaw::Forgets).repeat_each_step()).await;
     assert_eq!(broken.run(), "goods is requested twice, where money is refused");
@@ -288,7 +288,7 @@ async fn panicking_step_is_requested_again() {
     assert!(broken.came().starts_with("it is stuck at goods"), "{broken}");
     // There are eight attempts at the step, and eight at its compensation.
     let panicked =
-        broken.story().iter().filter(|line| line.contains("goods: unknown, it panicked"));
+        broken.event_log().iter().filter(|line| line.contains("goods: unknown, it panicked"));
     assert_eq!(panicked.clone().count(), 16, "{broken}");
     assert!(panicked.clone().all(|line| line.contains("have no value of type")), "{broken}");
 }

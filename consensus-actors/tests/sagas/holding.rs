@@ -155,7 +155,7 @@ impl Bank {
 // Goal: two sagas lose an update if both read before either writes. Sagas that hold the account
 // lose none, and neither do sagas that add to the present amount.
 #[tokio::test]
-async fn s30_keys_prevent_lost_updates() {
+async fn keys_prevent_lost_updates() {
     for (protection, meets, cents) in
         [(Protection::None, true, 5), (Protection::Adds, true, 10), (Protection::Waits, false, 10)]
     {
@@ -173,7 +173,7 @@ async fn s30_keys_prevent_lost_updates() {
 // begins when the other one has ended, in the order in which they were started, whether the other
 // one was completed, undone or abandoned.
 #[tokio::test]
-async fn s29_a_saga_waits_for_what_another_holds() {
+async fn a_saga_waits_for_what_another_holds() {
     let bank = Bank::open().await;
     let holder = Deposit { stays: true, ..deposit(1, Protection::Waits) };
     let first = bank.sagas[0].start(holder.clone()).await.unwrap();
@@ -200,7 +200,7 @@ async fn s29_a_saga_waits_for_what_another_holds() {
 // Goal: a waiting saga can be cancelled and abandoned; other commands are refused. The sagas behind
 // it continue.
 #[tokio::test]
-async fn s29_waiting_saga_can_be_cancelled() {
+async fn waiting_saga_can_be_cancelled() {
     let bank = Bank::open().await;
     let holder = Deposit { stays: true, ..deposit(1, Protection::Waits) };
     let first = bank.sagas[0].start(holder).await.unwrap();
@@ -222,7 +222,7 @@ async fn s29_waiting_saga_can_be_cancelled() {
 // Goal: a saga that refuses to wait is not started while another one holds its key. It can be
 // started when the key is free.
 #[tokio::test]
-async fn s29_a_saga_that_does_not_wait_is_refused() {
+async fn a_saga_that_does_not_wait_is_refused() {
     let bank = Bank::open().await;
     let holder = Deposit { stays: true, ..deposit(1, Protection::Refuses) };
     let first = bank.sagas[0].start(holder).await.unwrap();
@@ -239,7 +239,7 @@ async fn s29_a_saga_that_does_not_wait_is_refused() {
 // end.
 // Method: many deposits that hold the same account, and a transfer every few milliseconds.
 #[tokio::test]
-async fn s29_keys_stay_locked_across_executors() {
+async fn keys_stay_locked_across_executors() {
     let bank = Bank::open().await;
     let mut runs = Vec::new();
     for n in 0..30 {

@@ -148,7 +148,7 @@ impl Agency {
 // Goal: a saga runs another one as its step and gets its output, and the log names the parent. When
 // both have ended, nothing of them is left.
 #[tokio::test]
-async fn s31_saga_runs_as_a_step() {
+async fn saga_runs_as_a_step() {
     let agency = Agency::open().await;
     let run =
         agency.sagas[1].start(Journey { lasts: 200, ..journey(booking(2, 3)) }).await.unwrap();
@@ -167,7 +167,7 @@ async fn s31_saga_runs_as_a_step() {
 // Goal: a completed saga is undone if its parent is undone. A nested saga that was refused undoes
 // itself, and its refusal is the refusal of the step.
 #[tokio::test]
-async fn s31_completed_nested_saga_is_undone_with_its_parent() {
+async fn completed_nested_saga_is_undone_with_its_parent() {
     let agency = Agency::open().await;
     let told = agency.travel(Journey { refused: true, ..journey(booking(2, 3)) }).await;
     let (failed, cause) = (Some("confirm".to_owned()), "no visa".to_owned());
@@ -186,7 +186,7 @@ async fn s31_completed_nested_saga_is_undone_with_its_parent() {
 // Method: the journey is cancelled before the step starts its booking, and the attempt continues
 // after that.
 #[tokio::test]
-async fn s31_undone_step_starts_no_saga() {
+async fn undone_step_starts_no_saga() {
     let agency = Agency::open().await;
     let late = Journey { delay: 300, ..journey(booking(2, 3)) };
     let run = agency.sagas[0].start(late).await.unwrap();
@@ -203,7 +203,7 @@ async fn s31_undone_step_starts_no_saga() {
 // Method: every third journey is refused at the end, and there is a transfer every few
 // milliseconds.
 #[tokio::test]
-async fn s31_each_step_starts_one_saga() {
+async fn each_step_starts_one_saga() {
     let agency = Agency::open().await;
     let journeys = (0..30).map(|n| {
         let sagas = agency.sagas[n % 3].clone();
@@ -234,7 +234,7 @@ async fn s31_each_step_starts_one_saga() {
 // them is undone.
 // Method: two journeys hold a key each, and each booking needs the key of the other journey.
 #[tokio::test]
-async fn s29_sagas_do_not_deadlock() {
+async fn sagas_do_not_deadlock() {
     let agency = Agency::open().await;
     let crossing = |own: &str, other: &str| Journey {
         key: Some(own.to_owned()),

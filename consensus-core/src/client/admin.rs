@@ -5,9 +5,8 @@
 use bytes::Bytes;
 
 use crate::{
-    change::Change,
-    codec::{Decode, DecodeError, Encode, put_u64, take_u8, take_u64},
-    members::NodeId,
+    base::codec::{Decode, DecodeError, Encode, put_u64, take_u8, take_u64},
+    contract::membership::{change::Change, voters::NodeId},
 };
 
 /// An operator's request. Its reply is the leader's node number in MessagePack, or nil if no leader

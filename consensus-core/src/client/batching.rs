@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 use super::{Answered, Ask, CallError, CallId, Client, ClientEffect, Mutant, call::Call};
 use crate::{
-    error::SubmitError,
-    replica::{
+    base::time::{Time, WallTime},
+    contract::error::SubmitError,
+    state::replica::{
         BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, Rejection, copy_reply,
     },
-    time::{Time, WallTime},
 };
 
 /// The commands of the next batch.
@@ -72,8 +72,7 @@ impl<W> Client<W> {
         };
         commands.clear();
         self.earlier_callers += earlier_callers.len();
-        let call =
-            Call::new((Some(Ask::Command(command)), Some(last)), *created_at, Some(*deadline));
+        let call = Call::new(Some(Ask::Command(command)), Some(last), *created_at, Some(*deadline));
         self.start(Call { earlier_callers, ..call });
     }
 
@@ -111,7 +110,7 @@ impl<W> Client<W> {
         let rest = commands.skip(out.len() - before).zip([next].into_iter().chain(callers));
         for (command, caller) in rest {
             let ask = Ask::Command(batch.slice_ref(command));
-            self.start(Call::new((Some(ask), Some(caller)), created_at, deadline));
+            self.start(Call::new(Some(ask), Some(caller), created_at, deadline));
         }
     }
 }

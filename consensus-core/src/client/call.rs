@@ -6,12 +6,12 @@ use bytes::Bytes;
 
 use super::{Admin, Attempt, CallError, Request};
 use crate::{
-    codec::Encode,
-    error::Outcome,
-    members::NodeId,
-    read::ReadLevel,
-    replica::{BodyRef, EnvelopeRef, RequestId, SessionId},
-    time::{Time, WallTime},
+    base::{
+        codec::Encode,
+        time::{Time, WallTime},
+    },
+    contract::{error::Outcome, membership::voters::NodeId, read::ReadLevel},
+    state::replica::{BodyRef, EnvelopeRef, RequestId, SessionId},
 };
 
 /// The request of a caller.
@@ -116,7 +116,8 @@ impl OpenAttempts {
 impl<W> Call<W> {
     /// Creates a call that can be sent at once.
     pub(super) fn new(
-        (ask, caller): (Option<Ask>, Option<W>),
+        ask: Option<Ask>,
+        caller: Option<W>,
         created_at: WallTime,
         deadline: Option<Time>,
     ) -> Self {

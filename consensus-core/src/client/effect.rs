@@ -1,7 +1,7 @@
 //! The effects of a client, which its host carries out.
 
 use super::{Answered, Attempt, CallError, CallId, Request};
-use crate::members::NodeId;
+use crate::contract::membership::voters::NodeId;
 
 /// An action that the client's host must carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use crate::{
-    error::{Outcome, SubmitError},
-    log::Index,
-    members::NodeId,
-    replica::Rejection,
+    contract::{
+        error::{Outcome, SubmitError},
+        log::Index,
+        membership::voters::NodeId,
+    },
+    state::replica::Rejection,
 };
 
 /// The reason why a call has no reply.

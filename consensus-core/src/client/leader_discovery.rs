@@ -20,11 +20,14 @@ use rand_chacha::{
 };
 
 use crate::{
-    codec::{
-        Decode, DecodeError, Encode, put_bytes, put_u32, put_u64, take_bytes, take_u32, take_u64,
+    base::{
+        codec::{
+            Decode, DecodeError, Encode, put_bytes, put_u32, put_u64, take_bytes, take_u32,
+            take_u64,
+        },
+        time::Time,
     },
-    members::NodeId,
-    time::Time,
+    contract::membership::voters::NodeId,
 };
 
 /// How long the client stays connected to a member that does not lead before it tries another one.

@@ -45,12 +45,18 @@ use routing::Routing;
 use unanswered::Unanswered;
 pub use wire::{Answered, Attempted, Failure, Request, Response};
 
+#[deprecated(note = "renamed to `RetryTimes`")]
+pub use self::RetryTimes as Patience;
 use crate::{
-    error::{Outcome, SubmitError},
-    members::NodeId,
-    mutation::Bugs,
-    replica::{Rejection, SESSION_WINDOW, SessionId},
-    time::{Time, WallTime},
+    base::{
+        bug_switch::Bugs,
+        time::{Time, WallTime},
+    },
+    contract::{
+        error::{Outcome, SubmitError},
+        membership::voters::NodeId,
+    },
+    state::replica::{Rejection, SESSION_WINDOW, SessionId},
 };
 
 /// The id of a call of this client.
@@ -83,7 +89,7 @@ impl AttemptNumbers {
 
 /// The client's timeouts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Patience {
+pub struct RetryTimes {
     /// How long the client waits for the answer to an attempt before it sends the call again. The
     /// time doubles with each unanswered attempt.
     pub retry_after: Duration,
@@ -95,7 +101,7 @@ pub struct Patience {
 /// host.
 #[derive(Clone, Debug)]
 pub struct Client<W = ()> {
-    patience: Patience,
+    retry_times: RetryTimes,
     routing: Routing,
     session: Session,
     /// The requests of the session that have no answer yet.
@@ -119,9 +125,9 @@ enum Session {
 
 impl<W> Client<W> {
     /// Creates a client that knows no leader yet.
-    pub fn new(patience: Patience) -> Self {
+    pub fn new(retry_times: RetryTimes) -> Self {
         Self {
-            patience,
+            retry_times,
             routing: Routing::default(),
             session: Session::Closed,
             unanswered: Unanswered::default(),
@@ -212,7 +218,7 @@ impl<W> Client<W> {
             return Err((busy, caller));
         }
         self.close_batch();
-        Ok(self.start(Call::new((Some(ask), Some(caller)), created_at, Some(deadline))))
+        Ok(self.start(Call::new(Some(ask), Some(caller), created_at, Some(deadline))))
     }
 
     #[inline]
@@ -316,7 +322,7 @@ impl<W> Client<W> {
         out: &mut Vec<ClientEffect<W>>,
     ) {
         let Some(call) = self.calls.get_mut(id) else { return };
-        call.due = Some(now + self.patience.pause);
+        call.due = Some(now + self.retry_times.pause);
         call.is_locked = false;
         let closes = self.bugs.has(Mutant::LostLeadClosesAttempt);
         if closes || error.outcome() == Outcome::NotApplied {
@@ -384,7 +390,7 @@ impl<W> Client<W> {
         let is_passing = matches!(rejection, Rejection::SessionWindow | Rejection::Locked);
         call.is_locked = rejection == Rejection::Locked;
         if call.deadline.is_none() || is_passing || is_doubtful {
-            call.due = Some(now + self.patience.pause);
+            call.due = Some(now + self.retry_times.pause);
             return;
         }
         if rejection != Rejection::UnknownSession {

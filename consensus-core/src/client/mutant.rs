@@ -1,6 +1,6 @@
 //! Known bugs of the client.
 
-crate::mutation::mutants! {
+crate::base::bug_switch::mutants! {
     // The clients of simulations send no batches.
     pinned by test, "the test in `client.rs`", seldom DoubtfulBatchSplit;
 

@@ -1,7 +1,7 @@
 //! Selects the replica that gets a call.
 
 use super::call::Call;
-use crate::members::NodeId;
+use crate::contract::membership::voters::NodeId;
 
 /// The replicas that a client can send to.
 #[derive(Clone, Copy, Debug, Default)]

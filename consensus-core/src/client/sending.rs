@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::{ATTEMPTS_MAX, Admin, Ask, CallId, Client, ClientEffect, Mutant, Session, call::Call};
 use crate::{
-    members::NodeId,
-    replica::SESSION_WINDOW,
-    time::{Time, WallTime},
+    base::time::{Time, WallTime},
+    contract::membership::voters::NodeId,
+    state::replica::SESSION_WINDOW,
 };
 
 /// The maximum size of a command that shares a buffer with others. One long call keeps the whole
@@ -79,7 +79,7 @@ impl<W> Client<W> {
         }
         let mut ready = self.ready.iter();
         if ready.any(|id| self.calls.get(*id).is_some_and(Call::needs_session)) {
-            self.session = Session::Opening(self.start(Call::new((None, None), wall, None)));
+            self.session = Session::Opening(self.start(Call::new(None, None, wall, None)));
         }
     }
 
@@ -163,8 +163,8 @@ impl<W> Client<W> {
         // Only unanswered attempts extend the wait. A leader that answers, even with a refusal,
         // loses no requests.
         let lost = call.open.unanswered() - 1;
-        let patience = self.patience.retry_after * 2_u32.pow(lost.min(5));
-        call.due = Some(now + patience).filter(|_| !routing.is_local(call));
+        let time_limit = self.retry_times.retry_after * 2_u32.pow(lost.min(5));
+        call.due = Some(now + time_limit).filter(|_| !routing.is_local(call));
         call.sent += 1;
         call.first_target.get_or_insert(to);
         out.push(ClientEffect::Request { to, attempt, call: id, request });

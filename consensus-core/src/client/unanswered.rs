@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::replica::RequestId;
+use crate::state::replica::RequestId;
 
 /// The requests of a session by their consecutive numbers, from the oldest one without an answer
 /// on.

@@ -4,13 +4,16 @@ use bytes::Bytes;
 
 use super::{Admin, Attempt};
 use crate::{
-    change::ChangeError,
-    codec::{Decode, DecodeError, Encode, put_duration, put_u64, take_duration, take_u8, take_u64},
-    error::{SubmitError, TransferError},
-    log::Index,
-    members::NodeId,
-    read::ReadLevel,
-    replica::Rejection,
+    base::codec::{
+        Decode, DecodeError, Encode, put_duration, put_u64, take_duration, take_u8, take_u64,
+    },
+    contract::{
+        error::{SubmitError, TransferError},
+        log::Index,
+        membership::{change::ChangeError, voters::NodeId},
+        read::ReadLevel,
+    },
+    state::replica::Rejection,
 };
 
 /// A client's request to a replica.

@@ -4,9 +4,8 @@ use bytes::Bytes;
 
 use crate::{
     client::Request,
-    error::SubmitError,
-    process::Submission,
-    replica::{AnyReplica, EnvelopeRef, GroupCommand, Mutant},
+    contract::{error::SubmitError, process::Submission},
+    state::replica::{AnyReplica, EnvelopeRef, GroupCommand, Mutant},
 };
 
 /// The maximum size of an encoded command or query, with the key of its state.

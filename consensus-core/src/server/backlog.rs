@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use super::ProtocolOutput;
-use crate::{log::Decided, replica::Batch};
+use crate::{contract::log::Decided, state::replica::Batch};
 
 /// The maximum number of waiting entries. With more, the protocol must accept no new commands. A
 /// batch counts as much as its commands.

@@ -3,9 +3,8 @@
 
 use std::collections::VecDeque;
 
-use crate::{process::Ticket, replica::Commands};
-
 use super::tickets::own_attempt;
+use crate::{contract::process::Ticket, state::replica::Commands};
 
 /// The maximum length of all entries whose commands are kept. A decoded command can take twenty
 /// times as much memory as its encoding.
@@ -72,7 +71,7 @@ impl DecodedCommands {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{replica::Typed, sim::Store};
+    use crate::{sim::Store, state::replica::Typed};
 
     fn batch(count: u64) -> Box<dyn Commands> {
         Box::new(Typed::<Store>::Batch((0..count).map(|_| None).collect()))

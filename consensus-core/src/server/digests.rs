@@ -5,11 +5,12 @@
 
 use super::Config;
 use crate::{
-    divergence::{Report, Reports, Verdict},
-    log::Index,
-    members::NodeId,
-    membership::Membership,
-    time::WallTime,
+    base::time::WallTime,
+    contract::{
+        log::Index,
+        membership::{Membership, voters::NodeId},
+    },
+    state::divergence::{Report, Reports, Verdict},
 };
 
 pub(super) struct Digests {

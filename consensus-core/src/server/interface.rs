@@ -5,22 +5,25 @@ use std::{time::Duration, vec::IntoIter};
 use bytes::Bytes;
 
 use crate::{
+    base::time::{Time, WallTime},
     client::{
-        Admin, Answered, Ask, Attempt, Attempted, CallError, CallId, Failure, Patience, Response,
+        Admin, Answered, Ask, Attempt, Attempted, CallError, CallId, Failure, Response, RetryTimes,
     },
-    divergence::{Report, Verdict},
-    error::SubmitError,
-    log::{Decided, Index},
-    members::NodeId,
-    membership::Membership,
-    pbft,
-    process::{GroupId, Submission, Ticket},
-    read::Read,
-    releases::Release,
-    replica::{AnyReplica, ClockReading, KEYS_MAX, Reply},
-    snapshot::{Cut, SnapshotId},
-    time::{Time, WallTime},
-    transaction::{Action, Heuristic},
+    contract::{
+        error::SubmitError,
+        log::{Decided, Index},
+        membership::{Membership, voters::NodeId},
+        process::{GroupId, Submission, Ticket},
+        read::Read,
+    },
+    protocols::pbft,
+    state::{
+        divergence::{Report, Verdict},
+        releases::Release,
+        replica::{AnyReplica, ClockReading, KEYS_MAX, Reply},
+        transaction::{Action, Heuristic},
+    },
+    storage::snapshot::{Cut, SnapshotId},
 };
 
 /// The settings of a server.
@@ -31,7 +34,7 @@ pub struct Config {
     /// The group.
     pub group: GroupId,
     /// When calls are sent again.
-    pub timeouts: Patience,
+    pub timeouts: RetryTimes,
     /// The number of the first attempt, below 2^62. It must differ at each start, so that late
     /// answers to the previous process are not mistaken for new ones.
     pub first_attempt: Attempt,
@@ -65,7 +68,7 @@ impl Config {
         Self {
             node,
             group,
-            timeouts: Patience { retry_after: timeout, pause: timeout / 10 },
+            timeouts: RetryTimes { retry_after: timeout, pause: timeout / 10 },
             first_attempt: Attempt(1),
             deadline: timeout * 10,
             heartbeat: timeout / 10,

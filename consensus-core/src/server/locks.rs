@@ -4,10 +4,12 @@ use std::{collections::VecDeque, time::Duration};
 
 use super::{Config, TransactionStatus};
 use crate::{
-    process::{Submission, Ticket},
-    replica::{AnyReplica, Commands},
-    time::Time,
-    transaction::{Action, Admission, LockQueue, Recovery, WaitsFor},
+    base::time::Time,
+    contract::process::{Submission, Ticket},
+    state::{
+        replica::{AnyReplica, Commands},
+        transaction::{Action, Admission, LockQueue, Recovery, WaitsFor},
+    },
 };
 
 pub(super) struct Locks {

@@ -42,24 +42,30 @@ pub use self::{
     },
 };
 use crate::{
+    base::{
+        codec::Encode,
+        time::{Time, WallTime},
+    },
     client::{
         Admin, Answered, Ask, Attempted, CallId, Client, ClientEffect, Failure, Request, Response,
     },
-    codec::Encode,
-    divergence::Report,
-    error::{SubmitError, TransferError},
-    log::{Decided, Index},
-    members::NodeId,
-    pbft,
-    process::{Submission, Ticket},
-    read::{Read, ReadLevel},
-    releases::{Duty, NotAdmitted, Release, Releases},
-    replica::{
-        AnyReplica, Commands, Envelope, GroupCommand, Mutant, Rejection, Reply, StopReason,
-        VoterClocks,
+    contract::{
+        error::{SubmitError, TransferError},
+        log::{Decided, Index},
+        membership::voters::NodeId,
+        process::{Submission, Ticket},
+        read::{Read, ReadLevel},
     },
-    time::{Time, WallTime},
-    transaction,
+    protocols::pbft,
+    state::{
+        divergence::Report,
+        releases::{Duty, NotAdmitted, Release, Releases},
+        replica::{
+            AnyReplica, Commands, Envelope, GroupCommand, Mutant, Rejection, Reply, StopReason,
+            VoterClocks,
+        },
+        transaction,
+    },
 };
 
 /// The effects of a server, in the order in which they must happen.
@@ -630,7 +636,7 @@ impl<C, R> Server<C, R> {
                         self.signed_replies.expect(request, first)
                     }
                     pbft::Notice::Evidence(evidence) => {
-                        out.push(Effect::Note(Event::Evidence(evidence.into())))
+                        out.push(Effect::Note(Event::Evidence(evidence)))
                     }
                 },
             }

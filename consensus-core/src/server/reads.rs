@@ -5,7 +5,10 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use crate::{log::Index, process::Ticket, time::Time};
+use crate::{
+    base::time::Time,
+    contract::{log::Index, process::Ticket},
+};
 
 #[derive(Default)]
 pub(super) struct Reads {

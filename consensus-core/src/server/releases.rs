@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use super::{Config, Now, Refusal};
 use crate::{
-    codec::Decode,
-    members::NodeId,
-    releases::{Duty, Release, Releases},
-    replica::{AnyReplica, GroupCommand, TRANSACTIONS_FROM, Versions},
-    time::Time,
+    base::{codec::Decode, time::Time},
+    contract::membership::voters::NodeId,
+    state::{
+        releases::{Duty, Release, Releases},
+        replica::{AnyReplica, GroupCommand, TRANSACTIONS_FROM, Versions},
+    },
 };
 
 /// The pause before the leader repeats a request that had no effect.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::Now;
 use crate::{
-    replica::{AnyReplica, VoterClocks},
-    time::{Time, WallTime},
+    base::time::{Time, WallTime},
+    state::replica::{AnyReplica, VoterClocks},
 };
 
 /// The first version of the framework in which replicas know `GroupCommand::Advance`.

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::{client::Attempt, process::Ticket, table::Table};
+use crate::{base::table::Table, client::Attempt, contract::process::Ticket};
 
 /// The first ticket of this table.
 const FIRST: u64 = 1 << 63;

@@ -2,17 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
-use super::{
-    fault::{DISK_LOSSES, Faults},
-    plan::Plan,
-    random::Random,
-    script::Environment,
-};
+use super::{plan::Plan, script::Environment};
 use crate::{
-    members::NodeId,
-    pbft::{ByzantineConfig, Keyring, SecretKey, Signer, Verifier},
-    process::GroupId,
-    replica::StateType,
+    contract::{membership::voters::NodeId, process::GroupId},
+    protocols::{
+        pbft::{ByzantineConfig, Keyring, SecretKey, Signer, Verifier},
+        sim_hooks::{
+            fault::{DISK_LOSSES, Faults},
+            random::Random,
+        },
+    },
+    state::replica::StateType,
 };
 
 const FAULTY_REPLICAS: u64 = 12;

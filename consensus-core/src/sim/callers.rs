@@ -12,14 +12,11 @@ use super::{
     world::World,
 };
 use crate::{
+    base::time::Time,
     client::{Answered, Ask, CallError},
-    error::Outcome,
-    log_protocol::LogProtocol,
-    members::NodeId,
-    read::ReadLevel,
-    replica::Rejection,
-    state_machine::StateMachine,
-    time::Time,
+    contract::{error::Outcome, membership::voters::NodeId, read::ReadLevel},
+    protocols::log_protocol::LogProtocol,
+    state::replica::Rejection,
 };
 
 impl<P: LogProtocol> World<'_, P> {
@@ -32,7 +29,7 @@ impl<P: LogProtocol> World<'_, P> {
             self.engine.schedule_in(pause, Event::Call(call));
             return Ok(());
         };
-        let deadline = self.engine.now + planned.patience;
+        let deadline = self.engine.now + planned.time_limit;
         let (level, after) = self.level(planned.read_level);
         let operation =
             self.engine.operations.begin(self.engine.now, planned.body, planned.key, deadline);
@@ -87,19 +84,19 @@ impl<P: LogProtocol> World<'_, P> {
         }
         let Some(asked) = self.engine.operations.get(operation) else { return };
         let now = self.engine.now;
-        let mut patience = asked.deadline.since(now);
+        let mut time_limit = asked.deadline.since(now);
         let ask = match (&asked.body, &asked.key) {
             (Body::Query(query), _) => Ask::Query { query: query.clone(), level: asked.level },
             (Body::Command(command), None) => Ask::Command(command.clone()),
             (Body::Command(command), Some(key)) => {
                 // With an idempotency key, the caller may retry at another node. So the first one
                 // gets half of the time.
-                patience = patience / 2 + self.script.environment.election_timeout / 8;
+                time_limit = time_limit / 2 + self.script.environment.election_timeout / 8;
                 Ask::Keyed { key: key.clone(), command: command.clone() }
             }
         };
         self.host(node).calls.insert(operation);
-        self.queue_call(node, ask, Caller::Operation(operation), patience);
+        self.queue_call(node, ask, Caller::Operation(operation), time_limit);
     }
 
     /// Ends an operation, or asks another node where its key allows that.

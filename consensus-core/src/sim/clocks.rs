@@ -1,24 +1,26 @@
 //! Wall clocks that run ahead by days. In such runs, hosts report their clocks to each other.
 
 use super::{
-    Failure, Flaw,
-    host::Host,
-    incident::{Incident, PlannedIncident},
-    machine::NOON,
-    rollout::Edition,
-    trace::nanoseconds,
-    world::World,
+    Failure, Flaw, host::Host, machine::NOON, rollout::Edition, trace::nanoseconds, world::World,
 };
-
 use crate::{
-    codec::Decode,
-    log::Decided,
-    log_protocol::LogProtocol,
-    members::{Members, NodeId},
-    membership::Membership,
-    replica::{ClockReading, Envelope},
-    sorted::SortedMap,
-    time::{Time, WallTime},
+    base::{
+        codec::Decode,
+        sorted::SortedMap,
+        time::{Time, WallTime},
+    },
+    contract::{
+        log::Decided,
+        membership::{
+            Membership,
+            voters::{Members, NodeId},
+        },
+    },
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::incident::{Incident, PlannedIncident},
+    },
+    state::replica::{ClockReading, Envelope},
 };
 
 /// The last clock reading of each other node, and when it arrived.

@@ -5,11 +5,16 @@
 //! The module exists only with the feature `mutants`, which tests have and applications do not.
 
 use super::{
-    Deciding, Plan, Report, SagaTally, Shrunk, Store, Subject, TransactionTally, Workload, decide,
-    eventual, run, saga, shrink, shrink_decisions, transaction,
+    Plan, Report, SagaTally, Shrunk, Store, Subject, TransactionTally, Workload, decide, eventual,
+    run, saga, shrink, shrink_decisions, transaction,
 };
-use crate::{
-    fast_paxos, log_protocol::LogProtocol, multi_paxos::MultiPaxos, paxos, pbft::Pbft, raft::Raft,
+use crate::protocols::{
+    log_protocol::LogProtocol,
+    multi_paxos::MultiPaxos,
+    pbft::Pbft,
+    raft::Raft,
+    sim_hooks::decision::Deciding,
+    single_decree::{fast_paxos, paxos},
 };
 
 type Run = fn(&Plan, &dyn Workload<Store>) -> Result<Report, String>;

@@ -1,28 +1,43 @@
 //! A simulated group that decides one value: its nodes, its callers, and what each event does.
+//!
+//! Runs of decisions, one after the other: running a plan, and shrinking a run that fails.
 
-use std::time::Duration;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::Duration,
+};
 
 use bytes::Bytes;
 
 use super::{
-    Failure, Flaw,
-    deciding::{Deciding, DecisionJudge, Seating},
+    Failure, Flaw, decision_script,
     decision_script::DecisionScript,
     engine::{Engine, Transit},
-    fault::Fault,
-    group::{self, Group},
+    group,
+    group::Group,
     machine::{Machine, ProcessState},
     multi_role_host::MultiRoleHost,
     operations::Ended,
     plan::Plan,
+    report::Report,
+    served::Reads,
+    shrinking::{Shrinking, Shrunk},
     trace::{What, nanoseconds},
 };
 use crate::{
-    codec::{Decode, Encode},
-    members::{Members, NodeId},
-    process::{Address, Effects, GroupId, Input, RoleId, Token},
-    sorted::SortedMap,
-    time::Time,
+    base::{
+        codec::{Decode, Encode},
+        sorted::SortedMap,
+        time::Time,
+    },
+    contract::{
+        membership::voters::{Members, NodeId},
+        process::{Address, Effects, GroupId, Input, RoleId, Token},
+    },
+    protocols::sim_hooks::{
+        decision::{Deciding, DecisionConfig, DecisionJudge},
+        fault::Fault,
+    },
 };
 
 /// An event of a simulated decision.
@@ -81,7 +96,7 @@ impl group::Event for Event {
 
 /// A group that decides one value, its environment and its callers.
 #[derive(Debug)]
-pub(super) struct Decision<'a, P: Deciding> {
+pub(super) struct DecisionWorld<'a, P: Deciding> {
     pub(super) plan: &'a Plan,
     pub(super) script: DecisionScript,
     pub(super) engine: &'a mut Engine<Event>,
@@ -100,7 +115,7 @@ const ATTEMPTS_MAX: u32 = 500;
 /// The most events of a decision. No decision that makes progress has as many.
 const EVENTS_MAX: u64 = 2_000_000;
 
-impl<'a, P: Deciding> Decision<'a, P> {
+impl<'a, P: Deciding> DecisionWorld<'a, P> {
     /// Starts the nodes with empty disks.
     pub(super) fn new(
         plan: &'a Plan,
@@ -191,7 +206,7 @@ impl<'a, P: Deciding> Decision<'a, P> {
         machine.generation += 1;
         machine.clock.begin(now);
         let generation = machine.generation;
-        let seating = self.seating(node, generation);
+        let decision_config = self.decision_config(node, generation);
         for seat in P::SEATS.iter().copied() {
             let records = self.host(node).role(seat).records();
             let records = records.map_err(|error| {
@@ -199,9 +214,10 @@ impl<'a, P: Deciding> Decision<'a, P> {
                 self.engine.failure(Flaw::Durability, what)
             })?;
             let clock = self.host(node).machine.clock.now(now);
-            let role = P::recover(P::config(&seating, seat), clock, records).map_err(|error| {
-                self.engine.failure(Flaw::Durability, format!("{node} cannot start: {error}"))
-            })?;
+            let role =
+                P::recover(P::config(&decision_config, seat), clock, records).map_err(|error| {
+                    self.engine.failure(Flaw::Durability, format!("{node} cannot start: {error}"))
+                })?;
             let verdict = self.judge.recovered(&role);
             self.check_verdict(verdict)?;
             self.host(node).role(seat).process = Some(role);
@@ -214,8 +230,8 @@ impl<'a, P: Deciding> Decision<'a, P> {
         Ok(())
     }
 
-    fn seating(&self, id: NodeId, generation: u64) -> Seating {
-        Seating {
+    fn decision_config(&self, id: NodeId, generation: u64) -> DecisionConfig {
+        DecisionConfig {
             id,
             group: GroupId::named("simulated"),
             members: self.members.clone(),
@@ -316,7 +332,8 @@ impl<'a, P: Deciding> Decision<'a, P> {
         from: NodeId,
         to: Address,
         generation: Option<u64>,
-        (number, bytes): (u64, Bytes),
+        number: u64,
+        bytes: Bytes,
     ) -> Result<(), Failure> {
         let sender_is_excluded = self.host(from).machine.is_excluded;
         let host = self.host(to.node);
@@ -352,7 +369,7 @@ impl<'a, P: Deciding> Decision<'a, P> {
     }
 }
 
-impl<P: Deciding> Group for Decision<'_, P> {
+impl<P: Deciding> Group for DecisionWorld<'_, P> {
     type Event = Event;
 
     fn engine(&mut self) -> &mut Engine<Event> {
@@ -376,7 +393,7 @@ impl<P: Deciding> Group for Decision<'_, P> {
         match event {
             Event::Tick(node, generation) => self.on_tick(node, generation),
             Event::Message { from, to, generation, number, bytes } => {
-                self.on_message(from, to, generation, (number, bytes))
+                self.on_message(from, to, generation, number, bytes)
             }
             Event::Commit(node, seat, generation) => self.on_commit(node, seat, generation),
             Event::Persisted(node, seat, generation, upto) => {
@@ -400,4 +417,86 @@ impl<P: Deciding> Group for Decision<'_, P> {
             Event::Mend => self.on_mend(),
         }
     }
+}
+
+/// Runs `plan`. Its time and its operations are divided among decisions. Each decision is about one
+/// value, and has a group of its own.
+pub fn decide<P: Deciding>(plan: &Plan) -> Report {
+    run::<P>(plan, &decision_script::draw(plan))
+}
+
+/// Shrinks a run that fails; returns `None` if it does not fail.
+///
+/// Decisions that the failure does not need are left out first, then faults and calls. The same
+/// plan is always shrunk to the same run.
+pub fn shrink_decisions<P: Deciding>(plan: &Plan) -> Option<Shrunk> {
+    let script = decision_script::draw(plan);
+    let fails = |script: &Vec<DecisionScript>| run::<P>(plan, script).failure;
+    let failure = fails(&script)?;
+    let before = sizes(&script);
+    let mut shrinking = Shrinking { failure, script, runs: 1, run: fails };
+    shrinking.drop_parts(Vec::len, |script, from, to| {
+        script.drain(from..to);
+    });
+    let simplifications: [fn(&mut DecisionScript); 4] = [
+        |script| script.environment.loss = 0,
+        |script| script.environment.duplication = 0,
+        |script| script.environment.reordering = 0,
+        |script| script.environment.drift.iter_mut().for_each(|drift| *drift = 0),
+    ];
+    for simplify in simplifications {
+        let mut script = shrinking.script.clone();
+        script.iter_mut().for_each(simplify);
+        shrinking.try_script(script);
+    }
+    let last =
+        |script: &Vec<DecisionScript>| script.last().map_or(0, |script| script.fault_events.len());
+    shrinking.drop_parts(last, |script, from, to| {
+        script.last_mut().map(|script| script.fault_events.drain(from..to).count());
+    });
+    let last =
+        |script: &Vec<DecisionScript>| script.last().map_or(0, |script| script.planned_calls.len());
+    shrinking.drop_parts(last, |script, from, to| {
+        script.last_mut().map(|script| script.planned_calls.drain(from..to).count());
+    });
+
+    let Shrinking { script, runs, .. } = shrinking;
+    let after = sizes(&script);
+    let report = run::<P>(&plan.recording(true), &script);
+    let (faults, operations) = ((before.0, after.0), (before.1, after.1));
+    Some(Shrunk { report, faults, operations, runs })
+}
+
+/// Returns the number of faults and the number of calls.
+fn sizes(script: &[DecisionScript]) -> (usize, usize) {
+    let fault_events = script.iter().map(|script| script.fault_events.len()).sum();
+    let planned_calls = script.iter().map(|script| script.planned_calls.len()).sum();
+    (fault_events, planned_calls)
+}
+
+fn run<P: Deciding>(plan: &Plan, script: &[DecisionScript]) -> Report {
+    let mut engine = Engine::new(plan);
+    let mut failure = None;
+    for script in script {
+        failure = run_one::<P>(plan, script, &mut engine).err();
+        if failure.is_some() {
+            break;
+        }
+    }
+    engine.into_report(plan, failure, Reads::default())
+}
+
+/// Runs one decision.
+fn run_one<P: Deciding>(
+    plan: &Plan,
+    script: &DecisionScript,
+    engine: &mut Engine<Event>,
+) -> Result<(), Failure> {
+    // A failed assertion in the code under test is reported as a failure of the run.
+    let done = catch_unwind(AssertUnwindSafe(|| {
+        let mut decision = DecisionWorld::<P>::new(plan, script.clone(), engine)?;
+        decision.run()?;
+        decision.check_results()
+    }));
+    done.unwrap_or_else(|panic| Err(Failure::of_panic(panic.as_ref(), engine.now)))
 }

@@ -5,13 +5,13 @@ use bytes::Bytes;
 
 use super::{
     Failure, Flaw,
-    deciding::Deciding,
-    decision::Decision,
+    decision::DecisionWorld,
     history::Moment,
     operations::{Asked, Ended},
     service::milliseconds,
     workload::Body,
 };
+use crate::protocols::sim_hooks::decision::Deciding;
 
 /// Describes an operation, for people.
 pub(super) fn describe_operation(body: &Body) -> String {
@@ -39,7 +39,7 @@ fn answer(asked: &Asked) -> Option<(Moment, &Bytes)> {
     }
 }
 
-impl<P: Deciding> Decision<'_, P> {
+impl<P: Deciding> DecisionWorld<'_, P> {
     /// Checks the whole decision: the answers to callers, and the values that nodes hold.
     pub(super) fn check_results(&self) -> Result<(), Failure> {
         let all = self.engine.operations.all().get(self.first..).unwrap_or_default();

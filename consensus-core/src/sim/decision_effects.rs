@@ -6,10 +6,8 @@ use bytes::Bytes;
 
 use super::{
     Failure,
-    deciding::{Deciding, DecisionJudge},
-    decision::{Decision, Event},
+    decision::{DecisionWorld, Event},
     decision_script::PlannedCall,
-    fault::Fault,
     group::Group,
     machine::CrashPoint,
     operations::Ended,
@@ -17,16 +15,22 @@ use super::{
     workload::Body,
 };
 use crate::{
-    error::Outcome,
-    log::Index,
-    members::NodeId,
-    process::{Effect, Effects, Input, RoleId, Submission, Ticket, Token},
+    contract::{
+        error::Outcome,
+        log::Index,
+        membership::voters::NodeId,
+        process::{Effect, Effects, Input, RoleId, Submission, Ticket, Token},
+    },
+    protocols::sim_hooks::{
+        decision::{Deciding, DecisionJudge},
+        fault::Fault,
+    },
 };
 
 /// By which factor a sync takes longer while the disk is slow.
 const SLOW_TIMES: u32 = 30;
 
-impl<P: Deciding> Decision<'_, P> {
+impl<P: Deciding> DecisionWorld<'_, P> {
     /// Carries out the effects of a step in order. The process may crash between any two.
     pub(super) fn carry_out(
         &mut self,
@@ -228,7 +232,7 @@ impl<P: Deciding> Decision<'_, P> {
             None => Body::Query(Bytes::new()),
         };
         let (now, text) = (self.engine.now, super::decision_checker::describe_operation(&body));
-        let deadline = now + planned_call.patience;
+        let deadline = now + planned_call.time_limit;
         let operation = self.engine.operations.begin(now, body, None, deadline);
         let process = self.engine.operations.get(operation).map_or(0, |asked| asked.process);
         let number = operation as u64;

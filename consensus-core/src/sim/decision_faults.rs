@@ -6,19 +6,23 @@ use bytes::Bytes;
 
 use super::{
     Failure,
-    deciding::{Deciding, DecisionJudge},
-    decision::{Decision, Event},
+    decision::{DecisionWorld, Event},
     decision_script::PlannedCall,
-    fault::Fault,
     group::Group,
     machine::{CrashPoint, ProcessState},
     operations::Ended,
     script::{Aim, FaultEvent},
     trace::What,
 };
-use crate::members::NodeId;
+use crate::{
+    contract::membership::voters::NodeId,
+    protocols::sim_hooks::{
+        decision::{Deciding, DecisionJudge},
+        fault::Fault,
+    },
+};
 
-impl<P: Deciding> Decision<'_, P> {
+impl<P: Deciding> DecisionWorld<'_, P> {
     pub(super) fn on_fault_begins(&mut self, number: usize) -> Result<(), Failure> {
         let Some(fault_event) = self.script.fault_events.get(number).copied() else {
             return Ok(());
@@ -196,7 +200,7 @@ impl<P: Deciding> Decision<'_, P> {
                 at: Duration::ZERO,
                 proposes: Some(self.plan.operations() + self.engine.operations.all().len()),
                 node: node.number(),
-                patience: Duration::from_secs(3_600),
+                time_limit: Duration::from_secs(3_600),
             };
             self.call(node, planned_call)?;
         }

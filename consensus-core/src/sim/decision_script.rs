@@ -4,12 +4,16 @@
 use std::time::Duration;
 
 use super::{
-    fault::{Fault, Faults},
     plan::Plan,
-    random::Random,
     script::{Aim, Environment, FaultEvent, quorums},
 };
-use crate::time::Time;
+use crate::{
+    base::time::Time,
+    protocols::sim_hooks::{
+        fault::{Fault, Faults},
+        random::Random,
+    },
+};
 
 /// The script of one decision. Times count from its beginning.
 #[derive(Clone, Debug)]
@@ -37,7 +41,7 @@ pub(super) struct PlannedCall {
     /// The number of the value to propose, which is unique in the run; `None` for a read.
     pub(super) proposes: Option<usize>,
     pub(super) node: u64,
-    pub(super) patience: Duration,
+    pub(super) time_limit: Duration,
 }
 
 const DECISIONS: u64 = 4 << 32;
@@ -111,8 +115,8 @@ impl DecisionScript {
         environment.reordering = odds(Fault::Reordering, 600_000);
         let quorums = quorums(plan.nodes() as usize, &mut random);
         let losses_max = plan.nodes() as usize - quorums.0.max(quorums.1);
-        let fault_events = draw_fault_events(&environment, (plan, seed), lasts);
-        let planned_calls = draw_planned_calls(is_calm, (plan, seed), lasts, calls);
+        let fault_events = draw_fault_events(&environment, plan, seed, lasts);
+        let planned_calls = draw_planned_calls(is_calm, plan, seed, lasts, calls);
         let pause_max = retry * 16;
         Self {
             seed,
@@ -130,7 +134,8 @@ impl DecisionScript {
 
 fn draw_fault_events(
     environment: &Environment,
-    (plan, seed): (&Plan, u64),
+    plan: &Plan,
+    seed: u64,
     lasts: Duration,
 ) -> Vec<FaultEvent> {
     let mut random = Random::new(seed, FAULTS);
@@ -161,7 +166,8 @@ fn draw_fault_events(
 
 fn draw_planned_calls(
     is_calm: bool,
-    (plan, seed): (&Plan, u64),
+    plan: &Plan,
+    seed: u64,
     lasts: Duration,
     calls: std::ops::Range<usize>,
 ) -> Vec<PlannedCall> {
@@ -184,9 +190,9 @@ fn draw_planned_calls(
         // Without faults, the first call proposes, so that a value is decided.
         let reads = random.happens(odds) && !(is_calm && place == 0);
         let proposes = (!reads).then_some(number);
-        let patience = random.between(lasts / 4, lasts * 4);
+        let time_limit = random.between(lasts / 4, lasts * 4);
         let node = audience.filter(|_| reads).unwrap_or_else(|| random.below(plan.nodes()));
-        planned_calls.push(PlannedCall { at, proposes, node, patience });
+        planned_calls.push(PlannedCall { at, proposes, node, time_limit });
     }
     planned_calls.sort_by_key(|planned_call| planned_call.at);
     planned_calls

@@ -6,19 +6,20 @@ use super::{
     Failure, Flaw,
     event::Event,
     host::Host,
-    incident::{Incident, PlannedIncident},
     journal_disk::{CrashKind, FaultyDisk},
     rollout::Edition,
     world::World,
 };
 #[cfg(feature = "mutants")]
-use crate::mutants::Bug;
+use crate::protocols::mutants::Bug;
 use crate::{
-    identity::{Greeting, Process, Record},
-    log_protocol::LogProtocol,
-    members::NodeId,
-    process::Token,
-    sorted::SortedMap,
+    base::sorted::SortedMap,
+    contract::{membership::voters::NodeId, process::Token},
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::incident::{Incident, PlannedIncident},
+    },
+    storage::identity::{Greeting, Process, Record},
 };
 
 /// The contents of a node's disk: its journal and its snapshots.

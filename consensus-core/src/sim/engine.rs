@@ -9,7 +9,6 @@ use std::{
 
 use super::{
     Failure, Flaw,
-    fault::Counts,
     network::Network,
     operations::{Asked, Ended, Operations},
     plan::Plan,
@@ -18,7 +17,11 @@ use super::{
     served::Reads,
     trace::{Trace, What},
 };
-use crate::{members::NodeId, sorted::SortedMap, time::Time};
+use crate::{
+    base::{sorted::SortedMap, time::Time},
+    contract::membership::voters::NodeId,
+    protocols::sim_hooks::fault::Counts,
+};
 
 /// The time, the events to come, the network, and the record of the run so far.
 #[derive(Debug)]

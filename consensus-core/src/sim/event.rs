@@ -4,8 +4,10 @@ use bytes::Bytes;
 
 use super::{group, workload::Body};
 use crate::{
-    client::Attempt, divergence::Report, log::Index, members::NodeId, process::Token,
-    replica::ClockReading, time::Time,
+    base::time::Time,
+    client::Attempt,
+    contract::{log::Index, membership::voters::NodeId, process::Token},
+    state::{divergence::Report, replica::ClockReading},
 };
 
 /// What a node reports with each message, in runs where that matters.

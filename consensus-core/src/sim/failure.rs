@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::time::Time;
+use crate::base::time::Time;
 
 /// The kind of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

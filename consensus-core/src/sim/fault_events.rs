@@ -5,20 +5,22 @@ use std::time::Duration;
 use super::{
     Failure,
     event::Event,
-    fault::Fault,
     group::Group,
     host::Host,
-    incident::Incident,
     journal_disk::CrashKind,
     machine::{CrashPoint, ProcessState},
-    protocol::Judge,
     script::{Aim, FaultEvent},
     trace::What,
     world::World,
 };
 use crate::{
-    journal::Operation, log_protocol::LogProtocol, members::NodeId, state_machine::StateMachine,
-    time::Time,
+    base::time::Time,
+    contract::membership::voters::NodeId,
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{fault::Fault, incident::Incident, log::Judge},
+    },
+    storage::journal::Operation,
 };
 
 impl<P: LogProtocol> World<'_, P> {

@@ -1,10 +1,8 @@
 //! What every simulated group does, whatever its protocol: it lets events happen, and suffers the
 //! faults that any group can have.
 
-use super::{
-    Failure, Flaw, engine::Engine, machine::Machine, protocol::Broken, script::FaultEvent,
-};
-use crate::members::NodeId;
+use super::{Failure, Flaw, engine::Engine, machine::Machine, script::FaultEvent};
+use crate::{contract::membership::voters::NodeId, protocols::sim_hooks::log::Broken};
 
 /// An event of a simulated group.
 pub(super) trait Event {

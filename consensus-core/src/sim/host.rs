@@ -8,33 +8,40 @@ use super::{
     clocks::PeerClocks,
     disks::PeerDisks,
     event::Event,
-    fault::Fault,
     journal_disk::JournalDisk,
     machine::{Clock, Machine, ProcessState},
     presence::Presence,
-    protocol::{Adversary, FaultyReplica},
-    random::Random,
     releases::ReleaseReports,
     rollout::Edition,
     script::Environment,
     snapshot_disk::{SnapshotDisk, SnapshotReadError},
 };
 #[cfg(feature = "mutants")]
-use crate::mutants::Bug;
+use crate::protocols::mutants::Bug;
 use crate::{
+    base::time::Time,
     client::Admin,
-    journal::Config,
-    log::Index,
-    log_protocol::LogProtocol,
-    members::NodeId,
-    membership::Membership,
-    process::{GroupId, Ticket, Token},
-    read::ReadLevel,
-    replica::{AnyReplica, Program, StateType, Versions},
-    server::{self, ProtocolInput, ProtocolOutput},
-    snapshot::{Cut, Order, SnapshotId},
-    state_machine::StateMachine,
-    time::Time,
+    contract::{
+        log::Index,
+        membership::{Membership, voters::NodeId},
+        process::{GroupId, Ticket, Token},
+        read::ReadLevel,
+    },
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{
+            fault::Fault,
+            log::{Adversary, FaultyReplica},
+            random::Random,
+        },
+    },
+    server,
+    server::{ProtocolInput, ProtocolOutput},
+    state::replica::{AnyReplica, Program, StateType, Versions},
+    storage::{
+        journal::Config,
+        snapshot::{Cut, Order, SnapshotId},
+    },
 };
 
 /// A caller on a node.
@@ -77,9 +84,13 @@ pub(super) struct HostSettings {
 
 impl HostSettings {
     fn snapshot_disk(&self, environment: &Environment) -> SnapshotDisk {
-        let seed = (self.seed, self.node.number());
-        let snapshot_disk =
-            SnapshotDisk::new(seed, self.group, environment.snapshots, environment.faults);
+        let snapshot_disk = SnapshotDisk::new(
+            self.seed,
+            self.node.number(),
+            self.group,
+            environment.snapshots,
+            environment.faults,
+        );
         #[cfg(feature = "mutants")]
         let snapshot_disk = snapshot_disk.with_bug(self.bug);
         snapshot_disk
@@ -96,7 +107,7 @@ impl HostSettings {
     pub(super) fn add_known_bug(&self, replica: &mut AnyReplica) {
         #[cfg(feature = "mutants")]
         if let Some(Bug::Replica(mutant)) = self.bug {
-            replica.set_bugs(crate::mutation::Bugs::only(mutant));
+            replica.set_bugs(crate::base::bug_switch::Bugs::only(mutant));
         }
         let _ = replica;
     }

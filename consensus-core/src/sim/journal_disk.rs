@@ -4,15 +4,15 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::{
-    fault::{Fault, Faults},
-    random::Random,
-};
 use crate::{
-    journal::{
+    contract::process::{GroupId, Token},
+    protocols::sim_hooks::{
+        fault::{Fault, Faults},
+        random::Random,
+    },
+    storage::journal::{
         Config, Disk, DiskError, Journal, JournalError, JournalId, MemoryDisk, Operation, Recovered,
     },
-    process::{GroupId, Token},
 };
 
 /// A disk whose next write may go to the wrong place.

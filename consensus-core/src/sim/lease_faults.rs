@@ -3,10 +3,17 @@
 use std::time::Duration;
 
 use super::{
-    Failure, event::Event, fault::Fault, group::Group, journal_disk::CrashKind, protocol::Judge,
-    script::FaultEvent, world::World,
+    Failure, event::Event, group::Group, journal_disk::CrashKind, script::FaultEvent, world::World,
 };
-use crate::{client::Admin, log_protocol::LogProtocol, members::NodeId, time::Time};
+use crate::{
+    base::time::Time,
+    client::Admin,
+    contract::membership::voters::NodeId,
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{fault::Fault, log::Judge},
+    },
+};
 
 impl<P: LogProtocol> World<'_, P> {
     /// Checks the time until which a node holds a lease, in true time. Skipped in runs where clocks
@@ -35,8 +42,8 @@ impl<P: LogProtocol> World<'_, P> {
         others.sort_by_key(|node| position(*node));
         match fault_event.pick >> 8 & 3 {
             0 => self.cut_off(number, fault_event, leader),
-            1 => self.isolate_leader_partly(number, fault_event, (leader, others)),
-            _ => self.delay_transfer(number, fault_event, (leader, others)),
+            1 => self.isolate_leader_partly(number, fault_event, leader, others),
+            _ => self.delay_transfer(number, fault_event, leader, others),
         }
     }
 
@@ -46,7 +53,8 @@ impl<P: LogProtocol> World<'_, P> {
         &mut self,
         number: usize,
         fault_event: FaultEvent,
-        (leader, others): (NodeId, Vec<NodeId>),
+        leader: NodeId,
+        others: Vec<NodeId>,
     ) {
         let (unreachable, reachable) = others.split_at(others.len() / 2);
         let Some(restarting) = reachable.first().copied() else { return };
@@ -67,7 +75,8 @@ impl<P: LogProtocol> World<'_, P> {
         &mut self,
         number: usize,
         fault_event: FaultEvent,
-        (leader, others): (NodeId, Vec<NodeId>),
+        leader: NodeId,
+        others: Vec<NodeId>,
     ) {
         let Some(to) = others.first().copied() else { return };
         let timeout = self.script.environment.election_timeout;

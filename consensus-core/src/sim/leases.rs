@@ -1,8 +1,8 @@
 //! Whether the members of a simulated group keep leases, and how much their clocks differ.
 
-use super::{
+use super::plan::Plan;
+use crate::protocols::sim_hooks::{
     fault::{Fault, Faults},
-    plan::Plan,
     random::Random,
 };
 

@@ -20,16 +20,16 @@ use super::{
     world::Entry,
 };
 use crate::{
-    codec::Decode,
-    log::Index,
-    process::GroupId,
-    replica::{
-        AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program, Rejection,
-        Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, encode_reply,
+    base::{codec::Decode, time::WallTime},
+    contract::{log::Index, process::GroupId},
+    state::{
+        replica::{
+            AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program,
+            Rejection, Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, encode_reply,
+        },
+        state_machine::Cx,
+        transaction::{Position, Site},
     },
-    state_machine::{Cx, StateMachine},
-    time::WallTime,
-    transaction::{Position, Site},
 };
 
 /// A check that failed: the kind of failure, a sentence, and the operations that contradict each

@@ -6,18 +6,23 @@
 //! changes are in progress.
 
 use super::{
-    Failure, event::Event, fault::Fault, host::Host, machine::CrashPoint, protocol::Judge,
-    script::FaultEvent, world::World,
+    Failure, event::Event, host::Host, machine::CrashPoint, script::FaultEvent, world::World,
 };
 use crate::{
-    change::Change,
+    base::time::Time,
     client::Admin,
-    log::Index,
-    log_protocol::LogProtocol,
-    members::{Members, NodeId},
-    membership::Membership,
-    state_machine::StateMachine,
-    time::Time,
+    contract::{
+        log::Index,
+        membership::{
+            Membership,
+            change::Change,
+            voters::{Members, NodeId},
+        },
+    },
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{fault::Fault, log::Judge},
+    },
 };
 
 /// How many nodes may join a run.
@@ -142,12 +147,12 @@ impl<P: LogProtocol> World<'_, P> {
         self.start_new_members(&change)?;
         let text = format!("it is asked to change the membership: {change:?}");
         self.engine.note_fault(fault_event, node, text);
-        let patience = fault_event.lasts + self.script.environment.election_timeout * 4;
+        let time_limit = fault_event.lasts + self.script.environment.election_timeout * 4;
         // The request may arrive long after its sender has given it up.
-        let until = patience + self.script.environment.election_timeout * 15;
+        let until = time_limit + self.script.environment.election_timeout * 15;
         let until = self.engine.now + self.script.environment.by_slowest_clock(until);
         self.requested_changes.push(RequestedChange { change: change.clone(), until });
-        self.send_admin_request(node, Admin::Change(change), patience);
+        self.send_admin_request(node, Admin::Change(change), time_limit);
         Ok(())
     }
 

@@ -1,6 +1,6 @@
 //! The simulator: a whole group of nodes under virtual time, with faults drawn from a seed.
 //!
-//! [`run`] simulates any [`LogProtocol`](crate::LogProtocol) with the real replica, client and
+//! [`run`] simulates any [`LogProtocol`](crate::LogProtocol) with the real server, replica and
 //! journal. It uses no thread and no clock: the same seed gives the same trace, byte for byte.
 //! Networks lose, delay, repeat, reorder and split messages. Processes crash between any two
 //! effects and within any write. Disks tear writes, flip bits, fill up and fail. Clocks drift and
@@ -16,12 +16,13 @@
 //! # Files
 //!
 //! For every simulation:
-//! * `plan.rs`: what a caller asks for. `random.rs`: random numbers from a seed.
+//! * `plan.rs`: what a caller asks for.
 //! * `engine.rs`, `group.rs`: virtual time, the queue of events, and the record of a run; what
 //!   every simulated group does.
 //! * `network.rs`, `machine.rs`: how the network delays, loses and repeats messages; whether a
 //!   node's process runs, and its clocks.
-//! * `fault.rs`, `incident.rs`: the kinds of fault and of incident, and their counts.
+//! * `protocols/sim_hooks/`: random numbers, the kinds of fault, and what a protocol gives the
+//!   simulator: its [`Judge`], and the hook for an [`Adversary`].
 //! * `operations.rs`, `trace.rs`, `report.rs`: what callers asked and were told; what happened,
 //!   event by event; the report of a run.
 //! * `shrinking.rs`: how a failing run is made small.
@@ -30,24 +31,21 @@
 //! * `script.rs`: what a seed makes of a plan: the environment, the faults and the calls.
 //! * `world.rs`, `event.rs`: the group, and its events.
 //! * `host.rs`, `node.rs`, `writing.rs`, `service.rs`: a node; its process; its journal; its
-//!   client, its replica and its callers.
+//!   server. `callers.rs`: its callers.
 //! * `journal_disk.rs`, `snapshot_disk.rs`, `snapshots.rs`: the disks of the journal and of
 //!   snapshots; taking, reading and removing snapshots.
 //! * `fault_events.rs`, `lease_faults.rs`, `membership.rs`: what each fault does; faults against
 //!   leases; changes of membership.
 //! * `rollout.rs`, `releases.rs`, `disks.rs`, `clocks.rs`: several releases of the program in one
 //!   group; disks that are replaced by older copies; wall clocks that run ahead.
-//! * `protocol.rs`: the protocol's [`Judge`], and the hook for an [`Adversary`].
 //! * `byzantine.rs`: keys, and which replicas lie.
-//! * `log_checker.rs`, `execution.rs`: whether what callers were told agrees with the log; running
-//!   commands without a replica.
+//! * `log_checker.rs`: whether what callers were told agrees with the log.
 //! * `runner.rs`: one run.
 //! * `workload.rs`, `store.rs`: which operations callers send; the state machine of runs without a
 //!   user's own.
 //!
 //! For protocols that decide one value:
-//! * `deciding.rs`: what such a protocol offers.
-//! * `decision_script.rs`, `decide.rs`: what a seed makes of a plan; runs and shrinking.
+//! * `decision_script.rs`: what a seed makes of a plan.
 //! * `decision.rs`, `multi_role_host.rs`, `decision_effects.rs`, `decision_faults.rs`,
 //!   `decision_checker.rs`: the group; a node with its roles and their disks; effects; faults; the
 //!   check at the end.
@@ -79,6 +77,10 @@
 //!
 //! # What is simulated
 //!
+//! **Serving.** Each node runs the server of production. Commands share entries, the table of
+//! idempotency keys fills up, backups pause writes, workers borrow the state, and replicas compare
+//! their digests.
+//!
 //! **Membership.** Operators add, promote, demote, remove and replace members, the leader among
 //! them. At that moment the leader may crash, or be cut off together with some other nodes. A node
 //! whose disk is emptied or corrupt has lost its promises. Its peers refuse it, and a node with a
@@ -88,7 +90,7 @@
 //! **Leases.** In some runs all members keep leases, in some a few do not. Clocks differ as much as
 //! declared; in some runs they differ by more, and then reads under a lease may be old, but no
 //! other reads. While a leader holds a lease, in true time, no other node may lead a later term
-//! (`raft/leases.rs`). `lease_faults.rs` tests this rule: voters restart while a node campaigns
+//! (`raft/invariants.rs`). `lease_faults.rs` tests this rule: voters restart while a node campaigns
 //! that the leader does not reach, a request to campaign arrives late, and connections are lost as
 //! a group becomes quiescent.
 //!
@@ -176,8 +178,6 @@ mod clocks;
 #[cfg(all(feature = "mutants", not(test)))]
 #[doc(hidden)]
 pub mod compiled;
-mod decide;
-mod deciding;
 mod decision;
 mod decision_checker;
 mod decision_effects;
@@ -189,11 +189,9 @@ mod event;
 mod eventual;
 
 mod failure;
-mod fault;
 mod fault_events;
 mod group;
 mod host;
-mod incident;
 mod journal_disk;
 mod lease_faults;
 mod leases;
@@ -208,8 +206,6 @@ mod operators;
 mod order;
 mod plan;
 mod presence;
-mod protocol;
-mod random;
 mod releases;
 mod report;
 mod rollout;
@@ -219,7 +215,6 @@ mod script;
 mod search;
 mod served;
 mod service;
-mod setup;
 mod shrinking;
 mod snapshot_disk;
 mod snapshots;
@@ -232,18 +227,13 @@ mod workload;
 mod world;
 mod writing;
 
-pub use decide::{decide, shrink_decisions};
-pub use deciding::{Deciding, DecisionJudge, Seating};
+pub use decision::{decide, shrink_decisions};
 pub use decision_script::DECISION_FAULTS;
 pub use eventual::{Subject, eventual, eventual_faults, shrink_eventual};
 pub use failure::{Failure, Flaw};
-pub use fault::{Counts, Fault, Faults, Profile};
-pub use incident::Incident;
 pub use operations::{Asked, Ended};
 pub use order::in_true_time;
 pub use plan::{Builder, NODES_MAX, Plan, PlanError};
-pub use protocol::{Adversary, Broken, FaultyReplica, Judge, Snapshots};
-pub use random::Random;
 pub use report::Report;
 pub use runner::{Run, run};
 pub use saga::{
@@ -251,7 +241,6 @@ pub use saga::{
 };
 pub use search::REMEMBERED_MAX;
 pub use served::{Reads, Served};
-pub use setup::Setup;
 pub use shrinking::{Shrunk, shrink};
 pub use store::{Change, Look, Store, StoreWorkload};
 pub use trace::{Line, What};
@@ -262,5 +251,15 @@ pub use transaction::{
 pub use window::Window;
 pub use workload::{Body, Made, Operation, Workload};
 
+#[deprecated(note = "renamed to `DecisionConfig`")]
+pub use self::DecisionConfig as Seating;
 /// The former name of [`LogProtocol`](crate::LogProtocol).
-pub use crate::log_protocol::LogProtocol as Simulated;
+pub use crate::protocols::log_protocol::LogProtocol as Simulated;
+pub use crate::protocols::sim_hooks::{
+    decision::{Deciding, DecisionConfig, DecisionJudge},
+    fault::{Counts, Fault, Faults, Profile},
+    incident::Incident,
+    log::{Adversary, Broken, FaultyReplica, Judge, Snapshots},
+    random::Random,
+    setup::Setup,
+};

@@ -7,11 +7,9 @@ use bytes::Bytes;
 
 use super::linearizability::Model;
 use crate::{
-    encoding::read_value,
-    log::Index,
-    process::GroupId,
-    state_machine::{Cx, StateMachine},
-    time::WallTime,
+    base::{msgpack::read_value, time::WallTime},
+    contract::{log::Index, process::GroupId},
+    state::state_machine::{Cx, StateMachine},
 };
 
 /// A call on one key of an object.

@@ -7,12 +7,14 @@ use bytes::Bytes;
 use super::{
     decision::Event,
     machine::{Clock, Machine},
-    random::Random,
 };
 use crate::{
-    codec::{Decode, DecodeError, Encode},
-    process::{Address, Process, RoleId, Ticket, Token},
-    sorted::SortedMap,
+    base::{
+        codec::{Decode, DecodeError, Encode},
+        sorted::SortedMap,
+    },
+    contract::process::{Address, Process, RoleId, Ticket, Token},
+    protocols::sim_hooks::random::Random,
 };
 
 /// A node.

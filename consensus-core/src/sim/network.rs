@@ -1,11 +1,14 @@
 //! The network between the nodes: when each message arrives, and whether it does.
 
-use super::{
-    fault::{Counts, Fault},
-    random::Random,
-    script::Environment,
+use super::script::Environment;
+use crate::{
+    base::{sorted::SortedMap, time::Time},
+    contract::membership::voters::NodeId,
+    protocols::sim_hooks::{
+        fault::{Counts, Fault},
+        random::Random,
+    },
 };
-use crate::{members::NodeId, sorted::SortedMap, time::Time};
 
 /// Links between any two nodes, one for each direction.
 #[derive(Clone, Debug)]

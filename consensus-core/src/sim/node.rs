@@ -7,22 +7,29 @@ use bytes::Bytes;
 use super::{
     Failure, Flaw,
     event::{Event, PeerReport},
-    fault::{Fault, Faults},
     group::Group,
     journal_disk::CrashKind,
     machine::{CrashPoint, ProcessState},
-    protocol::Judge,
     trace::What,
     world::World,
 };
 use crate::{
-    codec::{Decode, Encode},
-    log_protocol::{LogConfig, LogProtocol},
-    members::NodeId,
-    process::{Effect, Effects, Input},
+    base::{
+        codec::{Decode, Encode},
+        sorted::SortedMap,
+    },
+    contract::{
+        membership::voters::NodeId,
+        process::{Effect, Effects, Input},
+    },
+    protocols::{
+        log_protocol::{LogConfig, LogProtocol},
+        sim_hooks::{
+            fault::{Fault, Faults},
+            log::Judge,
+        },
+    },
     server::ProtocolOutput,
-    sorted::SortedMap,
-    state_machine::StateMachine,
 };
 
 impl<P: LogProtocol> World<'_, P> {
@@ -332,7 +339,8 @@ impl<P: LogProtocol> World<'_, P> {
         &mut self,
         from: NodeId,
         to: NodeId,
-        (number, report): (u64, PeerReport),
+        number: u64,
+        report: PeerReport,
         bytes: Bytes,
     ) -> Result<(), Failure> {
         let now = self.engine.now;

@@ -6,12 +6,13 @@ use bytes::Bytes;
 
 use super::{history::Moment, workload::Body};
 use crate::{
+    base::time::Time,
     client::CallError,
-    log::Index,
-    members::NodeId,
-    read::ReadLevel,
-    replica::{self, Rejection, RequestId, SessionId},
-    time::Time,
+    contract::{log::Index, membership::voters::NodeId, read::ReadLevel},
+    state::{
+        replica,
+        replica::{Rejection, RequestId, SessionId},
+    },
 };
 
 /// The identity of a command. Commands with the same identity are applied once.

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use super::{
-    Failure, fault::Fault, host::Caller, protocol::Judge, script::FaultEvent, world::World,
-};
+use super::{Failure, host::Caller, script::FaultEvent, world::World};
 use crate::{
     client::{Admin, Answered, Ask, CallError},
-    log_protocol::LogProtocol,
-    members::NodeId,
+    contract::membership::voters::NodeId,
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{fault::Fault, log::Judge},
+    },
     server::Input,
 };
 
@@ -38,8 +39,8 @@ impl<P: LogProtocol> World<'_, P> {
     }
 
     /// Sends an operator's request to a node.
-    pub(super) fn send_admin_request(&mut self, node: NodeId, admin: Admin, patience: Duration) {
-        self.queue_call(node, Ask::Admin(admin.clone()), Caller::Operator(admin), patience);
+    pub(super) fn send_admin_request(&mut self, node: NodeId, admin: Admin, time_limit: Duration) {
+        self.queue_call(node, Ask::Admin(admin.clone()), Caller::Operator(admin), time_limit);
     }
 
     /// Records how an operator's request ended.

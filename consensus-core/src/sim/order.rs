@@ -12,7 +12,7 @@ use super::{
     operations::{Asked, Ended, Identity, Operations},
     workload::Body,
 };
-use crate::{read::ReadLevel, time::Time};
+use crate::{base::time::Time, contract::read::ReadLevel};
 
 /// An operation's place in the log, the operation, when it began, and when it ended if that is
 /// known.

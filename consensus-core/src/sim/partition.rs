@@ -15,8 +15,8 @@ use super::{
     search::Problem,
 };
 use crate::{
-    encoding::read_value,
-    state_machine::{Key, StateMachine},
+    base::msgpack::read_value,
+    state::state_machine::{Key, StateMachine},
 };
 
 /// Groups the operations of a history by key, as places in the history. If an operation has no key,

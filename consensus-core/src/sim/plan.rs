@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::fault::{Faults, Profile};
+use crate::protocols::sim_hooks::fault::{Faults, Profile};
 
 /// The most nodes of a run.
 pub const NODES_MAX: u64 = 9;
@@ -21,7 +21,7 @@ pub struct Plan {
     recording: bool,
     invariants: bool,
     #[cfg(feature = "mutants")]
-    bug: Option<crate::mutants::Bug>,
+    bug: Option<crate::protocols::mutants::Bug>,
 }
 
 impl Plan {
@@ -121,7 +121,7 @@ impl Plan {
 
     /// Returns the known bug that is put back, if there is one.
     #[cfg(feature = "mutants")]
-    pub fn bug(&self) -> Option<crate::mutants::Bug> {
+    pub fn bug(&self) -> Option<crate::protocols::mutants::Bug> {
         self.bug
     }
 }
@@ -202,7 +202,7 @@ impl Builder {
     /// Puts a known bug back.
     #[cfg(feature = "mutants")]
     #[must_use]
-    pub fn bug(mut self, bug: crate::mutants::Bug) -> Self {
+    pub fn bug(mut self, bug: crate::protocols::mutants::Bug) -> Self {
         self.plan.bug = Some(bug);
         self
     }

@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use super::{Failure, event::Event, fault::Fault, world::World};
+use super::{Failure, event::Event, world::World};
 use crate::{
-    log_protocol::LogProtocol, members::NodeId, sorted::SortedMap, state_machine::StateMachine,
-    time::Time,
+    base::{sorted::SortedMap, time::Time},
+    contract::membership::voters::NodeId,
+    protocols::{log_protocol::LogProtocol, sim_hooks::fault::Fault},
 };
 
 /// What a host knows of the presence of other nodes.
@@ -37,8 +38,8 @@ impl Presence {
     }
 
     /// Tells whether a message of the peer has arrived within this time.
-    pub(super) fn is_reached(&self, node: NodeId, now: Time, patience: Duration) -> bool {
-        self.peers.get(&node).is_some_and(|peer| now.since(peer.last_contact) < patience)
+    pub(super) fn is_reached(&self, node: NodeId, now: Time, time_limit: Duration) -> bool {
+        self.peers.get(&node).is_some_and(|peer| now.since(peer.last_contact) < time_limit)
     }
 }
 
@@ -61,10 +62,10 @@ impl<P: LogProtocol> World<'_, P> {
                 }
             }
         }
-        let patience = self.script.environment.election_timeout;
+        let time_limit = self.script.environment.election_timeout;
         for peer in others {
             let entry = self.host(node).presence.peer(peer, now);
-            if !entry.is_silent && now.since(entry.last_contact) >= patience {
+            if !entry.is_silent && now.since(entry.last_contact) >= time_limit {
                 entry.is_silent = true;
                 self.report_presence(node, peer, false)?;
             }

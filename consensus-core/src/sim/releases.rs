@@ -7,23 +7,30 @@ use super::{
     Failure, Flaw,
     event::Event,
     host::Host,
-    incident::{Incident, PlannedIncident},
     journal_disk::CrashKind,
-    protocol::Judge,
     rollout::{Edition, Rollout},
     workload::Body,
     world::World,
 };
 use crate::{
-    codec::{Decode, Encode},
-    log::Decided,
-    log_protocol::LogProtocol,
-    members::NodeId,
-    releases::Release,
-    replica::{GroupCommand, Program, StopReason, Stopped, Versions},
+    base::{
+        codec::{Decode, Encode},
+        sorted::SortedMap,
+    },
+    contract::{log::Decided, membership::voters::NodeId},
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{
+            incident::{Incident, PlannedIncident},
+            log::Judge,
+        },
+    },
     server::Input,
-    sorted::SortedMap,
-    state_machine::operation_name,
+    state::{
+        releases::Release,
+        replica::{GroupCommand, Program, StopReason, Stopped, Versions},
+        state_machine::operation_name,
+    },
 };
 
 /// The numbers that keep reports of releases in order, as a connection does.

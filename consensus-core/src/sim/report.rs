@@ -1,7 +1,7 @@
 //! The report of a run.
 
-use super::{failure::Failure, fault::Counts, operations::Asked, served::Reads, trace::Line};
-use crate::time::Time;
+use super::{failure::Failure, operations::Asked, served::Reads, trace::Line};
+use crate::{base::time::Time, protocols::sim_hooks::fault::Counts};
 
 /// The result of a run.
 #[derive(Clone, Debug)]

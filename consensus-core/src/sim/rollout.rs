@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use super::{
-    incident::{Incident, PlannedIncident},
-    plan::Plan,
-    random::Random,
-};
+use super::plan::Plan;
 use crate::{
-    replica::{Program, StateType},
-    time::Time,
+    base::time::Time,
+    protocols::sim_hooks::{
+        incident::{Incident, PlannedIncident},
+        random::Random,
+    },
+    state::replica::{Program, StateType},
 };
 
 /// A release that a node may run.

@@ -15,23 +15,26 @@ use super::{
     log_checker,
     operations::Ended,
     plan::Plan,
-    protocol::Adversary,
-    random::Random,
     report::Report,
     rollout::{Edition, Rollout},
     script::Script,
     served::Reads,
     service::milliseconds,
-    transactional,
-    workload::{self, AnyWorkload, Workload},
+    transactional, workload,
+    workload::{AnyWorkload, Workload},
     world::World,
 };
 use crate::{
-    log_protocol::LogProtocol,
-    members::NodeId,
-    replica::{Program, Versions},
-    sorted::SortedMap,
-    state_machine::StateMachine,
+    base::sorted::SortedMap,
+    contract::membership::voters::NodeId,
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{log::Adversary, random::Random},
+    },
+    state::{
+        replica::{Program, Versions},
+        state_machine::StateMachine,
+    },
 };
 
 /// A plan with its script, ready to run.

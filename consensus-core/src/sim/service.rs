@@ -9,9 +9,7 @@ use super::{
     Failure, Flaw,
     clocks::PeerClocks,
     event::Event,
-    fault::Fault,
     host::{Caller, Host, Server, ServerEffect, ServerInput, SnapshotJob},
-    incident::Incident,
     journal_disk::CrashKind,
     log_checker,
     machine::Clock,
@@ -25,23 +23,34 @@ use super::{
     world::{Entry, World},
 };
 use crate::{
-    client::{self, Answered, Ask, Attempt, Attempted, CallError, CallId, Request, Response},
-    codec::{Decode, Encode},
-    divergence::{Report, Verdict},
-    error::SubmitError,
-    log::{Decided, Index},
-    log_protocol::LogProtocol,
-    members::NodeId,
-    membership::Membership,
-    process::{self, Ticket},
-    read::ReadLevel,
-    replica::{
-        Batch, BatchReplies, Body as Stamped, ClockReading, Envelope, EnvelopeRef, GroupCommand,
-        Rejection, Reply,
+    base::{
+        codec::{Decode, Encode},
+        time::Time,
     },
-    server::{self, Effect, Input, NodeView, Now, ProtocolInput, Refusal},
-    snapshot,
-    time::Time,
+    client,
+    client::{Answered, Ask, Attempt, Attempted, CallError, CallId, Request, Response},
+    contract::{
+        error::SubmitError,
+        log::{Decided, Index},
+        membership::{Membership, voters::NodeId},
+        process,
+        process::Ticket,
+        read::ReadLevel,
+    },
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{fault::Fault, incident::Incident},
+    },
+    server,
+    server::{Effect, Input, NodeView, Now, ProtocolInput, Refusal},
+    state::{
+        divergence::{Report, Verdict},
+        replica::{
+            Batch, BatchReplies, Body as Stamped, ClockReading, Envelope, EnvelopeRef,
+            GroupCommand, Rejection, Reply,
+        },
+    },
+    storage::snapshot,
 };
 
 /// The longest time that a message waits in a mailbox, so that later ones are handled with it.
@@ -95,7 +104,7 @@ impl<P: LogProtocol> World<'_, P> {
         config.is_restoring = host.process.as_ref().and_then(P::snapshot).is_some();
         config.is_first_release = host.edition == Edition::First;
         #[cfg(feature = "mutants")]
-        if let Some(crate::mutants::Bug::Client(mutant)) = host.settings.bug {
+        if let Some(crate::protocols::mutants::Bug::Client(mutant)) = host.settings.bug {
             config.client_bug = Some(mutant);
         }
         let (mut replica, mut out) = (host.settings.replica(), Vec::new());

@@ -3,15 +3,16 @@
 
 use super::{
     Failure,
-    incident::Incident,
     plan::Plan,
     report::Report,
     runner::{draw_script, run_script},
     script::Script,
-    workload::AnyWorkload,
-    workload::Workload,
+    workload::{AnyWorkload, Workload},
 };
-use crate::{log_protocol::LogProtocol, state_machine::StateMachine};
+use crate::{
+    protocols::{log_protocol::LogProtocol, sim_hooks::incident::Incident},
+    state::state_machine::StateMachine,
+};
 
 /// A failing run that was shrunk.
 #[derive(Clone, Debug)]

@@ -2,14 +2,17 @@
 
 use std::io;
 
-use super::{fault::Faults, journal_disk::FaultyDisk, protocol::Snapshots, random::Random};
+use super::journal_disk::FaultyDisk;
 #[cfg(feature = "mutants")]
-use crate::mutants::Bug;
+use crate::protocols::mutants::Bug;
 use crate::{
-    journal::DiskError,
-    process::GroupId,
-    replica::{AnyReplica, AnyState, RestoreError, StopReason},
-    snapshot::{Cut, Draft, Manifest, Opened, Received, SnapshotError, SnapshotId, Store},
+    contract::process::GroupId,
+    protocols::sim_hooks::{fault::Faults, log::Snapshots, random::Random},
+    state::replica::{AnyReplica, AnyState, RestoreError, StopReason},
+    storage::{
+        journal::DiskError,
+        snapshot::{Cut, Draft, Manifest, Opened, Received, SnapshotError, SnapshotId, Store},
+    },
 };
 
 /// The reason why a replica cannot be read from a snapshot.
@@ -41,7 +44,7 @@ pub(super) struct SnapshotDisk {
     random: Random,
     faults: Faults,
     #[cfg(feature = "mutants")]
-    bug: Option<crate::snapshot::Mutant>,
+    bug: Option<crate::storage::snapshot::Mutant>,
 }
 
 const SNAPSHOT_DISKS: u64 = 4 << 32;
@@ -49,7 +52,8 @@ const SNAPSHOT_DISKS: u64 = 4 << 32;
 impl SnapshotDisk {
     /// Makes an empty disk for the node of this number.
     pub(super) fn new(
-        (seed, node): (u64, u64),
+        seed: u64,
+        node: u64,
         group: GroupId,
         snapshots: Snapshots,
         faults: Faults,
@@ -214,7 +218,7 @@ impl SnapshotDisk {
         if let Some(store) = self.store.take() {
             self.idle_disk = store.into_disk();
         }
-        let torn = self.faults.has(super::fault::Fault::TornWrite);
+        let torn = self.faults.has(crate::protocols::sim_hooks::fault::Fault::TornWrite);
         self.idle_disk.end(with_power, || if torn { self.random.below(2) == 0 } else { false });
     }
 }

@@ -2,18 +2,26 @@
 //! does.
 
 use super::{
-    Failure, Flaw, event::Event, fault::Fault, host::SnapshotJob, incident::Incident,
-    machine::CrashPoint, snapshot_disk::SnapshotReadError, trace::What, world::World,
+    Failure, Flaw, event::Event, host::SnapshotJob, machine::CrashPoint,
+    snapshot_disk::SnapshotReadError, trace::What, world::World,
 };
 use crate::{
-    journal::DiskError,
-    log_protocol::LogProtocol,
-    members::NodeId,
-    process::{Input, Status},
-    replica::AnyReplica,
-    server::{self, ProtocolOutput},
+    contract::{
+        membership::voters::NodeId,
+        process::{Input, Status},
+    },
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{fault::Fault, incident::Incident},
+    },
+    server,
+    server::ProtocolOutput,
     sim::journal_disk::CrashKind,
-    snapshot::{Cut, Order, Report, Saved, SnapshotError, SnapshotId},
+    state::replica::AnyReplica,
+    storage::{
+        journal::DiskError,
+        snapshot::{Cut, Order, Report, Saved, SnapshotError, SnapshotId},
+    },
 };
 
 impl<P: LogProtocol> World<'_, P> {

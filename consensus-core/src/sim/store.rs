@@ -5,15 +5,18 @@ use std::{collections::BTreeMap, fmt};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    random::Random,
-    workload::{Body, Operation, Workload},
-};
+use super::workload::{Body, Operation, Workload};
 use crate::{
-    encoding::read_value,
-    interface::{self, Argument, Interface},
-    replica::Program,
-    state_machine::{Cx, StateMachine},
+    base::{
+        interface,
+        interface::{Argument, Interface},
+        msgpack::read_value,
+    },
+    protocols::sim_hooks::random::Random,
+    state::{
+        replica::Program,
+        state_machine::{Cx, StateMachine},
+    },
 };
 
 /// Texts under keys, and values that commands have made from the time and from random numbers.
@@ -125,7 +128,7 @@ impl StateMachine for Store {
                 std::panic::resume_unwind(Box::new("a command that panics"));
             }
             Change::Stamp { key } => {
-                let drawn = crate::Rng::next_u64(cx.rng());
+                let drawn = rand_chacha::rand_core::Rng::next_u64(cx.rng());
                 // Rounded to minutes, since a command that was sent a little earlier may come a
                 // little later.
                 let stamp = drawn ^ (cx.time().0 / 60_000) ^ cx.index();

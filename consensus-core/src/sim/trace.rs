@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use crate::{members::NodeId, time::Time};
+use crate::{base::time::Time, contract::membership::voters::NodeId};
 
 /// One event of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

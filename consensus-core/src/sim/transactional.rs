@@ -5,17 +5,19 @@
 
 use bytes::Bytes;
 
-use super::{
-    random::Random,
-    workload::{AnyWorkload, Body},
-};
+use super::workload::{AnyWorkload, Body};
 use crate::{
-    codec::{Decode, Encode},
-    read::ReadLevel,
-    replica::{AnyState, GroupCommand, Reply, StateType},
-    state_machine::{StateMachine, operation_name},
-    time::WallTime,
-    transaction::{Answer, Call, Site, TransactionCommand, TransactionId, carry_out},
+    base::{
+        codec::{Decode, Encode},
+        time::WallTime,
+    },
+    contract::read::ReadLevel,
+    protocols::sim_hooks::random::Random,
+    state::{
+        replica::{AnyState, GroupCommand, Reply, StateType},
+        state_machine::operation_name,
+        transaction::{Answer, Call, Site, TransactionCommand, TransactionId, carry_out},
+    },
 };
 
 /// The maximum number of calls of a transaction.

@@ -5,14 +5,15 @@ use std::{fmt, marker::PhantomData};
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::random::Random;
 use crate::{
-    divergence::StateDigest,
-    encoding::{EncodeError, STATE_DEPTH_MAX, read_back, read_value},
-    read::ReadLevel,
-    replica::Program,
-    replica::{AnyState, StateType},
-    state_machine::{StateMachine, operation_name},
+    base::msgpack::{EncodeError, STATE_DEPTH_MAX, read_back, read_value},
+    contract::read::ReadLevel,
+    protocols::sim_hooks::random::Random,
+    state::{
+        divergence::StateDigest,
+        replica::{AnyState, Program, StateType},
+        state_machine::{StateMachine, operation_name},
+    },
 };
 
 /// An operation, encoded as a client sends it.

@@ -8,14 +8,11 @@ use super::{
     Adversary, Failure, Flaw,
     engine::{Engine, Transit},
     event::{Event, PeerReport},
-    fault::Fault,
     group::Group,
     host::{Host, HostSettings},
-    incident::Incident,
     machine::Machine,
     membership::RequestedChange,
     plan::Plan,
-    protocol::Judge,
     rollout::Edition,
     script::Script,
     served::Reads,
@@ -23,16 +20,20 @@ use super::{
     workload::AnyWorkload,
 };
 use crate::{
-    codec::Encode,
-    log_protocol::LogProtocol,
-    members::{Members, NodeId},
-    membership::Membership,
-    process::GroupId,
-    replica::{Reply, Versions},
+    base::{codec::Encode, sorted::SortedMap, time::Time},
+    contract::{
+        membership::{
+            Membership,
+            voters::{Members, NodeId},
+        },
+        process::GroupId,
+    },
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{fault::Fault, incident::Incident, log::Judge},
+    },
     server,
-    sorted::SortedMap,
-    state_machine::StateMachine,
-    time::Time,
+    state::replica::{Reply, Versions},
 };
 
 /// The command at an index of the log, and its reply on the replica that applied it first.
@@ -369,7 +370,7 @@ impl<P: LogProtocol> Group for World<'_, P> {
         match event {
             Event::Tick(node, generation) => self.on_tick(node, generation),
             Event::Message { from, to, number, report, bytes } => {
-                self.on_message(from, to, (number, report), bytes)
+                self.on_message(from, to, number, report, bytes)
             }
             Event::Request { from, to, attempt, bytes } => {
                 self.on_request(from, to, attempt, bytes)

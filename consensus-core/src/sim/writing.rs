@@ -5,19 +5,21 @@ use std::time::Duration;
 use super::{
     Failure, Flaw,
     event::Event,
-    fault::Fault,
     group::Group,
     journal_disk::{Committed, CrashKind},
     machine::CrashPoint,
-    protocol::Judge,
     trace::What,
     world::World,
 };
 use crate::{
-    log_protocol::LogProtocol,
-    members::NodeId,
-    process::{Input, Token},
-    state_machine::StateMachine,
+    contract::{
+        membership::voters::NodeId,
+        process::{Input, Token},
+    },
+    protocols::{
+        log_protocol::LogProtocol,
+        sim_hooks::{fault::Fault, log::Judge},
+    },
 };
 
 impl<P: LogProtocol> World<'_, P> {

@@ -19,7 +19,7 @@ const EVENTS_MAX: usize = 60;
 
 /// After the faults, a transaction must end within this time. It is more than the longest pause of
 /// every role.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(60);
 
 /// How often something happens: once in so many steps.
 struct Rates {
@@ -126,7 +126,7 @@ pub(crate) fn run<P: Simulated>(seed: u64) {
             cluster.restart(node);
         }
     }
-    let has_ended = cluster.pass_until(PATIENCE, Cluster::has_ended);
+    let has_ended = cluster.pass_until(TIME_LIMIT, Cluster::has_ended);
     assert!(has_ended, "the transaction does not end: {:?}", cluster.hosts);
 }
 

@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(50);
 const NOTE: &[u8] = b"work";
 
 /// The time in which everything must end after the faults.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 type Message<P> = <Transactions<P> as Process>::Message;
 
@@ -265,7 +265,7 @@ impl<P: CommitRole + Protocol> Cluster<P> {
 
     /// Lets time pass without faults until all transactions are deleted.
     fn settle(&mut self) {
-        let end = self.now + PATIENCE;
+        let end = self.now + TIME_LIMIT;
         let is_open =
             |host: &Host<P>| !host.prepared.is_empty() || host.process.ids().next().is_some();
         while self.hosts.values().any(is_open) {

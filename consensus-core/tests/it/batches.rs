@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use consensus_core::{
     Decided, GroupId, Outcome, StateMachine, SubmitError, Time, WallTime,
-    client::{Answered, Ask, CallError, Client, ClientEffect, Failure, Patience, Request},
+    client::{Answered, Ask, CallError, Client, ClientEffect, Failure, Request, RetryTimes},
     codec::{Decode, Encode},
     replica::{
         BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies, Body,
@@ -62,7 +62,7 @@ struct Group {
 impl Group {
     fn new() -> Self {
         let mut client =
-            bug::client(Client::new(Patience { retry_after: RETRY_AFTER, pause: PAUSE }));
+            bug::client(Client::new(RetryTimes { retry_after: RETRY_AFTER, pause: PAUSE }));
         client.route(Some(id(1)));
         let (results, requests) = (Vec::new(), Vec::new());
         Self { client, replica: replica(BATCHES_FROM), now: Time::ZERO, results, requests }

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use consensus_core::{
     NodeId, Outcome, ReadLevel, SubmitError, Time, WallTime,
     client::{
-        Answered, Ask, Attempt, CallError, CallId, Client, ClientEffect, Failure, Patience, Request,
+        Answered, Ask, Attempt, CallError, CallId, Client, ClientEffect, Failure, Request,
+        RetryTimes,
     },
     replica::Rejection,
 };
@@ -27,9 +28,9 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new() -> Self {
-        let patience = Patience { retry_after: RETRY_AFTER, pause: PAUSE };
+        let time_limit = RetryTimes { retry_after: RETRY_AFTER, pause: PAUSE };
         Self {
-            client: bug::client(Client::new(patience)),
+            client: bug::client(Client::new(time_limit)),
             now: Time::ZERO,
             sent: Vec::new(),
             finished: BTreeMap::new(),

@@ -64,7 +64,8 @@ impl Log {
         &mut self,
         at: WallTime,
         session: SessionId,
-        (request, low): (u64, u64),
+        request: u64,
+        low: u64,
         command: &Command,
     ) -> Reply {
         let (request, low) = (RequestId(request), RequestId(low));
@@ -110,11 +111,11 @@ fn entry_without_command_has_no_reply() {
 pub(crate) fn request_of_a_session_applies_once() {
     let mut log = Log::new();
     let session = log.open(NOON);
-    let second = log.in_session(NOON, session, (2, 1), &add(10));
-    let first = log.in_session(NOON, session, (1, 1), &add(1));
+    let second = log.in_session(NOON, session, 2, 1, &add(10));
+    let first = log.in_session(NOON, session, 1, 1, &add(1));
     assert_eq!((kv::number(&second.clone().unwrap()), log.value("a")), (Some(10), Some(11)));
-    assert_eq!(log.in_session(NOON, session, (2, 1), &add(10)), second);
-    assert_eq!(log.in_session(NOON, session, (1, 1), &add(1)), first);
+    assert_eq!(log.in_session(NOON, session, 2, 1, &add(10)), second);
+    assert_eq!(log.in_session(NOON, session, 1, 1, &add(1)), first);
     assert_eq!(log.value("a"), Some(11));
 }
 
@@ -123,10 +124,10 @@ pub(crate) fn request_of_a_session_applies_once() {
 pub(crate) fn reply_is_kept_until_it_is_acknowledged() {
     let mut log = Log::new();
     let session = log.open(NOON);
-    log.in_session(NOON, session, (1, 1), &add(1)).unwrap();
-    let second = log.in_session(NOON, session, (2, 1), &add(10));
-    log.in_session(NOON, session, (3, 2), &add(100)).unwrap();
-    assert_eq!(log.in_session(NOON, session, (2, 2), &add(10)), second);
+    log.in_session(NOON, session, 1, 1, &add(1)).unwrap();
+    let second = log.in_session(NOON, session, 2, 1, &add(10));
+    log.in_session(NOON, session, 3, 2, &add(100)).unwrap();
+    assert_eq!(log.in_session(NOON, session, 2, 2, &add(10)), second);
     assert_eq!(log.value("a"), Some(111));
 }
 
@@ -139,7 +140,7 @@ pub(crate) fn sessions_do_not_depend_on_the_receiving_replica() {
         for (at, log) in logs.iter_mut().enumerate() {
             log.ticket = (at == taker).then_some(Ticket(1));
             let session = if taker == 0 { log.open(NOON) } else { SessionId(1) };
-            let reply = log.in_session(NOON, session, (1, 1), &add(1));
+            let reply = log.in_session(NOON, session, 1, 1, &add(1));
             assert_eq!(kv::number(&reply.unwrap()), Some(1));
         }
     }
@@ -153,15 +154,15 @@ pub(crate) fn sessions_do_not_depend_on_the_receiving_replica() {
 pub(crate) fn refused_requests_change_nothing() {
     let mut log = Log::new();
     let session = log.open(NOON);
-    log.in_session(NOON, session, (1, 1), &add(1)).unwrap();
-    let reused = log.in_session(NOON, session, (1, 1), &add(2));
+    log.in_session(NOON, session, 1, 1, &add(1)).unwrap();
+    let reused = log.in_session(NOON, session, 1, 1, &add(2));
     assert_eq!(reused, Err(Rejection::RequestReused));
-    let unknown = log.in_session(NOON, SessionId(99), (1, 1), &add(2));
+    let unknown = log.in_session(NOON, SessionId(99), 1, 1, &add(2));
     assert_eq!(unknown, Err(Rejection::UnknownSession));
-    let beyond = log.in_session(NOON, session, (SESSION_WINDOW + 1, 1), &add(2));
+    let beyond = log.in_session(NOON, session, SESSION_WINDOW + 1, 1, &add(2));
     assert_eq!(beyond, Err(Rejection::SessionWindow));
-    log.in_session(NOON, session, (2, 2), &add(1)).unwrap();
-    let answered = log.in_session(NOON, session, (1, 1), &add(1));
+    log.in_session(NOON, session, 2, 2, &add(1)).unwrap();
+    let answered = log.in_session(NOON, session, 1, 1, &add(1));
     assert_eq!(answered, Err(Rejection::AlreadyAnswered));
     assert_eq!(log.value("a"), Some(2));
 }
@@ -174,12 +175,12 @@ pub(crate) fn session_expires_by_the_time_in_the_log() {
     let day = SESSION_LIFETIME.as_millis() as u64;
     let session = log.open(NOON);
     let next_noon = WallTime(NOON.0 + day);
-    log.in_session(next_noon, session, (1, 1), &add(1)).unwrap();
+    log.in_session(next_noon, session, 1, 1, &add(1)).unwrap();
     let much_later = WallTime(next_noon.0 + day + 1);
-    let refused = log.in_session(much_later, session, (1, 1), &add(1));
+    let refused = log.in_session(much_later, session, 1, 1, &add(1));
     assert_eq!(refused, Err(Rejection::UnknownSession));
     // A slow clock does not restore the session, and the repeated request is not applied again.
-    let refused = log.in_session(NOON, session, (1, 1), &add(1));
+    let refused = log.in_session(NOON, session, 1, 1, &add(1));
     assert_eq!(refused, Err(Rejection::UnknownSession));
     assert_eq!(log.value("a"), Some(1));
 }
@@ -206,9 +207,9 @@ pub(crate) fn panic_is_the_result_of_the_command() {
     for log in &mut logs {
         let session = log.open(NOON);
         let panic = Command::Panic { key: "a".into() };
-        assert_eq!(log.in_session(NOON, session, (1, 1), &panic), Err(Rejection::Panicked));
-        assert_eq!(log.in_session(NOON, session, (1, 1), &panic), Err(Rejection::Panicked));
-        let reply = log.in_session(NOON, session, (2, 1), &add(1));
+        assert_eq!(log.in_session(NOON, session, 1, 1, &panic), Err(Rejection::Panicked));
+        assert_eq!(log.in_session(NOON, session, 1, 1, &panic), Err(Rejection::Panicked));
+        let reply = log.in_session(NOON, session, 2, 1, &add(1));
         assert_eq!(kv::number(&reply.unwrap()), Some(2));
     }
     let [left, right] = logs;
@@ -302,11 +303,11 @@ fn replicas_agree_on_anything() {
 pub(crate) fn snapshot_contains_the_sessions() {
     let mut log = Log::new();
     let session = log.open(NOON);
-    log.in_session(NOON, session, (1, 1), &add(1)).unwrap();
-    let second = log.in_session(NOON, session, (2, 2), &add(10));
+    log.in_session(NOON, session, 1, 1, &add(1)).unwrap();
+    let second = log.in_session(NOON, session, 2, 2, &add(10));
     let mut restored = log.restored();
-    assert_eq!(restored.in_session(NOON, session, (2, 2), &add(10)), second);
-    let first = restored.in_session(NOON, session, (1, 1), &add(1));
+    assert_eq!(restored.in_session(NOON, session, 2, 2, &add(10)), second);
+    let first = restored.in_session(NOON, session, 1, 1, &add(1));
     assert_eq!(first, Err(Rejection::AlreadyAnswered));
     assert_eq!((restored.value("a"), restored.replica.applied()), (Some(11), Index(5)));
 }
@@ -333,7 +334,7 @@ fn restored_replica_behaves_like_the_original() {
     let (mut left, mut right) = (Log::new(), Log::new());
     for log in [&mut left, &mut right] {
         let session = log.open(NOON);
-        log.in_session(NOON, session, (1, 1), &Command::Panic { key: "a".into() }).ok();
+        log.in_session(NOON, session, 1, 1, &Command::Panic { key: "a".into() }).ok();
         log.keyed(NOON, "k", &add(1)).unwrap();
     }
     let mut right = right.restored();
@@ -353,7 +354,7 @@ fn restored_replica_behaves_like_the_original() {
 fn damaged_snapshot_is_refused() {
     let mut log = Log::new();
     let session = log.open(NOON);
-    log.in_session(NOON, session, (1, 1), &add(1)).unwrap();
+    log.in_session(NOON, session, 1, 1, &add(1)).unwrap();
     let mut saved = Vec::new();
     log.replica.save(&mut saved).expect("memory does not fail");
     for length in 0..saved.len() {

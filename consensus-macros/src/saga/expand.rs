@@ -176,7 +176,7 @@ fn action(saga: &Saga<'_>, at: usize, step: &Step<'_>, private: &TokenStream) ->
     let returned = ast::returned(step.function);
     let call = spanned_call(ty, method, &arguments);
     let span = located(returned.map_or_else(Span::call_site, Spanned::span));
-    let brought = format_ident!("__brought", span = span);
+    let brought = format_ident!("__output", span = span);
     let encoded = quote_spanned!(span=> #private::steps::Brings::encoded(#brought));
     quote_spanned! {located(method.span())=>
         #place => ::std::boxed::Box::pin(async move {

@@ -129,8 +129,10 @@ fn missing_step_message(marked: &[Marked<'_>], at: usize, wanted: &str) -> Strin
 pub(crate) fn check_undo_inputs(
     undo: &ImplItemFn,
     inputs: &[Input<'_>],
-    (marked, at): (&[Marked<'_>], usize),
-    (before, after): (&[Step<'_>], &[usize]),
+    marked: &[Marked<'_>],
+    at: usize,
+    before: &[Step<'_>],
+    after: &[usize],
     errors: &mut Errors,
 ) {
     // An earlier step is invalid and has been reported. The dependencies are incomplete without it.

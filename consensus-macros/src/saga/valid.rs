@@ -118,7 +118,7 @@ fn step<'a>(
         GivenClass::Undo(name) => {
             let undo = undo(item, marked, at, &name?, errors)?;
             let inputs = shape::check_undo(undo, marked, at, errors);
-            order::check_undo_inputs(undo, &inputs, (marked, at), (before, &after), errors);
+            order::check_undo_inputs(undo, &inputs, marked, at, before, &after, errors);
             Class::Compensatable { undo, inputs }
         }
     };

@@ -47,7 +47,8 @@ fn calls(options: &Options, private: &TokenStream) -> TokenStream {
 
 /// Returns the test for a state with the option `simulate`.
 pub(crate) fn test_of_state(
-    (state, is_eventual): (&Ident, bool),
+    state: &Ident,
+    is_eventual: bool,
     private: &TokenStream,
 ) -> TokenStream {
     let snake = names::snake_case(&state.unraw().to_string());

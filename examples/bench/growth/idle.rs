@@ -59,7 +59,7 @@ struct Idle {
 
 fn idle(setup: &Setup<'_>, groups: HostedGroups) -> Result<Idle> {
     let started = Instant::now();
-    let mut members = Members::start(setup, (NODES, groups), 1..=NODES)?;
+    let mut members = Members::start(setup, NODES, groups, 1..=NODES)?;
     for id in 1..=NODES {
         members.output(id).await_line(SERVED);
     }

@@ -53,12 +53,11 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
         let clients: Vec<MapClient> = runtime.block_on(cluster.host::<Map>("map"))?;
         let client = runtime.block_on(setup.replication.client_of_leader(&clients))?;
         let arbiter = cluster.nodes()[0].arbiter();
-        Ok(GrowingLog::begin(setup, (client, arbiter), (cluster, runtime)))
+        Ok(GrowingLog::begin(setup, client, arbiter, (cluster, runtime)))
     })?;
     measure_positions(DISK, report, || {
         let cluster = LeaderCluster::maps(setup)?;
-        let leader = (cluster.hosted[0].clone(), cluster.arbiter());
-        Ok(GrowingLog::begin(setup, leader, cluster))
+        Ok(GrowingLog::begin(setup, cluster.hosted[0].clone(), cluster.arbiter(), cluster))
     })
 }
 
@@ -140,7 +139,8 @@ struct GrowingLog {
 impl GrowingLog {
     fn begin(
         setup: &Setup<'_>,
-        (client, arbiter): (MapClient, ArbiterHandle),
+        client: MapClient,
+        arbiter: ArbiterHandle,
         cluster: impl Any,
     ) -> Self {
         let _cluster = Box::new(cluster);

@@ -59,7 +59,7 @@ impl Log {
 pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
     for entries in ENTRIES {
         for nodes in [1, 3] {
-            let mut members = fill(setup, (nodes, entries))?;
+            let mut members = fill(setup, nodes, entries)?;
             for id in 2..=nodes {
                 members.kill(id);
             }
@@ -98,8 +98,8 @@ fn report_times(report: &mut Report, entries: u64, times: &RestartTimes) {
 }
 
 /// Creates a cluster with this number of entries in its log. Then ends the member in this process.
-fn fill(setup: &Setup<'_>, (nodes, entries): (u64, u64)) -> Result<Members> {
-    let cluster = LeaderCluster::start(setup, (nodes, HostedGroups::Log), async |node| {
+fn fill(setup: &Setup<'_>, nodes: u64, entries: u64) -> Result<Members> {
+    let cluster = LeaderCluster::start(setup, nodes, HostedGroups::Log, async |node| {
         let client = node.host::<Log>(NAME).await?;
         client.client().transfer(Some(1)).deadline("20s").await?;
         Ok(client)

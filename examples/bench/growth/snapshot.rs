@@ -124,7 +124,7 @@ pub(crate) fn measure(setup: &Setup<'_>, report: &mut Report) -> Result {
 }
 
 fn measure_state<S: LargeStateClient>(setup: &Setup<'_>, report: &mut Report) -> Result {
-    let cluster = LeaderCluster::start(setup, (NODES, S::HOSTED_GROUPS), S::host)?;
+    let cluster = LeaderCluster::start(setup, NODES, S::HOSTED_GROUPS, S::host)?;
     cluster.runtime.block_on(async {
         for from in (0..ITEMS).step_by(FILL as usize) {
             cluster.hosted.fill(from).await?;

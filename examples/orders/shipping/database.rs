@@ -24,7 +24,7 @@ const SCHEMA: &str = "orders_shipping";
 const SCHEMA_FILE: &str = "shipping-schema";
 
 /// The maximum time to wait for the database when the shop starts or ends.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIME_LIMIT: Duration = Duration::from_secs(10);
 
 /// A schema of a database, and how to connect to it.
 #[derive(Clone)]
@@ -152,10 +152,11 @@ CREATE TABLE IF NOT EXISTS {schema}.asked (
 }
 
 async fn with_timeout(work: impl Future<Output = Result<(), Error>>) -> Result {
-    match timeout(PATIENCE, work).await {
+    match timeout(TIME_LIMIT, work).await {
         Ok(done) => done.map_err(NodeError::application),
         Err(_) => {
-            let message = format!("the database of --postgres did not answer within {PATIENCE:?}");
+            let message =
+                format!("the database of --postgres did not answer within {TIME_LIMIT:?}");
             Err(NodeError::application(message))
         }
     }

@@ -36,7 +36,7 @@ const SHIP_WITHIN: Duration = Duration::from_millis(1_400);
 
 /// The maximum time to wait for a lock. It is shorter than [`SHIP_WITHIN`], so that the error says
 /// what the request waited for.
-const LOCK_PATIENCE: Duration = Duration::from_secs(1);
+const LOCK_TIME_LIMIT: Duration = Duration::from_secs(1);
 
 /// The maximum time to read the whole book.
 const BOOK_WITHIN: Duration = Duration::from_secs(8);
@@ -61,7 +61,7 @@ impl Parcels {
     pub(super) fn new(database: Database) -> Self {
         let schema = database.quoted();
         Self {
-            barrier: database.barrier().patience(LOCK_PATIENCE),
+            barrier: database.barrier().lock_timeout(LOCK_TIME_LIMIT),
             prepared: OnceCell::new(),
             permits: Semaphore::new(CONNECTIONS_MAX),
             idle: Mutex::default(),

@@ -8,7 +8,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, Http},
     process::eventually,
 };
@@ -46,7 +46,9 @@ fn duration() -> Duration {
 fn money_survives_the_death_of_nodes() {
     let mut cluster = Cluster::start_bank(3);
     // The nodes open the accounts one by one, and move no money before all are open.
-    eventually("all accounts are open", PATIENCE, || total(&cluster, 1).filter(|it| *it == TOTAL));
+    eventually("all accounts are open", TIME_LIMIT, || {
+        total(&cluster, 1).filter(|it| *it == TOTAL)
+    });
     let (begun, mut reads) = (Instant::now(), 0);
     for victim in cluster.ids().cycle() {
         let killed = Instant::now();
@@ -72,7 +74,7 @@ fn money_survives_the_death_of_nodes() {
     cluster.kill_all();
     cluster.start_idle_bank();
     for id in cluster.ids() {
-        eventually("nothing is in doubt", PATIENCE, || {
+        eventually("nothing is in doubt", TIME_LIMIT, || {
             unfinished(&cluster, id).filter(|count| *count == 0)
         });
         assert_eq!(total(&cluster, id), Some(TOTAL), "node {id}");

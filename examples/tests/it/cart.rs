@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::{
-    cluster::PATIENCE,
+    cluster::TIME_LIMIT,
     http::{self, Http},
     process::{
         CommandOutput, Process, cart_command, counter_command, eventually, free_base, kill,
@@ -33,7 +33,7 @@ impl Carts {
     }
 
     fn await_ready(&self, id: u16) {
-        eventually(&format!("node {id} is ready"), PATIENCE, || {
+        eventually(&format!("node {id} is ready"), TIME_LIMIT, || {
             let answer = Http::new().get(loopback(self.base + id), "/readyz?group=carts", &[]);
             answer.ok().filter(|it| it.status == 200)
         });
@@ -116,7 +116,7 @@ fn both_sides_of_a_cut_take_writes() {
         let refused = carts.run(&format!("call carts items --key alice --read {level}"));
         assert!(refused.code == Some(1) && refused.err.contains("CX119"), "{refused:?}");
     }
-    eventually("node 1 has no leader, and a hint", PATIENCE, || {
+    eventually("node 1 has no leader, and a hint", TIME_LIMIT, || {
         let status = carts.ok("status");
         (status.contains("none") && status.contains("n2 may lack 1 keys")).then_some(())
     });
@@ -138,7 +138,7 @@ fn both_sides_of_a_cut_take_writes() {
 
     carts.ok("delete carts --key alice --write all");
     assert_eq!(carts.items(3, ""), json!([]));
-    eventually("only the cart of bob is left", 3 * PATIENCE, || {
+    eventually("only the cart of bob is left", 3 * TIME_LIMIT, || {
         (1..=3).all(|id| carts.data(id)["keys"] == 1).then_some(())
     });
 }
@@ -153,11 +153,11 @@ fn carts_outlive_their_disks() {
     carts.ok("call carts put item=ink --key alice --write quorum");
     let (join, listen) = (loopback(carts.base + 101), loopback(carts.base + 104));
     let new = carts.serve(4, &format!("--data node-4 --join {join} --listen {listen}"));
-    let replaced = eventually("node 4 can replace node 3", PATIENCE, || {
+    let replaced = eventually("node 4 can replace node 3", TIME_LIMIT, || {
         Some(carts.run(&format!("replace 3 4 {listen} --yes"))).filter(|it| it.code == Some(0))
     });
     assert!(replaced.out.contains("only n3 has stored are lost"), "{replaced:?}");
-    eventually("node 4 counts", PATIENCE, || (carts.data(4)["is_counted"] == true).then_some(()));
+    eventually("node 4 counts", TIME_LIMIT, || (carts.data(4)["is_counted"] == true).then_some(()));
     assert_eq!(carts.items(4, ""), json!(["ink", "pen"]));
     carts.ok("call carts put item=cap --key alice --write all --addr 127.0.0.1:4704");
 
@@ -165,7 +165,7 @@ fn carts_outlive_their_disks() {
     carts.ok("backup restore carts.backup restored");
     drop(new);
     carts.dev.kill();
-    eventually("the nodes have ended", PATIENCE, || {
+    eventually("the nodes have ended", TIME_LIMIT, || {
         (carts.run("recover node-2 --into recovered --confirm dev").code == Some(0)).then_some(())
     });
     for data in ["restored", "recovered"] {

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The maximum time for a cluster to do something that takes a second on an idle machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// The environment variable with the flags of a node, as JSON. If it is set, the test runs as a
 /// node.
@@ -272,7 +272,7 @@ impl Cluster {
 
     /// Waits until a node has logged a line with all of these words.
     pub(crate) fn await_log(&self, id: u64, words: &[&str]) {
-        eventually(&format!("node {id} logs {words:?}"), PATIENCE, || {
+        eventually(&format!("node {id} logs {words:?}"), TIME_LIMIT, || {
             let log = self.log(id);
             let found = log.lines().any(|line| words.iter().all(|word| line.contains(word)));
             found.then_some(())
@@ -374,7 +374,7 @@ impl Cluster {
             let running = self.node_mut(id).process.as_mut().is_some_and(|p| p.ended().is_none());
             if running {
                 let address = self.http(id);
-                eventually(&format!("node {id} is ready"), PATIENCE, || {
+                eventually(&format!("node {id} is ready"), TIME_LIMIT, || {
                     Http::new().get(address, "/readyz", &[]).ok().filter(|it| it.status == 200)
                 });
             }
@@ -383,7 +383,7 @@ impl Cluster {
 
     /// Returns the status of the group on a node, if the node answers.
     pub(crate) fn status(&self, id: u64) -> Option<Status> {
-        let http = Http::with_patience(Duration::from_secs(2));
+        let http = Http::with_time_limit(Duration::from_secs(2));
         let answer = http.get(self.http(id), "/v1/status", &[]).ok()?;
         let group = answer.json()["groups"].get(0).cloned()?;
         let number = |name: &str| group[name].as_u64().expect("the status has this number");
@@ -411,7 +411,7 @@ impl Cluster {
     /// Returns the leader that a majority of all nodes follows, according to the nodes in `ids`.
     /// The other nodes may be down.
     pub(crate) fn leader_of(&self, ids: &[u64]) -> u64 {
-        eventually("a majority follows a leader", PATIENCE, || {
+        eventually("a majority follows a leader", TIME_LIMIT, || {
             let statuses = self.statuses(ids);
             let term = statuses.iter().map(|(_, status)| status.term).max()?;
             let in_term = || statuses.iter().filter(|(_, status)| status.term == term);
@@ -425,7 +425,7 @@ impl Cluster {
     /// Waits until all nodes have the state of the directory.
     pub(crate) fn await_directory(&self) {
         for node in self.addresses() {
-            eventually("the directory is founded", PATIENCE, || {
+            eventually("the directory is founded", TIME_LIMIT, || {
                 http::get(node, "/v1/status").json()["directory"]["acceptors"][0].as_u64()
             });
         }
@@ -435,7 +435,7 @@ impl Cluster {
     /// be elected.
     pub(crate) fn settle(&self) {
         let ids: Vec<u64> = self.ids().collect();
-        eventually("all nodes have applied the same", PATIENCE, || {
+        eventually("all nodes have applied the same", TIME_LIMIT, || {
             let statuses = self.statuses(&ids);
             let (_, first) = statuses.first()?;
             let equal = statuses.iter().all(|(_, status)| {
@@ -457,7 +457,7 @@ impl Cluster {
                 let reluctant = [("--priority", "0")];
                 self.start_node_with(other, if other == id { &[] } else { &reluctant });
             }
-            eventually(&format!("node {id} leads"), PATIENCE, || {
+            eventually(&format!("node {id} leads"), TIME_LIMIT, || {
                 self.status(id).filter(|status| status.role == "leader")
             });
             values.push(http::value(self.http(id)));

@@ -10,7 +10,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http,
     process::{CommandOutput, counter_command, eventually, free_address, run},
 };
@@ -155,7 +155,7 @@ fn status_prints_the_groups() {
 
     cluster.kill_all();
     cluster.start_node(2);
-    let done = eventually("the node answers", PATIENCE, || {
+    let done = eventually("the node answers", TIME_LIMIT, || {
         let done = counter(cluster.http(2), &["status"]);
         done.out.contains("hits").then_some(done)
     });

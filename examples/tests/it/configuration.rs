@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
-    cluster::PATIENCE,
+    cluster::TIME_LIMIT,
     http::{self, Http},
     process::{CommandOutput, Process, counter_command, eventually, free_address, run},
 };
@@ -78,7 +78,7 @@ impl ConfigDir {
 }
 
 fn await_ready(http: SocketAddr) {
-    eventually("the node is ready", PATIENCE, || {
+    eventually("the node is ready", TIME_LIMIT, || {
         Http::new().get(http, "/readyz", &[]).ok().filter(|answer| answer.status == 200)
     });
 }

@@ -12,7 +12,7 @@ use crate::{
     process::{eventually, throughout},
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// Sends a request over a connection that stays open. Returns the status line and the rest of the
 /// response.
@@ -59,7 +59,7 @@ fn too_many_connections_are_refused() {
     assert!(ask(&mut early, "/livez").is_some_and(|answer| answer.contains("200 OK")));
     assert!(cluster.process(1).ended().is_none());
     clients.clear();
-    eventually("there are places again", PATIENCE, || {
+    eventually("there are places again", TIME_LIMIT, || {
         Http::new().get(address, "/v1/groups", &[]).ok().filter(|answer| answer.status == 200)
     });
     assert_eq!(http::add(address, 5), 5);

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, ADD, Answer, GET, Http},
     process::eventually,
 };
@@ -42,7 +42,7 @@ fn invalid_utf8_in_a_url_is_refused() {
 fn status_reports_every_group() {
     let cluster = Cluster::start(3);
     http::add(cluster.http(1), 1);
-    let statuses = eventually("all nodes agree on one leader", PATIENCE, || {
+    let statuses = eventually("all nodes agree on one leader", TIME_LIMIT, || {
         let read = |id| http::get(cluster.http(id), "/v1/status").json();
         let statuses: Vec<Value> = cluster.ids().map(read).collect();
         let of = |name: &'static str| statuses.iter().map(move |status| &status["groups"][0][name]);
@@ -74,10 +74,10 @@ fn a_node_is_ready_once_a_majority_is_up() {
     let mut cluster = Cluster::prepare(3);
     cluster.start_node(1);
     let first = cluster.http(1);
-    eventually("the first node lives", PATIENCE, || {
+    eventually("the first node lives", TIME_LIMIT, || {
         Http::new().get(first, "/livez", &[]).ok().filter(|answer| answer.status == 200)
     });
-    eventually("it says what it waits for", PATIENCE, || {
+    eventually("it says what it waits for", TIME_LIMIT, || {
         let answer = http::get(first, "/readyz");
         assert_eq!(answer.status, 503, "{answer:?}");
         answer.text.contains("no leader known for hits").then_some(())
@@ -98,7 +98,7 @@ fn a_starting_node_reports_no_unknown_group() {
     for _ in 0..5 {
         cluster.kill(1);
         cluster.start_node(1);
-        eventually("the node serves", PATIENCE, || {
+        eventually("the node serves", TIME_LIMIT, || {
             let answer = Http::new().get(node, GET, &[]).ok()?;
             if answer.status != 200 {
                 assert_eq!(answer.status, 503, "{answer:?}");
@@ -264,7 +264,7 @@ fn an_invalid_deadline_is_refused() {
 #[test]
 fn normal_operation_logs_little() {
     let mut cluster = Cluster::start(3);
-    let http = Http::with_patience(Duration::from_secs(10));
+    let http = Http::with_time_limit(Duration::from_secs(10));
     for round in 0..100 {
         for node in cluster.addresses() {
             http.add(node, 1, &[]).expect("the node answers").number();

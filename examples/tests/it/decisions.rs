@@ -49,7 +49,8 @@ fn path(name: u64) -> String {
 fn propose(
     nodes: &[SocketAddr],
     client: u64,
-    (name, answered): (&AtomicU64, &Mutex<BTreeSet<u64>>),
+    name: &AtomicU64,
+    answered: &Mutex<BTreeSet<u64>>,
     stop: &AtomicBool,
 ) -> Vec<(u64, Value)> {
     let (http, mut answers) = (Http::new(), Vec::new());
@@ -86,7 +87,7 @@ fn decisions_survive_kills(protocol: &'static str) {
         .map(|client| {
             let (nodes, name, stop) = (cluster.addresses(), Arc::clone(&name), Arc::clone(&stop));
             let answered = Arc::clone(&answered);
-            thread::spawn(move || propose(&nodes, client, (&name, &answered), &stop))
+            thread::spawn(move || propose(&nodes, client, &name, &answered, &stop))
         })
         .collect();
     let too_few = || answered.lock().expect("no client panics").len() < 20;

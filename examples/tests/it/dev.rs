@@ -11,7 +11,7 @@ use std::{
 use tempfile::TempDir;
 
 use crate::{
-    cluster::PATIENCE,
+    cluster::TIME_LIMIT,
     http::{self, Http},
     process::{
         self, Process, Signal, counter_command, eventually, free_base, is_free, loopback, run,
@@ -54,7 +54,7 @@ impl Dev {
     }
 
     fn await_ready(&self, id: u16) {
-        eventually(&format!("node {id} is ready"), PATIENCE, || {
+        eventually(&format!("node {id} is ready"), TIME_LIMIT, || {
             Http::new().get(self.http(id), "/readyz", &[]).ok().filter(|it| it.status == 200)
         });
     }
@@ -69,7 +69,7 @@ impl Dev {
 
     /// Waits until a line with these words has been printed.
     fn await_line(&self, words: &[&str]) {
-        eventually(&format!("a line with {words:?}"), PATIENCE, || {
+        eventually(&format!("a line with {words:?}"), TIME_LIMIT, || {
             let out = self.process.out();
             let found = out.lines().any(|line| words.iter().all(|word| line.contains(word)));
             found.then_some(())
@@ -87,7 +87,7 @@ impl Drop for Dev {
     fn drop(&mut self) {
         // The child processes end too. A later test may need their ports.
         self.process.kill();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIME_LIMIT;
         while !self.has_ended() && Instant::now() < deadline {
             std::thread::yield_now();
         }
@@ -164,7 +164,7 @@ fn dev_keeps_its_data_in_the_given_directory() {
     let mut dev = Dev::start(3, base, &flags);
     assert_eq!(http::add(dev.http(1), 5), 5);
     signal(dev.process.pid(), Signal::Interrupt);
-    assert_eq!(dev.process.wait(PATIENCE).code(), Some(0));
+    assert_eq!(dev.process.wait(TIME_LIMIT).code(), Some(0));
     drop(dev);
     let dev = Dev::start(3, base, &flags);
     assert_eq!(http::value(dev.http(2)), 5);
@@ -177,7 +177,7 @@ fn a_signal_ends_dev_and_all_its_nodes() {
     for ending in [Signal::Interrupt, Signal::Terminate] {
         let mut dev = Dev::start_three(&[]);
         signal(dev.process.pid(), ending);
-        assert_eq!(dev.process.wait(PATIENCE).code(), Some(0), "{ending:?}");
+        assert_eq!(dev.process.wait(TIME_LIMIT).code(), Some(0), "{ending:?}");
         assert!(dev.has_ended(), "{ending:?}: the nodes ended before their parent");
         let left = std::fs::read_dir(dev.dir.path()).expect("a directory can be read");
         let left: Vec<_> = left.map(|entry| entry.expect("an entry").file_name()).collect();
@@ -193,7 +193,7 @@ fn a_signal_ends_dev_and_all_its_nodes() {
 fn the_death_of_dev_ends_all_its_nodes() {
     let mut dev = Dev::start_three(&[]);
     dev.process.kill();
-    eventually("all nodes have ended", PATIENCE, || dev.has_ended().then_some(()));
+    eventually("all nodes have ended", TIME_LIMIT, || dev.has_ended().then_some(()));
 }
 
 // Goal: if a node is killed, this is reported, the other nodes continue, and the node is restarted
@@ -278,7 +278,7 @@ fn counter_without_arguments_runs_a_node() {
     });
     for total in 1..=3 {
         let mut process = Process::start(&mut command_in(dir.path()), dir.path(), "alone");
-        eventually("the node is ready", PATIENCE, || {
+        eventually("the node is ready", TIME_LIMIT, || {
             Http::new().get(node, "/readyz", &[]).ok().filter(|answer| answer.status == 200)
         });
         assert_eq!(call(&["call", "hits", "add", "by=1"]), format!("{total}\n"));

@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, Http},
     process::{Signal, signal},
 };
@@ -26,7 +26,7 @@ fn a_signal_ends_a_node_with_success() {
         assert_eq!(answer.number(), round as i64 * 2 + 1);
         let begun = Instant::now();
         signal(cluster.process(leader).pid(), ending);
-        assert_eq!(cluster.process(leader).wait(PATIENCE).code(), Some(0), "{ending:?}");
+        assert_eq!(cluster.process(leader).wait(TIME_LIMIT).code(), Some(0), "{ending:?}");
         let took = begun.elapsed();
         assert!(took < Duration::from_secs(5), "{ending:?} took {took:?}");
         assert!(cluster.log(leader).contains("stopping"));
@@ -49,12 +49,12 @@ fn a_signal_ends_a_node_that_has_callers() {
     let node = cluster.http(last);
     let before = cluster.status(last).expect("the node answers").last;
     let caller = thread::spawn(move || Http::new().add(node, 1, &[("Consensus-Deadline", "60s")]));
-    crate::process::eventually("the command is on its way", PATIENCE, || {
+    crate::process::eventually("the command is on its way", TIME_LIMIT, || {
         cluster.status(last).filter(|status| status.last > before)
     });
     let begun = Instant::now();
     signal(cluster.process(last).pid(), Signal::Terminate);
-    assert_eq!(cluster.process(last).wait(PATIENCE).code(), Some(0));
+    assert_eq!(cluster.process(last).wait(TIME_LIMIT).code(), Some(0));
     let took = begun.elapsed();
     assert!(took < GRACE + Duration::from_secs(5), "took {took:?}");
     // The caller may see a broken connection or an answer. Both mean that the outcome is unknown.
@@ -73,7 +73,7 @@ fn a_second_signal_ends_a_node_at_once() {
     let node = cluster.http(last);
     let before = cluster.status(last).expect("the node answers").last;
     let caller = thread::spawn(move || Http::new().add(node, 1, &[("Consensus-Deadline", "60s")]));
-    crate::process::eventually("the command is on its way", PATIENCE, || {
+    crate::process::eventually("the command is on its way", TIME_LIMIT, || {
         cluster.status(last).filter(|status| status.last > before)
     });
     signal(cluster.process(last).pid(), Signal::Interrupt);
@@ -82,7 +82,7 @@ fn a_second_signal_ends_a_node_at_once() {
     assert_eq!(http::get(node, "/readyz").status, 503);
     assert_eq!(http::get(node, "/v1/status").json()["stopping"], true);
     signal(cluster.process(last).pid(), Signal::Terminate);
-    assert_eq!(cluster.process(last).wait(PATIENCE).code(), Some(130));
+    assert_eq!(cluster.process(last).wait(TIME_LIMIT).code(), Some(130));
     assert!(caller.join().expect("the caller ends").is_err(), "its connection broke");
 }
 
@@ -96,5 +96,5 @@ fn a_closed_standard_error_ends_no_node() {
         assert_eq!(http::add(cluster.http(1), 1), total);
     }
     signal(cluster.process(1).pid(), Signal::Terminate);
-    assert_eq!(cluster.process(1).wait(PATIENCE).code(), Some(0));
+    assert_eq!(cluster.process(1).wait(TIME_LIMIT).code(), Some(0));
 }

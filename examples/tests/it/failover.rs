@@ -6,7 +6,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http,
     load::Load,
     process::eventually,
@@ -103,7 +103,7 @@ fn nothing_acknowledged_is_lost_when_all_nodes_die_at_once() {
     let load = Load::start(&cluster.addresses(), CLIENTS);
     for _ in 0..5 {
         let before = http::value(cluster.http(1));
-        eventually("clients write", PATIENCE, || {
+        eventually("clients write", TIME_LIMIT, || {
             (http::value(cluster.http(2)) > before + 1_000).then_some(())
         });
         cluster.kill_all();

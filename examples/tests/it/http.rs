@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{cluster, process::eventually};
 
 /// The maximum time for an answer. It is longer than a node's own deadline for a call.
-const PATIENCE: Duration = Duration::from_secs(12);
+const TIME_LIMIT: Duration = Duration::from_secs(12);
 
 /// The response of a node.
 #[derive(Clone, Debug)]
@@ -87,13 +87,13 @@ pub(crate) struct Http(ureq::Agent);
 impl Http {
     /// Makes a client.
     pub(crate) fn new() -> Self {
-        Self::with_patience(PATIENCE)
+        Self::with_time_limit(TIME_LIMIT)
     }
 
     /// Creates a client with a timeout for its requests.
-    pub(crate) fn with_patience(patience: Duration) -> Self {
+    pub(crate) fn with_time_limit(time_limit: Duration) -> Self {
         let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
-        Self(config.timeout_global(Some(patience)).build().into())
+        Self(config.timeout_global(Some(time_limit)).build().into())
     }
 
     /// Sends a GET request.
@@ -178,7 +178,7 @@ pub(crate) fn value(node: SocketAddr) -> i64 {
 
 /// Waits until a node is not ready for a reason with these words.
 pub(crate) fn await_unready(node: SocketAddr, words: &str) {
-    eventually(&format!("a node is not ready: {words}"), cluster::PATIENCE, || {
+    eventually(&format!("a node is not ready: {words}"), cluster::TIME_LIMIT, || {
         let answer = Http::new().get(node, "/readyz", &[]).ok()?;
         (answer.status == 503 && answer.text.contains(words)).then_some(())
     });

@@ -4,7 +4,7 @@
 use std::fs;
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, GET, Http},
     process::{copy, counter_command, eventually, free_address, run},
 };
@@ -61,7 +61,7 @@ fn old_disks_are_refused() {
     fs::rename(&newest, cluster.data(1)).expect("a directory can be renamed");
     cluster.start_node(1);
     cluster.start_node(3);
-    eventually("the two whole disks serve", PATIENCE, || {
+    eventually("the two whole disks serve", TIME_LIMIT, || {
         Http::new().get(cluster.http(1), GET, &[]).ok().filter(|answer| answer.status == 200)
     });
     assert_eq!(http::value(cluster.http(3)), 11);
@@ -100,7 +100,7 @@ fn members_that_have_all_moved_find_each_other() {
         assert_eq!(cluster.spare(), id);
         cluster.start_node(id);
         let (id, to) = (id.to_string(), cluster.http(1).to_string());
-        eventually("the node is added", PATIENCE, || {
+        eventually("the node is added", TIME_LIMIT, || {
             let done = run(counter_command().args(["add", &id, "--yes", "--addr", &to]));
             (done.code == Some(0)).then_some(())
         });

@@ -10,7 +10,7 @@ use crate::{
     process::eventually,
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIME_LIMIT: Duration = Duration::from_secs(20);
 
 // Goal: a repeated POST with a key is applied once and gets the same answer. Without the key it is
 // applied again.
@@ -77,7 +77,7 @@ fn new_keys_are_refused_above_the_maximum() {
     // The group accepts new keys until its members have told each other that they support the
     // limit.
     let mut number = 0;
-    let refusal = eventually("new keys are refused", PATIENCE, || {
+    let refusal = eventually("new keys are refused", TIME_LIMIT, || {
         number += 1;
         let answer = http::add_keyed(node, 4, &format!("key-{number}"));
         (answer.status != 200).then(|| answer.refused(429, "CX110"))

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::{
-    cluster::{Cluster, PATIENCE, serve},
+    cluster::{Cluster, TIME_LIMIT, serve},
     http,
     process::{eventually, free_address, run, throughout},
 };
@@ -33,7 +33,7 @@ fn a_node_that_joins_waits_to_be_added() {
         http::await_unready(cluster.http(fourth), &advice);
         cluster.await_log(fourth, &[&advice]);
         for id in 1..=3 {
-            eventually("all members know of it", PATIENCE, || {
+            eventually("all members know of it", TIME_LIMIT, || {
                 let members = members(&cluster, id);
                 let waiting = members["waiting"].get(0)?;
                 assert_eq!(waiting["id"], 4, "{members}");
@@ -147,7 +147,7 @@ fn a_directory_of_a_founder_or_of_a_joined_node_stays_one() {
 
     cluster.start_node_again(1);
     cluster.start_node_again(second);
-    eventually("the founder serves", PATIENCE, || {
+    eventually("the founder serves", TIME_LIMIT, || {
         cluster.status(1).filter(|status| status.role == "leader")
     });
     assert_eq!(http::value(cluster.http(1)), 1);

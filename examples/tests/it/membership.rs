@@ -11,7 +11,7 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, Http},
     load::Load,
     process::{CommandOutput, counter_command, eventually, free_address, run, throughout},
@@ -64,7 +64,7 @@ fn roles(members: &Value) -> Vec<(u64, String)> {
 fn start_spare(cluster: &mut Cluster) -> u64 {
     let spare = cluster.spare();
     cluster.start_node(spare);
-    eventually("the new node is up", PATIENCE, || {
+    eventually("the new node is up", TIME_LIMIT, || {
         Http::new().get(cluster.http(spare), "/readyz", &[]).ok()
     });
     spare
@@ -74,7 +74,7 @@ fn start_spare(cluster: &mut Cluster) -> u64 {
 /// same entries.
 fn await_voters(cluster: &Cluster, nodes: &[u64]) {
     let expected: Vec<(u64, String)> = nodes.iter().map(|id| (*id, "voter".to_owned())).collect();
-    eventually(&format!("{nodes:?} are the voters"), PATIENCE, || {
+    eventually(&format!("{nodes:?} are the voters"), TIME_LIMIT, || {
         let agrees = |id: &u64| {
             let answer = Http::new().get(cluster.http(*id), "/v1/members", &[]).ok()?;
             (roles(&answer.json()) == expected).then_some(())
@@ -94,7 +94,7 @@ fn await_voters(cluster: &Cluster, nodes: &[u64]) {
 /// Waits until a node receives messages from these members. The node's information about the quorum
 /// depends on this.
 fn await_reachable(node: SocketAddr, members: &[u64]) {
-    eventually(&format!("{node} receives messages from {members:?}"), PATIENCE, || {
+    eventually(&format!("{node} receives messages from {members:?}"), TIME_LIMIT, || {
         let known = Http::new().get(node, "/v1/members", &[]).ok()?.json();
         let is_up = |id: &u64| {
             let known = known["members"].as_array()?.iter().find(|it| it["id"] == *id)?;
@@ -106,7 +106,7 @@ fn await_reachable(node: SocketAddr, members: &[u64]) {
 
 /// Returns the leader according to `nodes`.
 fn leader(cluster: &Cluster, nodes: &[u64]) -> u64 {
-    eventually("a leader is known", PATIENCE, || {
+    eventually("a leader is known", TIME_LIMIT, || {
         let leader = nodes.iter().find_map(|id| cluster.status(*id)?.leader)?;
         cluster.status(leader).filter(|status| status.role == "leader").map(|_| leader)
     })
@@ -160,7 +160,7 @@ fn grows_and_shrinks_under_load() {
 /// Waits until all of `nodes` report that they are the voters.
 fn await_voters_under_load(cluster: &Cluster, nodes: &[u64]) {
     let expected: Vec<(u64, String)> = nodes.iter().map(|id| (*id, "voter".to_owned())).collect();
-    eventually(&format!("{nodes:?} are the voters"), PATIENCE, || {
+    eventually(&format!("{nodes:?} are the voters"), TIME_LIMIT, || {
         let agrees = |id: &u64| {
             let answer = Http::new().get(cluster.http(*id), "/v1/members", &[]).ok()?;
             (roles(&answer.json()) == expected).then_some(())
@@ -178,7 +178,7 @@ fn await_voters_under_load(cluster: &Cluster, nodes: &[u64]) {
 fn a_wiped_node_is_replaced() {
     let mut cluster = Cluster::start_alone(3);
     let load = Load::start(&cluster.addresses(), 4);
-    eventually("the cluster serves", PATIENCE, || {
+    eventually("the cluster serves", TIME_LIMIT, || {
         cluster.status(1).filter(|status| status.applied > 20)
     });
     let wiped = cluster.ids().find(|id| *id != cluster.leader()).expect("there are followers");
@@ -254,7 +254,7 @@ fn changes_are_shown_and_refused_in_advance() {
 
     // A learner receives the log, and becomes a voter on command.
     assert_eq!(start_spare(&mut cluster), 4);
-    eventually("the fourth node has come to join", PATIENCE, || {
+    eventually("the fourth node has come to join", TIME_LIMIT, || {
         let members = http::get(http, "/v1/members").json();
         members["waiting"].get(0).is_some().then_some(())
     });
@@ -262,7 +262,7 @@ fn changes_are_shown_and_refused_in_advance() {
     assert!(answer.refused(503, "CX172").contains("waits to be added"));
     let said = done(http, &["add", "4", "--learner"]);
     assert!(said.contains("adding n4 as a learner leaves 3 of 3"), "{said}");
-    eventually("the learner follows", PATIENCE, || {
+    eventually("the learner follows", TIME_LIMIT, || {
         let status = cluster.status(4)?;
         (status.committed > 0 && status.applied == status.committed).then_some(())
     });
@@ -286,7 +286,7 @@ fn changes_are_shown_and_refused_in_advance() {
     let down = (1..=3).find(|id| *id != 1 && *id != leader(&cluster, &[1, 2, 3])).expect("a third");
     let up = (2..=3).find(|id| *id != down).expect("there are two others");
     cluster.kill(down);
-    eventually("it is known to be down", PATIENCE, || {
+    eventually("it is known to be down", TIME_LIMIT, || {
         let shown = run_command(http, &["remove", &up.to_string()]);
         (shown.code == Some(1)).then_some(())
     });
@@ -310,7 +310,7 @@ fn a_node_of_another_protocol_is_not_added() {
     cluster.start_node_with(spare, &[("--protocol", "multi_paxos")]);
     let address = cluster.peer(spare).to_string();
     let asked = ["add", "4", &address, "--yes"];
-    let other = eventually("the new node hosts what the others do", PATIENCE, || {
+    let other = eventually("the new node hosts what the others do", TIME_LIMIT, || {
         let said = run_command(cluster.http(1), &asked).err;
         said.contains("uses the protocol").then_some(said)
     });
@@ -322,7 +322,7 @@ fn a_node_of_another_protocol_is_not_added() {
     cluster.kill(spare);
     fs::remove_dir_all(cluster.data(spare)).expect("the directory goes");
     cluster.start_node(spare);
-    eventually("the node is added", PATIENCE, || {
+    eventually("the node is added", TIME_LIMIT, || {
         (run_command(cluster.http(1), &asked).code == Some(0)).then_some(())
     });
     await_voters(&cluster, &[1, 2, 3, 4]);
@@ -334,7 +334,7 @@ fn a_node_of_another_protocol_is_not_added() {
 fn a_node_of_the_first_release_is_not_added() {
     let cluster = Cluster::start(1);
     let identity = cluster.data(1).join("identity.json");
-    eventually("the group uses later rules", PATIENCE, || {
+    eventually("the group uses later rules", TIME_LIMIT, || {
         fs::read_to_string(&identity).ok()?.contains("\"format\": 5").then_some(())
     });
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");

@@ -19,10 +19,10 @@ use crate::{
 };
 
 /// The maximum time for ten processes to do something that takes seconds on an idle machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(120);
 
 /// The maximum time of a run with kills.
-pub(crate) const LOAD_PATIENCE: Duration = Duration::from_secs(300);
+pub(crate) const LOAD_TIME_LIMIT: Duration = Duration::from_secs(300);
 
 /// Returns a command for the shop, with all its data in a directory.
 pub(crate) fn command_in(dir: &Path) -> Command {
@@ -57,7 +57,7 @@ pub(crate) fn load(
     let mut command = command_in(dir);
     command.args(["load", "--base-port", &base]).args(flags).envs(environment.iter().copied());
     let mut process = Process::start(&mut command, &dir.join("logs"), "load");
-    let code = process.wait(LOAD_PATIENCE).code();
+    let code = process.wait(LOAD_TIME_LIMIT).code();
     (code, format!("{}{}", process.out(), process.log()))
 }
 
@@ -132,7 +132,7 @@ impl Shop {
         command.args(["dev", "--base-port", &base.to_string()]).args(flags);
         let process = Process::start(&mut command, dir.path(), "shop");
         let shop = Self { process, base, dir, _lock: lock };
-        eventually("all processes are ready", PATIENCE, || {
+        eventually("all processes are ready", TIME_LIMIT, || {
             shop.process.out().contains("all processes are ready").then_some(())
         });
         shop
@@ -150,7 +150,7 @@ impl Shop {
 
     /// Repeats an order until its result is known.
     pub(crate) fn result(&self, node: u16, id: &str, body: &str) -> Value {
-        eventually(&format!("{id} has ended"), PATIENCE, || {
+        eventually(&format!("{id} has ended"), TIME_LIMIT, || {
             let path = format!("/orders/{id}");
             let answer = Http::new().send("POST", self.http(node), &path, &[], body).ok()?;
             assert!(!(400..500).contains(&answer.status), "{answer:?}");
@@ -169,7 +169,7 @@ impl Shop {
     /// Ends the shop with a signal and waits until all processes have ended. Returns its directory.
     pub(crate) fn close(mut self) -> TempDir {
         signal(self.process.pid(), Signal::Terminate);
-        assert_eq!(self.process.wait(PATIENCE).code(), Some(0));
+        assert_eq!(self.process.wait(TIME_LIMIT).code(), Some(0));
         let free = |row| (1..=10).all(|place| is_free(loopback(self.base + row + place)));
         assert!(free(0) && free(50) && free(100), "all processes ended before who started them");
         self.dir

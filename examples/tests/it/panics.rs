@@ -7,7 +7,7 @@ use consensus_actors::prelude::*;
 use serde_json::json;
 
 use crate::{
-    cluster::{Cluster, PATIENCE, Program},
+    cluster::{Cluster, Program, TIME_LIMIT},
     http::{self, Answer},
     node::Flags,
     process::eventually,
@@ -96,7 +96,7 @@ fn a_command_that_panics_has_one_outcome() {
     // Each node answers from its own state when it leads. Former leaders are restarted, and rebuild
     // their states from the log.
     let mut led = std::collections::BTreeSet::new();
-    eventually("every node has led", PATIENCE * 3, || {
+    eventually("every node has led", TIME_LIMIT * 3, || {
         let leader = cluster.leader();
         assert_eq!(http::value(cluster.http(leader)), expected, "node {leader}");
         led.insert(leader);

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::{
     http::{self, Http},
     machine_lock::MachineLock,
-    orders::{LOAD_PATIENCE, PATIENCE, PAYMENT, SHIPPING, Shop, command_in, number, tea},
+    orders::{LOAD_TIME_LIMIT, PAYMENT, SHIPPING, Shop, TIME_LIMIT, command_in, number, tea},
     process::{Process, eventually, free_base, kill, run},
     server::Server,
 };
@@ -71,16 +71,16 @@ fn parcels_are_sent_once_although_the_database_is_killed() {
     let mut load = Process::start(&mut command, &dir.path().join("logs"), "load");
     let kills = |load: &Process| load.out().matches("orders have ended; killed").count();
 
-    eventually("somebody was killed", PATIENCE, || (kills(&load) >= 1).then_some(()));
+    eventually("somebody was killed", TIME_LIMIT, || (kills(&load) >= 1).then_some(()));
     let schema = schema_of(&load.out());
-    eventually("shipping had sessions", PATIENCE, || {
+    eventually("shipping had sessions", TIME_LIMIT, || {
         (end_sessions(config, &schema) > 0).then_some(())
     });
-    eventually("others were killed", PATIENCE, || (kills(&load) >= 3).then_some(()));
+    eventually("others were killed", TIME_LIMIT, || (kills(&load) >= 3).then_some(()));
     server.kill_and_restart();
     let before = parcels(config, &schema);
 
-    let code = load.wait(LOAD_PATIENCE).code();
+    let code = load.wait(LOAD_TIME_LIMIT).code();
     let out = format!("{}{}", load.out(), load.log());
     eprintln!("{out}");
     assert_eq!(code, Some(0), "{out}");
@@ -108,7 +108,7 @@ fn parcels_are_kept_after_a_restart_of_shipping() {
     assert_eq!(parcels(config, &schema), 1);
     let before = shop.pid("shipping 1");
     kill(before);
-    let book = eventually("shipping is back", PATIENCE, || {
+    let book = eventually("shipping is back", TIME_LIMIT, || {
         let is_back = shop.pid("shipping 1") != before;
         let answer = Http::new().send("GET", shop.http(SHIPPING), "/books", &[], "");
         answer.ok().filter(|answer| is_back && answer.status == 200).map(|answer| answer.json())

@@ -10,7 +10,7 @@ use consensus_actors::generate_keys;
 use serde_json::Value;
 
 use crate::{
-    cluster::{Cluster, PATIENCE, serve},
+    cluster::{Cluster, TIME_LIMIT, serve},
     http,
     load::Load,
     orders,
@@ -42,15 +42,15 @@ fn start(environment: &[(&str, &str)], flags: &[(&str, &str)]) -> Cluster {
         cluster.run(id, command);
     }
     for id in 2..=4 {
-        eventually("the node has a primary", PATIENCE, || cluster.status(id)?.leader);
+        eventually("the node has a primary", TIME_LIMIT, || cluster.status(id)?.leader);
     }
     cluster
 }
 
 /// Waits until a node has applied some more commands.
 fn await_progress(cluster: &Cluster, id: u64) {
-    let before = eventually("the node answers", PATIENCE, || cluster.status(id)).applied;
-    eventually("commands are applied", PATIENCE, || {
+    let before = eventually("the node answers", TIME_LIMIT, || cluster.status(id)).applied;
+    eventually("commands are applied", TIME_LIMIT, || {
         cluster.status(id).filter(|status| status.applied > before + 100)
     });
 }
@@ -96,11 +96,11 @@ fn faulty_node_changes_no_answer() {
     runtime().block_on(async {
         let peers = cluster.ids().map(|id| cluster.peer(id).to_string());
         let key = keys(&cluster).join("client-shop.key");
-        let hits = CounterClient::connect(peers, "hits").key_file(key).deadline(PATIENCE);
+        let hits = CounterClient::connect(peers, "hits").key_file(key).deadline(TIME_LIMIT);
         let hits = hits.await.expect("the nodes know this client");
         for total in (1..=20).map(|added| history.sum() + added) {
-            assert_eq!(hits.add(1).deadline(PATIENCE).await.expect("it is added"), total);
-            assert_eq!(hits.get().deadline(PATIENCE).await.expect("it is read"), total);
+            assert_eq!(hits.add(1).deadline(TIME_LIMIT).await.expect("it is added"), total);
+            assert_eq!(hits.get().deadline(TIME_LIMIT).await.expect("it is read"), total);
         }
     });
 }
@@ -112,12 +112,12 @@ fn equivocation_leaves_evidence() {
     let environment = [("FAULTY_NODE", "1"), ("FAULTY_LIES", "equivocation")];
     let mut cluster = start(&environment, &[("--election-timeout", "10s")]);
     let load = Load::start(&cluster.addresses()[1..], 4);
-    let (witness, file) = eventually("a node has evidence", 3 * PATIENCE, || {
+    let (witness, file) = eventually("a node has evidence", 3 * TIME_LIMIT, || {
         let mut files = (2..=4).map(|id| (id, cluster.data(id).join("evidence/hits-node-1.json")));
         files.find(|(_, file)| file.exists())
     });
     load.finish().check();
-    eventually("the status names the file", PATIENCE, || {
+    eventually("the status names the file", TIME_LIMIT, || {
         ask(&cluster, witness, &["status"]).out.contains("hits-node-1.json").then_some(())
     });
     cluster.kill_all();

@@ -10,7 +10,7 @@ use consensus_actors::GroupId;
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_64;
 
-use crate::cluster::PATIENCE;
+use crate::cluster::TIME_LIMIT;
 
 /// The identity that a peer claims in its greeting.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +77,7 @@ pub(crate) fn greet_in_version(version: u32, port: SocketAddr) -> Result<TcpStre
 
 fn greet(hello: Hello, port: SocketAddr) -> Result<TcpStream, String> {
     let mut stream = TcpStream::connect(port).expect("the peer port is open");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
+    stream.set_read_timeout(Some(TIME_LIMIT)).expect("a socket takes a timeout");
     let hello = rmp_serde::to_vec_named(&hello).expect("a greeting can be encoded");
     stream.write_all(&frame(&hello)).expect("the socket takes a greeting");
     let answer = read(&mut stream).expect("the node answers the greeting");
@@ -103,7 +103,7 @@ pub(crate) fn greet_as_client(
         features: Vec::new(),
     };
     let mut stream = TcpStream::connect(port).expect("the peer port is open");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
+    stream.set_read_timeout(Some(TIME_LIMIT)).expect("a socket takes a timeout");
     let greeting = rmp_serde::to_vec_named(&greeting).expect("a greeting can be encoded");
     stream.write_all(&frame(&greeting)).expect("the socket takes a greeting");
     let answer = read(&mut stream).expect("the node answers the greeting");

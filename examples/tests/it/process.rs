@@ -21,7 +21,7 @@ use std::{
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The maximum time for a command that ends by itself.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(20);
+const COMMAND_TIME_LIMIT: Duration = Duration::from_secs(20);
 
 /// Calls `probe` until it returns a value. Panics if it returns none within `timeout`.
 pub(crate) fn eventually<T>(
@@ -295,7 +295,7 @@ pub(crate) struct CommandOutput {
 pub(crate) fn run(command: &mut Command) -> CommandOutput {
     let logs = tempfile::tempdir().expect("a temporary directory");
     let mut process = Process::start(command.stdin(Stdio::piped()), logs.path(), "command");
-    let code = process.wait(COMMAND_PATIENCE).code();
+    let code = process.wait(COMMAND_TIME_LIMIT).code();
     CommandOutput { code, out: process.out(), err: process.log() }
 }
 

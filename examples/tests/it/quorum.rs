@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, GET, Http},
     process::{Signal, eventually, signal, throughout},
 };
@@ -80,7 +80,7 @@ fn a_node_that_starts_alone_serves_nothing() {
     assert_eq!(http::add(cluster.http(1), 1), 1);
     cluster.kill_all();
     cluster.start_node(2);
-    eventually("the node lives", PATIENCE, || {
+    eventually("the node lives", TIME_LIMIT, || {
         Http::new().get(cluster.http(2), "/livez", &[]).ok().filter(|answer| answer.status == 200)
     });
     throughout("nobody leads", Duration::from_secs(2), || {
@@ -120,7 +120,7 @@ fn a_query_to_a_paused_leader_is_not_stale() {
         let old = cluster.leader();
         // The kernel accepts the connection now. The request arrives while the process is stopped.
         let mut stream = TcpStream::connect(cluster.http(old)).expect("the leader serves");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
+        stream.set_read_timeout(Some(TIME_LIMIT)).expect("a socket takes a timeout");
         signal(cluster.process(old).pid(), Signal::Stop);
         let others: Vec<u64> = cluster.ids().filter(|id| *id != old).collect();
         let new = cluster.leader_of(&others);

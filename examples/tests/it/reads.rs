@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::Http,
     process::{counter_command, eventually, run},
 };
@@ -89,7 +89,7 @@ fn every_node_reads_from_a_lease() {
         cluster.start_node_with(id, &[("--lease", "true"), ("--clock-drift", "5")]);
     }
     let http = Http::new();
-    eventually("a node leads under a lease", PATIENCE, || {
+    eventually("a node leads under a lease", TIME_LIMIT, || {
         let held = |id| -> Option<bool> {
             let status = http.get(cluster.http(id), "/v1/status", &[]).ok()?.json();
             let group = status["groups"].get(0)?;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Cluster, PATIENCE, serve},
+    cluster::{Cluster, TIME_LIMIT, serve},
     http::{self, GET, Http},
     process::{CommandOutput, eventually, free_address, run},
 };
@@ -125,7 +125,7 @@ fn changed_members_are_refused() {
     cluster.start_node_with(1, &[("--http", &free_address().to_string())]);
     cluster.start_node(2);
     cluster.start_node(3);
-    eventually("the cluster goes on", PATIENCE, || {
+    eventually("the cluster goes on", TIME_LIMIT, || {
         Http::new().get(cluster.http(3), GET, &[]).ok().filter(|answer| answer.status == 200)
     });
     assert_eq!(http::value(cluster.http(2)), 1);

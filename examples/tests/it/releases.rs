@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{Cluster, PATIENCE, Program},
+    cluster::{Cluster, Program, TIME_LIMIT},
     http::{self, Answer, Http},
     node::Flags,
     process::eventually,
@@ -113,7 +113,7 @@ fn reset(node: SocketAddr) -> Answer {
 
 /// Waits until the node's replica has stopped, and returns why.
 fn stopped(cluster: &Cluster, id: u64) -> String {
-    let reason = eventually(&format!("the group stops on node {id}"), PATIENCE, || {
+    let reason = eventually(&format!("the group stops on node {id}"), TIME_LIMIT, || {
         status(cluster.http(id))?["stopped"].as_str().map(str::to_owned)
     });
     assert_eq!(http::get(cluster.http(id), "/readyz").status, 503, "node {id} is not ready");
@@ -153,7 +153,7 @@ fn program_changes_in_a_rolling_update() {
         cluster.await_ready();
     }
     for id in cluster.ids() {
-        eventually(&format!("the group is raised on node {id}"), PATIENCE, || {
+        eventually(&format!("the group is raised on node {id}"), TIME_LIMIT, || {
             (status(cluster.http(id))?["version"] == json!(2)).then_some(())
         });
     }

@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::{runtime::Runtime, task::LocalSet};
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http,
     load::{Add, History},
     peer,
@@ -56,7 +56,7 @@ fn peers(cluster: &Cluster) -> Vec<SocketAddr> {
 
 async fn connect(addresses: &[SocketAddr]) -> CounterClient {
     let addresses = addresses.iter().map(ToString::to_string);
-    let hits = CounterClient::connect(addresses, "hits").deadline(PATIENCE);
+    let hits = CounterClient::connect(addresses, "hits").deadline(TIME_LIMIT);
     hits.await.expect("a node is there")
 }
 
@@ -139,7 +139,7 @@ fn deadline_applies_while_all_nodes_are_paused() {
         assert_eq!(error.outcome(), Outcome::NotApplied, "{error}");
 
         cluster.ids().for_each(|id| signal(cluster.process(id).pid(), Signal::Continue));
-        let total = hits.add(100).deadline(PATIENCE).await.expect("they go on");
+        let total = hits.add(100).deadline(TIME_LIMIT).await.expect("they go on");
         assert!([101, 111].contains(&total), "{total}");
     });
 }
@@ -155,10 +155,10 @@ fn client_leaves_a_paused_leader() {
         assert_eq!(hits.add(1).await.expect("added"), 1);
         let leader = cluster.leader();
         signal(cluster.process(leader).pid(), Signal::Stop);
-        let total = hits.add(10).deadline(PATIENCE).await.expect("another leads");
+        let total = hits.add(10).deadline(TIME_LIMIT).await.expect("another leads");
         assert_eq!(total, 11, "it counts once, though two leaders were asked");
         signal(cluster.process(leader).pid(), Signal::Continue);
-        assert_eq!(hits.add(100).deadline(PATIENCE).await.expect("added"), 111);
+        assert_eq!(hits.add(100).deadline(TIME_LIMIT).await.expect("added"), 111);
     });
 }
 
@@ -238,9 +238,9 @@ fn clients_above_the_maximum_are_refused() {
     cluster.settle();
 
     visitors.truncate(200);
-    eventually("the places are given again", PATIENCE, || peer::greet_as_client(3, port).ok());
+    eventually("the places are given again", TIME_LIMIT, || peer::greet_as_client(3, port).ok());
     let clients = || http::get(cluster.http(leader), "/v1/status").json()["clients"].clone();
-    eventually("so many are left", PATIENCE, || {
+    eventually("so many are left", TIME_LIMIT, || {
         // The client that was accepted in between has ended.
         (clients()["connected"] == 200).then_some(())
     });
@@ -309,7 +309,7 @@ fn remote_reads_keep_their_level() {
         let hits = connect(&addresses).await;
         let texts = addresses.iter().map(ToString::to_string);
         let stale_client = stale_by_default::StaleCounterClient::connect(texts, "hits");
-        let stale_client = stale_client.deadline(PATIENCE).await.expect("a node is there");
+        let stale_client = stale_client.deadline(TIME_LIMIT).await.expect("a node is there");
         let (total, token) = hits.add(7).token().await.expect("added");
         assert_eq!(total, 7);
         assert_eq!(hits.get().await.expect("read"), 7);
@@ -328,9 +328,9 @@ fn remote_reads_keep_their_level() {
         assert_eq!(http::value(cluster.http(left)), 7);
         let others: Vec<u64> = cluster.ids().filter(|id| *id != left).collect();
         others.into_iter().for_each(|id| cluster.kill(id));
-        assert_eq!(hits.get().stale("10m").deadline(PATIENCE).await.expect("read"), 7);
-        assert_eq!(stale_client.get().deadline(PATIENCE).await.expect("read"), 7);
-        assert_eq!(hits.get().after(token).deadline(PATIENCE).await.expect("read"), 7);
+        assert_eq!(hits.get().stale("10m").deadline(TIME_LIMIT).await.expect("read"), 7);
+        assert_eq!(stale_client.get().deadline(TIME_LIMIT).await.expect("read"), 7);
+        assert_eq!(hits.get().after(token).deadline(TIME_LIMIT).await.expect("read"), 7);
         let refusals = [
             (hits.get(), Code::NoLeader),
             (stale_client.get().linearizable(), Code::NoLeader),

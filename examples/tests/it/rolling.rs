@@ -11,7 +11,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, Http},
     process::{Signal, signal},
 };
@@ -74,7 +74,7 @@ fn no_call_fails_while_nodes_restart_in_turn() {
     for id in cluster.ids().chain(cluster.ids()) {
         led += u64::from(cluster.leader() == id);
         signal(cluster.process(id).pid(), Signal::Terminate);
-        assert_eq!(cluster.process(id).wait(PATIENCE).code(), Some(0), "node {id}");
+        assert_eq!(cluster.process(id).wait(TIME_LIMIT).code(), Some(0), "node {id}");
         assert!(!cluster.log(id).contains("before its shutdown is complete"), "node {id}");
         cluster.start_node(id);
         cluster.await_ready();

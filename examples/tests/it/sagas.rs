@@ -10,7 +10,7 @@ use consensus_actors::{
 use serde_json::Value;
 
 use crate::{
-    cluster::{Cluster, NODE, PATIENCE, Program},
+    cluster::{Cluster, NODE, Program, TIME_LIMIT},
     http::{self, Http},
     process::{CommandOutput, counter_command, eventually, run},
 };
@@ -146,7 +146,7 @@ fn tool(node: SocketAddr, arguments: &[&str]) -> CommandOutput {
 
 /// Sends a request to a node. Returns `None` if the node is down or has no leader.
 fn ask(node: SocketAddr, path: &str) -> Option<Value> {
-    let answer = Http::with_patience(Duration::from_secs(5)).get(node, path, &[]).ok()?;
+    let answer = Http::with_time_limit(Duration::from_secs(5)).get(node, path, &[]).ok()?;
     (answer.status == 200).then(|| answer.json())
 }
 
@@ -176,7 +176,7 @@ fn sagas_survive_the_death_of_their_leader() {
     cluster.start_all();
     for kill in 1..=KILLS {
         let taken = u64::from(kill * (ORDERS / KILLS - 2));
-        let killed = eventually("orders are under way", PATIENCE, || {
+        let killed = eventually("orders are under way", TIME_LIMIT, || {
             let leader = cluster.leader();
             let (node, is_at_work) = (cluster.http(leader), |it: &Value| it["records"] != 1);
             let (begun, _) = counts(node).filter(|(begun, _)| *begun >= taken)?;
@@ -189,7 +189,7 @@ fn sagas_survive_the_death_of_their_leader() {
     cluster.await_ready();
     let whole = (u64::from(ORDERS), u64::from(ORDERS / 3) - 1);
     let nodes = cluster.addresses();
-    let stuck = eventually("all but one have ended", PATIENCE * 3, || {
+    let stuck = eventually("all but one have ended", TIME_LIMIT * 3, || {
         let unfinished = unfinished(nodes[0])?;
         let all_begun = counts(nodes[0])?.0 >= whole.0;
         let [only] = &unfinished[..] else { return None };
@@ -200,7 +200,7 @@ fn sagas_survive_the_death_of_their_leader() {
     cluster.kill_all();
     cluster.start_all();
     let id = stuck["id"].as_str().expect("it has an id");
-    let listed = eventually("it is listed", PATIENCE, || {
+    let listed = eventually("it is listed", TIME_LIMIT, || {
         Some(tool(nodes[1], &["list", "orders", "--stuck"])).filter(|it| it.out.contains(id))
     });
     assert!(listed.out.contains("the door is locked"), "{listed:?}");
@@ -211,7 +211,7 @@ fn sagas_survive_the_death_of_their_leader() {
     http::post(nodes[0], "/v1/groups/stock/commands/open", "{}").reply();
     let retried = tool(nodes[2], &["retry", "orders", id, "--reason", "the door is open"]);
     assert_eq!((retried.code, &*retried.out), (Some(0), "done: retry\n"), "{retried:?}");
-    eventually("it is undone", PATIENCE, || {
+    eventually("it is undone", TIME_LIMIT, || {
         let shown = tool(nodes[1], &["show", "orders", id]);
         shown.out.contains("place-order version 1 is compensated").then_some(())
     });

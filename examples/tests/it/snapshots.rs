@@ -12,7 +12,7 @@ use crate::{
 };
 
 const SNAPSHOTS: &str = "/v1/groups/hits/snapshots";
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
+const TIME_LIMIT: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// Returns a number from the status of the group on a node.
 fn status(cluster: &Cluster, id: u64, name: &str) -> u64 {
@@ -73,7 +73,7 @@ fn check_node_far_behind(mut cluster: Cluster, lose: fn(&Path)) {
         assert_eq!(taken.status, 200, "{taken:?}");
         let index = taken.json()["index"].as_u64().expect("it says which");
         assert_eq!(indices(&cluster, id).last(), Some(&index));
-        eventually("the log before it is discarded", PATIENCE, || {
+        eventually("the log before it is discarded", TIME_LIMIT, || {
             (status(&cluster, id, "snapshot") == index).then_some(())
         });
     }
@@ -110,7 +110,7 @@ fn snapshots_are_taken_as_the_log_grows() {
     for total in 1..=60 {
         assert_eq!(http::add(cluster.http(1), 1), total);
     }
-    eventually("several were taken and old ones are gone", PATIENCE, || {
+    eventually("several were taken and old ones are gone", TIME_LIMIT, || {
         let indices = indices(&cluster, 1);
         (indices.len() == 2 && indices.iter().all(|index| *index > 20)).then_some(())
     });

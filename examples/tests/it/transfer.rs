@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http,
     process::{counter_command, eventually, run},
 };
@@ -72,14 +72,14 @@ fn the_node_with_the_highest_priority_becomes_the_leader() {
     }
     cluster.await_ready();
     // On a busy machine the node may not catch up in time. The old leader then stays the leader.
-    eventually("node 1 leads", PATIENCE, || {
+    eventually("node 1 leads", TIME_LIMIT, || {
         let answer = http::post(cluster.http(1), TRANSFER, r#"{"to":1}"#);
         (answer.status == 200).then_some(())
     });
     let priority =
         |id| http::get(cluster.http(id), "/v1/status").json()["groups"][0]["priority"].clone();
     assert_eq!((priority(1), priority(3)), (json!(100), json!(200)));
-    eventually("node 3 leads", PATIENCE, || (cluster.leader() == 3).then_some(()));
+    eventually("node 3 leads", TIME_LIMIT, || (cluster.leader() == 3).then_some(()));
     cluster.await_log(1, &["starts a leadership transfer", "n3"]);
     assert_eq!(http::add(cluster.http(2), 1), 1);
 }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, Http},
     peer::{self, Peer},
     process::{eventually, throughout},
@@ -16,7 +16,7 @@ use crate::{
 
 /// Waits until the node closes the connection, and returns the data received before that.
 pub(crate) fn await_closed(stream: &mut TcpStream) -> Vec<u8> {
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket takes a timeout");
+    stream.set_read_timeout(Some(TIME_LIMIT)).expect("a socket takes a timeout");
     let mut said = Vec::new();
     match stream.read_to_end(&mut said) {
         Ok(_) => said,
@@ -81,7 +81,7 @@ fn silent_connections_do_not_keep_peers_out() {
     silent.extend((0..10).map(open));
     cluster.start_node(follower);
     cluster.await_ready();
-    let total = eventually("the follower reaches the leader", PATIENCE, || {
+    let total = eventually("the follower reaches the leader", TIME_LIMIT, || {
         let answer = Http::new().add(cluster.http(follower), 1, &[("Idempotency-Key", "k")]);
         answer.ok().filter(|answer| answer.status == 200).map(|answer| answer.number())
     });
@@ -220,7 +220,7 @@ fn a_wiped_node_is_refused_and_never_elected() {
     let seen = cluster.status(wiped).expect("the wiped node answers");
     assert_eq!((seen.committed, seen.applied), (0, 0), "it was told nothing");
     cluster.start_node(leader);
-    eventually("the sound two go on", PATIENCE, || {
+    eventually("the sound two go on", TIME_LIMIT, || {
         let sound = [leader, other];
         sound.contains(&cluster.leader_of(&sound)).then_some(())
     });

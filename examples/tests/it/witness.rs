@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::{Cluster, PATIENCE},
+    cluster::{Cluster, TIME_LIMIT},
     http::{self, GET, Http},
     process::{CommandOutput, counter_command, eventually, run},
 };
@@ -24,7 +24,7 @@ fn group(cluster: &Cluster, id: u64) -> Option<Value> {
 
 /// Waits until a node has discarded its log up to `index` or later.
 fn await_compacted(cluster: &Cluster, id: u64, index: u64) {
-    eventually(&format!("node {id} discards {index} entries"), PATIENCE, || {
+    eventually(&format!("node {id} discards {index} entries"), TIME_LIMIT, || {
         group(cluster, id)?["snapshot"].as_u64().filter(|snapshot| *snapshot >= index)
     });
 }
@@ -50,7 +50,7 @@ fn witness_keeps_votes_and_no_data() {
     cluster.start_node_with(witness, SNAPSHOT_EVERY);
     let (id, address) = (witness.to_string(), cluster.peer(witness).to_string());
     let (first, own) = (cluster.http(1), cluster.http(witness));
-    let added = eventually("the witness is added", PATIENCE, || {
+    let added = eventually("the witness is added", TIME_LIMIT, || {
         let done = run_command(first, &["add", &id, &address, "--witness", "--yes"]);
         (done.code == Some(0)).then_some(done)
     });

@@ -9,7 +9,7 @@ use consensus_core::{
 };
 
 use super::{ByzantineContext, ReplicaContext, host::Server};
-use crate::{keys::evidence::EvidenceFile, transport::external_client::ExternalClient};
+use crate::net::{keys::evidence::EvidenceFile, transport::external_client::ExternalClient};
 
 /// The remote clients that wait for this replica's signed replies.
 #[derive(Default)]

@@ -13,13 +13,11 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use crate::{
-    archive::{Archive, Workers},
-    backup::pause::WritePause,
-    clock::NodeClock,
-    group::hosted::HostedType,
-    group::status::GroupStatus,
-    recorder::GroupMetrics,
-    transport::{FailureDetector, Features, Links, Network, PeerTable, Reports},
+    base::clock::NodeClock,
+    group::{hosted::HostedType, status::GroupStatus, write_pause::WritePause},
+    net::transport::{FailureDetector, Features, Links, Network, PeerTable, Reports},
+    storage::snapshots::{Archive, Workers},
+    telemetry::recorder::GroupMetrics,
 };
 
 /// The protocol's roles on this node, as the replica sees them.

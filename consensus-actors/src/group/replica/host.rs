@@ -22,18 +22,25 @@ use super::{
     snapshots::Snapshots,
 };
 use crate::{
-    abort::AbortOnPanic,
-    archive::Discard,
-    client::{
-        call::{Answer, lacks_leader},
-        pending_call::PendingCall,
+    base::{
+        abort::AbortOnPanic,
+        error::{Code, Error, Result},
+        runtime,
     },
-    durable_file::{PUBLIC, write_file},
-    error::{Code, Error, Result},
-    group::{files::divergence_marker, status::ReleaseStatus},
-    runtime,
-    trace::Spans,
-    transport::{Feature, Item, Kind, known_commands},
+    group::{
+        calls::{
+            call::{Answer, lacks_leader},
+            pending_call::PendingCall,
+        },
+        status::ReleaseStatus,
+    },
+    net::transport::{Feature, Item, Kind, known_commands},
+    storage::{
+        durable_file::{PUBLIC, write_file},
+        group_files::divergence_marker,
+        snapshots::Discard,
+    },
+    telemetry::trace::Spans,
 };
 
 /// The channel for the answer to a call.
@@ -204,7 +211,7 @@ impl ReplicaHost {
                 parent,
             } = call;
             let ReplicaContext { group, name, .. } = &self.context;
-            if let Err(error) = eventual.apply_to_log((&mut ask, after), *group, name) {
+            if let Err(error) = eventual.apply_to_log(&mut ask, after, *group, name) {
                 caller.send(Err(error)).ok();
                 continue;
             }
@@ -307,8 +314,7 @@ impl ReplicaHost {
         runtime::spawn(async move {
             while let Some(address) = peer_table.address(peer) {
                 let commands = kind.state.interface.command_forms(kind.state.optional_arguments);
-                match known_commands(&network, &address, (&*name, kind.name), commands.collect())
-                    .await
+                match known_commands(&network, &address, &name, kind.name, commands.collect()).await
                 {
                     Ok(known) => {
                         let release = Release::assumed(kind.state, |name| known.contains_key(name));

@@ -8,10 +8,8 @@ use std::{
 
 use super::{Mail, ReplicaHandle};
 use crate::{
-    client::pending_call::{CallSink, PendingCall, WAITING_MAX},
-    error::Error,
-    sync::lock,
-    transaction::HostedGroupInfo,
+    base::{error::Error, sync::lock},
+    group::calls::pending_call::{CallSink, HostedGroupInfo, PendingCall, WAITING_MAX},
 };
 
 /// The calls that wait for the replica in this process.

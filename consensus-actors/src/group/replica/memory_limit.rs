@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use consensus_core::encoding::STATE_STACK_BYTES;
+use consensus_core::msgpack::STATE_STACK_BYTES;
 use rustix::process::{Resource, getrlimit};
 
 /// What resource limits count for the stacks and heaps of two workers, although little is used.
@@ -89,7 +89,7 @@ fn free_in_cgroup(root: &Path, line: &str) -> Option<u64> {
 }
 
 fn text(directory: &Path, name: &str) -> String {
-    crate::descriptors::open(|| fs::read_to_string(directory.join(name))).unwrap_or_default()
+    crate::base::descriptors::open(|| fs::read_to_string(directory.join(name))).unwrap_or_default()
 }
 
 /// Returns the number in the line that starts with `name`.

@@ -35,7 +35,9 @@ pub(crate) use self::{
     memory_limit::Memory,
     snapshots::StateCopy,
 };
-use crate::{client::pending_call::PendingCall, transport::external_client::ExternalClient};
+use crate::{
+    group::calls::pending_call::PendingCall, net::transport::external_client::ExternalClient,
+};
 
 /// The actor that holds a group's state on this node.
 ///

@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 
 use super::{Job, Memory, ReplicaContext, ReplicaHandle, ReplicaHost, standby::Standby};
 use crate::{
-    archive::{OnRestored, Restore, Save, SaveState, Skip},
-    error::{Code, Error, Result},
+    base::error::{Code, Error, Result},
+    storage::snapshots::{OnRestored, Restore, Save, SaveState, Skip},
 };
 
 /// A state with an encoding of up to this length is copied however little memory is free.

@@ -9,9 +9,9 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use consensus_core::{Decided, StateMachine, replica::AnyReplica};
+use consensus_core::{Decided, replica::AnyReplica};
 
-use crate::{archive::Workers, sync::lock};
+use crate::{base::sync::lock, storage::snapshots::Workers};
 
 /// Entries are passed to the worker when there are this many, or this many bytes of them.
 const BATCH: (usize, usize) = (4_096, 4 << 20);

@@ -8,7 +8,7 @@ use consensus_core::{
 };
 
 use super::*;
-use crate::{clock::MachineTimeSource, group::role_slot::InputSink};
+use crate::{base::clock::MachineTimeSource, group::role_slot::InputSink};
 
 /// A protocol with two roles that pass the slot to each other and check the order of their inputs.
 #[derive(Clone, Debug)]

@@ -22,10 +22,11 @@ pub(super) use upkeep::run;
 
 use super::{data_directory::IdentityStore, first_membership};
 use crate::{
-    Client, Replicated,
+    base::sync::lock,
+    config::constants::directory_id,
     group::hosted::Log,
-    sync::lock,
-    transport::{Feature, GroupReceiver, Identity, Item, Kind, directory_id},
+    net::transport::{Feature, GroupReceiver, Identity, Item, Kind},
+    replicated::{Replicated, client::Client},
 };
 
 #[diagnostic::do_not_recommend]

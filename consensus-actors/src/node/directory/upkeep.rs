@@ -15,13 +15,21 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::LocalDirectory;
 use crate::{
-    Call, Client,
-    config::table::{ELECTION_TIMEOUT, HEARTBEAT, REST},
-    error::{Code, Error, Result},
-    group::hosted::{HostedType, Log},
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    config::{
+        constants::{DIRECTORY, directory_id},
+        table::{ELECTION_TIMEOUT, HEARTBEAT, REST},
+    },
+    group::{
+        calls::call::Call,
+        hosted::{HostedType, Log},
+    },
+    net::transport::Feature,
     node::{NodeActor, Question, Shared, start_group::NewGroup},
-    sync::lock,
-    transport::{DIRECTORY, Feature, directory_id},
+    replicated::client::Client,
 };
 
 /// The pause between two rounds while something is left to do, and while nothing is.
@@ -194,7 +202,7 @@ impl NodeActor {
         };
         let log = self.start_on_one_slot::<Raft>(config, new)?;
         directory.log.set(log.clone()).ok();
-        crate::runtime::spawn(follow_state(directory, log));
+        crate::base::runtime::spawn(follow_state(directory, log));
         Ok(())
     }
 }
@@ -234,7 +242,7 @@ impl Shared {
     /// Returns whether this node's view of the members counts for the founding.
     fn may_found(&self, directory: &LocalDirectory) -> bool {
         // A replica that reads its log passes through old memberships.
-        let is_current = |group: &Arc<crate::node::Group>| {
+        let is_current = |group: &Arc<crate::group::hosted::Group>| {
             let status = group.status().1;
             group.log.status.has_caught_up()
                 || status.last.0 == 0

@@ -58,21 +58,26 @@
 
 use serde::de::DeserializeOwned;
 
-mod brought;
+#[deprecated(note = "renamed to `OnceService`")]
+pub use self::OnceService as Carrying;
+#[deprecated(note = "renamed to `StepOutput`")]
+pub use self::StepOutput as Brought;
+
 mod calling;
-mod carrying;
 mod once;
+mod once_service;
 mod requests;
 mod serving;
+mod step_output;
 
-pub use brought::Brought;
-pub use carrying::Carrying;
 pub use once::Once;
+pub use once_service::OnceService;
 pub use serving::FromSaga;
+pub use step_output::StepOutput;
 
 /// Parses the answer of a service. An answer without a body, as with 204, is read as `null`.
 fn read_answer<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
-    let body = &*crate::json::without_mark(body);
+    let body = &*crate::base::json::without_mark(body);
     let body = if body.trim_ascii().is_empty() { b"null" } else { body };
     serde_json::from_slice(body)
 }

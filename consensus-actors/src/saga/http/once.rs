@@ -22,15 +22,17 @@ use tokio::time::Instant;
 
 use super::{
     SAGA_COORDINATOR, SAGA_EPOCH,
-    carrying::Carrying,
+    once_service::OnceService,
     requests::{Command, Query, Reply, Requests, Runner},
     serving::read,
 };
 use crate::{
-    client::Client,
-    error::{Code, Error, Result},
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
     node::Node,
-    sync::lock,
+    replicated::client::Client,
 };
 
 /// The maximum number of runners whose time is measured because other requests wait for them.
@@ -44,7 +46,7 @@ const WATCHED_MAX: usize = 4_096;
 /// use actix_web::{App, HttpResponse, HttpServer, Responder, web};
 /// use consensus_actors::{
 ///     Node,
-///     saga::{FromSaga, http::{Brought, Once}},
+///     saga::{FromSaga, http::{StepOutput, Once}},
 /// };
 ///
 /// async fn book(FromSaga(of): FromSaga, nights: web::Json<u32>) -> impl Responder {
@@ -53,7 +55,7 @@ const WATCHED_MAX: usize = 4_096;
 ///     HttpResponse::Ok().json("room 17")
 /// }
 ///
-/// async fn cancel(Brought(room): Brought<String>, FromSaga(of): FromSaga) -> impl Responder {
+/// async fn cancel(StepOutput(room): StepOutput<String>, FromSaga(of): FromSaga) -> impl Responder {
 ///     // .. frees the room, or the booking under the key if the room is unknown
 ///     # let _ = (room, of);
 ///     HttpResponse::Ok().json(())
@@ -86,7 +88,7 @@ const WATCHED_MAX: usize = 4_096;
 /// * A request that arrives while another one for the same effect is running is refused. Its saga
 ///   sends it again.
 ///
-/// The handler of a compensation gets the answer of the step as [`Brought`](super::Brought).
+/// The handler of a compensation gets the answer of the step as [`StepOutput`](super::StepOutput).
 ///
 /// # What does not hold
 ///
@@ -102,7 +104,7 @@ const WATCHED_MAX: usize = 4_096;
 /// executor arrived.
 ///
 /// A step that was started and never answered counts as done when it is undone. The compensation
-/// runs, and finds `None` in `Brought`.
+/// runs, and finds `None` in `StepOutput`.
 ///
 /// [`Guarded::Refused`]: crate::saga::Guarded::Refused
 #[derive(Clone)]
@@ -181,7 +183,7 @@ impl Once {
 
     /// Returns when a handler that is started now has to be dropped.
     pub(super) fn handler_deadline(&self) -> Instant {
-        Instant::now() + crate::duration::bounded(self.limit)
+        Instant::now() + crate::base::duration::bounded(self.limit)
     }
 
     /// Asks the group what to do with a request.
@@ -260,11 +262,11 @@ where
 {
     type Response = ServiceResponse<BoxBody>;
     type Error = ActixError;
-    type Transform = Carrying<S>;
+    type Transform = OnceService<S>;
     type InitError = ();
-    type Future = Ready<Result<Carrying<S>, ()>>;
+    type Future = Ready<Result<OnceService<S>, ()>>;
 
     fn new_transform(&self, service: S) -> Self::Future {
-        ready(Ok(Carrying::new(Rc::new(service), self.clone())))
+        ready(Ok(OnceService::new(Rc::new(service), self.clone())))
     }
 }

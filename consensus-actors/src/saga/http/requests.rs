@@ -18,7 +18,7 @@ use consensus_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{client::Client, replicated::Replicated};
+use crate::replicated::{Replicated, client::Client};
 
 /// The id of one run of a handler. It is random and unique.
 pub(super) type Runner = u128;

@@ -6,7 +6,7 @@ use actix_web::{HttpResponse, ResponseError, http::StatusCode};
 use tokio_postgres::error::SqlState;
 
 use super::super::{Guarded, Outcome, PAYLOAD_BYTES_MAX, Undo};
-use crate::postgres::full_message;
+use crate::base::postgres::full_message;
 
 /// Why a step was neither carried out nor refused. The effect is rolled back, except for
 /// [`Error::Commit`], where that is not known. In all cases the outcome is unknown: the step is
@@ -54,9 +54,9 @@ pub enum Error {
 
 impl Error {
     /// Converts an error of one of the barrier's own statements.
-    pub(super) fn of_statement(error: tokio_postgres::Error, patience: Duration) -> Self {
+    pub(super) fn of_statement(error: tokio_postgres::Error, lock_timeout: Duration) -> Self {
         match error.code() {
-            Some(&SqlState::LOCK_NOT_AVAILABLE) => Self::Busy(patience),
+            Some(&SqlState::LOCK_NOT_AVAILABLE) => Self::Busy(lock_timeout),
             Some(&SqlState::UNDEFINED_TABLE | &SqlState::UNDEFINED_COLUMN) => {
                 Self::NoTables(full_message(&error))
             }

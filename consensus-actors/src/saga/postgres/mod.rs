@@ -44,7 +44,7 @@
 //!   [`consensus_core::saga::Barrier`]. The transaction uses `READ COMMITTED`, whatever the default
 //!   of the session is.
 //! * Of several requests for a step, one locks the row of the step. The others wait for it, for at
-//!   most [`Barrier::patience`], and get the same answer.
+//!   most [`Barrier::lock_timeout`], and get the same answer.
 //! * An executor that was replaced commits nothing after the database has received a request of the
 //!   next one.
 //! * If the reply to a commit is lost, the outcome is unknown. The next attempt finds the result.
@@ -76,8 +76,8 @@ use super::{
     outcome::{PAYLOAD_BYTES_MAX, truncate_cause},
 };
 use crate::{
-    client::encoding::{decode, encode},
-    postgres::Limits,
+    base::postgres::Limits,
+    group::calls::encoding::{decode, encode},
 };
 
 /// The number of ended sagas after which their rows are deleted, all at once.
@@ -87,8 +87,8 @@ const FORGOTTEN_AT_ONCE: u64 = 1_000;
 const TRIED_BY_ONE_OF: u128 = 64;
 
 /// The deletion waits for steps that are under way, and new steps wait for the deletion. So it
-/// waits for at most [`Barrier::patience`] divided by this number.
-const FORGETTING_PATIENCE: u32 = 20;
+/// waits for at most [`Barrier::lock_timeout`] divided by this number.
+const CLEANUP_TIMEOUT_DIVISOR: u32 = 20;
 
 /// The memory of a participant, in two tables of its database: `saga_barrier` has a row for each
 /// step, and `saga_epoch` a row for each coordinator.
@@ -128,9 +128,16 @@ impl Barrier {
     /// Sets how long a transaction waits for a lock, 2 s by default. Choose less than the timeout
     /// of a step. The limit also applies to locks that the effect waits for.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.limits.patience = patience;
+    pub fn lock_timeout(mut self, lock_timeout: Duration) -> Self {
+        self.limits.lock_timeout = lock_timeout;
         self
+    }
+
+    /// The former name of [`Self::lock_timeout`].
+    #[deprecated(note = "renamed to `lock_timeout`")]
+    #[must_use]
+    pub fn patience(self, timeout: Duration) -> Self {
+        self.lock_timeout(timeout)
     }
 
     /// Sets how long a transaction may be idle before the server ends its session, 10 s by default.
@@ -304,9 +311,9 @@ impl Barrier {
         if few || !of.key.saga.0.is_multiple_of(TRIED_BY_ONE_OF) {
             return;
         }
-        let patience = self.limits.patience / FORGETTING_PATIENCE;
+        let lock_timeout = self.limits.lock_timeout / CLEANUP_TIMEOUT_DIVISOR;
         let forgotten = async {
-            let transaction = self.begin(client, Limits { patience, ..self.limits }).await?;
+            let transaction = self.begin(client, Limits { lock_timeout, ..self.limits }).await?;
             let done = self.tables.delete_ended(&transaction, of).await;
             done.map_err(|error| self.to_error(error))?;
             transaction.commit().await.map_err(Error::Commit)
@@ -341,7 +348,7 @@ impl Barrier {
 
     fn to_error(&self, error: impl Into<StatementError>) -> Error {
         match error.into() {
-            StatementError::Database(error) => Error::of_statement(error, self.limits.patience),
+            StatementError::Database(error) => Error::of_statement(error, self.limits.lock_timeout),
             StatementError::Odd(what) => Error::Odd(what),
         }
     }

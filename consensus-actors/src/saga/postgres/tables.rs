@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consensus_core::saga::{Answer, CoordinatorId, Epoch, Heard, Place, Progress, Request, Row};
 use tokio_postgres::{Client, Transaction, types::Type};
 
-use crate::postgres::{creating, quoted};
+use crate::base::postgres::{creating, quoted};
 
 const ABSENT: &str = "absent";
 const DONE: &str = "done";

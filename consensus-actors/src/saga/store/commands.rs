@@ -145,7 +145,7 @@ pub(in crate::saga) struct Claimed {
     /// The place of the saga that was started last before the claim.
     pub(in crate::saga) begun: Place,
     /// The epoch at which the cluster was restored; zero if it never was.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
+    #[serde(default, skip_serializing_if = "consensus_core::is_default")]
     pub(in crate::saga) restored: Epoch,
 }
 

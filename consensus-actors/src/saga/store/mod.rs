@@ -30,7 +30,7 @@ pub(super) use self::{
     start_keys::{is_random, random_id},
 };
 use self::{ended_logs::EndedLogs, start_keys::StartKeys};
-use crate::{client::Client, replicated::Replicated};
+use crate::replicated::{Replicated, client::Client};
 
 /// The maximum number of sagas under way, not counting stuck ones.
 pub(super) const ACTIVE_MAX: usize = 16_384;
@@ -70,11 +70,11 @@ struct FinishedSaga {
     print: u128,
     ending: Ending,
     /// When the saga ended, in milliseconds of the log's time; zero if that was not recorded.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
+    #[serde(default, skip_serializing_if = "consensus_core::is_default")]
     ended_at: u64,
     /// Whether the saga was a step of another, and so had no start key. Not recorded by the first
     /// version.
-    #[serde(default, skip_serializing_if = "crate::is_default")]
+    #[serde(default, skip_serializing_if = "consensus_core::is_default")]
     was_step: bool,
 }
 

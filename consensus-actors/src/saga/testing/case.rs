@@ -8,7 +8,7 @@ use consensus_core::saga::{Graph, Retry, Step};
 
 use super::{fixtures::Fixtures, panics::panic_message, report::Broken};
 use crate::{
-    client::encoding::encode,
+    group::calls::encoding::encode,
     saga::{PAYLOAD_BYTES_MAX, SagaDefinition, cx::Common, definition::Registered},
 };
 
@@ -73,11 +73,11 @@ impl Case {
 
     /// Returns the error that a run has found.
     pub(super) fn broken(&self, run: String, (expected, came): (String, String)) -> Broken {
-        Broken { saga: self.graph.to_string(), run, expected, came, story: Vec::new() }
+        Broken { saga: self.graph.to_string(), run, expected, came, event_log: Vec::new() }
     }
 }
 
 fn cannot_start(saga: &str, expected: &str, came: String) -> Broken {
     let (run, expected) = ("no run could start".to_owned(), expected.to_owned());
-    Broken { saga: saga.to_owned(), run, expected, came, story: Vec::new() }
+    Broken { saga: saga.to_owned(), run, expected, came, event_log: Vec::new() }
 }

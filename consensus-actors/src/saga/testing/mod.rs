@@ -5,13 +5,13 @@
 //! selects the runs, and `test_run.rs` plays one run.
 
 mod case;
+mod event_log;
 mod fixtures;
 mod panics;
 mod profile;
 mod report;
 mod runs;
 mod script;
-mod story;
 mod test_run;
 
 use std::{collections::BTreeSet, fmt, future::IntoFuture, pin::Pin};

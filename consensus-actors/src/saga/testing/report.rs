@@ -51,7 +51,7 @@ impl Report {
         Self { saga, runs: SortedMap::new() }
     }
 
-    pub(super) fn add(&mut self, trial: Trial, (played, left_out): (usize, usize)) {
+    pub(super) fn add(&mut self, trial: Trial, played: usize, left_out: usize) {
         self.runs.insert(trial, (played, left_out));
     }
 
@@ -89,7 +89,7 @@ pub struct Broken {
     pub(super) run: String,
     pub(super) expected: String,
     pub(super) came: String,
-    pub(super) story: Vec<String>,
+    pub(super) event_log: Vec<String>,
 }
 
 impl Broken {
@@ -110,25 +110,31 @@ impl Broken {
 
     /// Returns the events of the run: the numbered records of the log, and between them the
     /// requests and their answers.
+    pub fn event_log(&self) -> &[String] {
+        &self.event_log
+    }
+
+    /// The former name of [`Self::event_log`].
+    #[deprecated(note = "renamed to `event_log`")]
     pub fn story(&self) -> &[String] {
-        &self.story
+        self.event_log()
     }
 }
 
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { saga, run, expected, came, story } = self;
+        let Self { saga, run, expected, came, event_log } = self;
         write!(f, "saga {saga} failed in the run: {run}")?;
         write!(f, "\n  expected: {expected}\n  actual:   {came}")?;
-        if story.is_empty() {
+        if event_log.is_empty() {
             return Ok(());
         }
         f.write_str("\nlog records (numbered) and requests:")?;
-        let earlier = story.len().saturating_sub(LINES_MAX);
+        let earlier = event_log.len().saturating_sub(LINES_MAX);
         if earlier > 0 {
             write!(f, "\n  .. {earlier} earlier lines are left out")?;
         }
-        story.iter().skip(earlier).try_for_each(|line| write!(f, "\n  {line}"))
+        event_log.iter().skip(earlier).try_for_each(|line| write!(f, "\n  {line}"))
     }
 }
 

@@ -41,7 +41,7 @@ pub(super) async fn run_all(case: &Case, trials: &BTreeSet<Trial>) -> Result<Rep
     let report = Report::new(case.graph.to_string());
     let mut runs = Runs { case, profiles: SortedMap::new(), played: 0, report };
     runs.profile(Scenario::Plain).await?;
-    runs.report.add(Trial::Plain, (1, 0));
+    runs.report.add(Trial::Plain, 1, 0);
     for trial in trials {
         let scripts = match trial {
             Trial::Plain => continue,
@@ -53,7 +53,7 @@ pub(super) async fn run_all(case: &Case, trials: &BTreeSet<Trial>) -> Result<Rep
         };
         let all = scripts.len();
         let scripts = thinned(scripts, RUNS_MAX);
-        runs.report.add(*trial, (scripts.len(), all - scripts.len()));
+        runs.report.add(*trial, scripts.len(), all - scripts.len());
         for script in scripts {
             runs.run(script).await?;
         }

@@ -23,11 +23,11 @@ use tokio::time::timeout;
 
 use super::{
     case::Case,
+    event_log::EventLog,
     panics::catch_panic,
     profile::Profile,
     report::Broken,
     script::{ExpectedEnd, Fault, FaultRule, Late, RequestFault, Script, effect_name, step_name},
-    story::Story,
 };
 use crate::saga::{
     Saga,
@@ -75,7 +75,7 @@ pub(super) struct TestRun<'a> {
     has_crashed: bool,
     has_retried: bool,
     /// The events of the run.
-    story: Story,
+    event_log: EventLog,
     profile: Profile,
 }
 
@@ -86,7 +86,7 @@ pub(super) struct TestRun<'a> {
 pub(super) async fn run_script(case: &Case, script: Script, run: u64) -> Result<Profile, Broken> {
     let common = case.common().await;
     let common = common.map_err(|mismatch| case.broken(script.name(&case.graph, ""), mismatch))?;
-    let mut test_run = TestRun::begin(case, script, (Arc::new(common), run));
+    let mut test_run = TestRun::begin(case, script, Arc::new(common), run);
     match test_run.run().await {
         Ok(()) => Ok(test_run.profile),
         Err(mismatch) => Err(test_run.broken(mismatch)),
@@ -94,7 +94,7 @@ pub(super) async fn run_script(case: &Case, script: Script, run: u64) -> Result<
 }
 
 impl<'a> TestRun<'a> {
-    fn begin(case: &'a Case, script: Script, (common, run): (Arc<Common>, u64)) -> Self {
+    fn begin(case: &'a Case, script: Script, common: Arc<Common>, run: u64) -> Self {
         // Each run has its own ids. Participants that several runs share then see different sagas
         // of different coordinators.
         let (id, coordinator) = (SagaId(u128::from(run)), CoordinatorId(run));
@@ -122,7 +122,7 @@ impl<'a> TestRun<'a> {
             undone: BTreeSet::new(),
             has_crashed: false,
             has_retried: false,
-            story: Story::default(),
+            event_log: EventLog::default(),
             profile: Profile::default(),
         };
         test_run.handle_effects(out);
@@ -134,7 +134,7 @@ impl<'a> TestRun<'a> {
         let standing = Standing::Ended(ending_of(&self.planner, &verdict, &Reasons::new()));
         let ended = result_of(self.id, standing).expect("a saga that has ended has a result");
         if !self.is_expected(&ended) {
-            return Err((self.describe_expected_end(), format!("it {}", Story::ending(&ended))));
+            return Err((self.describe_expected_end(), format!("it {}", EventLog::ending(&ended))));
         }
         self.check(&ended, "").await?;
         self.send_late_requests(&ended).await?;
@@ -186,7 +186,7 @@ impl<'a> TestRun<'a> {
 
     fn append(&mut self, entry: Entry) {
         let seq = entry.seq;
-        self.story.record(&entry, &self.case.graph);
+        self.event_log.record(&entry, &self.case.graph);
         let appended = self.ledger.append(self.id, entry);
         appended.expect("the one executor of the latest epoch appends in order");
         self.step(Event::Appended(seq));
@@ -210,7 +210,7 @@ impl<'a> TestRun<'a> {
         self.has_crashed = true;
         self.appends.clear();
         self.verdict = None;
-        self.story.note("the executor crashes");
+        self.event_log.note("the executor crashes");
         let delivers = matches!(self.script.fault, Fault::Crash { delivers: true, .. });
         for attempt in mem::take(&mut self.calls) {
             if delivers {
@@ -218,7 +218,7 @@ impl<'a> TestRun<'a> {
             }
         }
         self.epoch = self.ledger.claim();
-        self.story.note(&format!("another executor continues, in epoch {}", self.epoch.0));
+        self.event_log.note(&format!("another executor continues, in epoch {}", self.epoch.0));
         let (of, mut out) = ((self.id, Arc::clone(&self.case.graph)), Vec::new());
         let log = self.ledger.log(self.id);
         let planner = Planner::resume(of, self.epoch, log, self.now, &mut out);
@@ -246,12 +246,12 @@ impl<'a> TestRun<'a> {
         let effect = (key.step, key.op);
         match fault {
             Some(RequestFault::Refused) => {
-                self.story.not_delivered(attempt, &self.case.graph, "rejected by the test");
+                self.event_log.not_delivered(attempt, &self.case.graph, "rejected by the test");
                 self.refused.insert(key);
                 return Ok(Outcome::Rejected(Bytes::from_static(b"the test refuses it")));
             }
             Some(RequestFault::RequestLost) => {
-                self.story.not_delivered(attempt, &self.case.graph, "lost");
+                self.event_log.not_delivered(attempt, &self.case.graph, "lost");
                 for sent in self.sent.iter_mut().filter(|sent| sent.attempt.call == attempt.call) {
                     sent.is_lost = true;
                 }
@@ -299,7 +299,7 @@ impl<'a> TestRun<'a> {
             Ok(Err(said)) => (Outcome::Unknown, Some(format!("it panicked: {said}"))),
             Err(_) => (Outcome::Unknown, Some(format!("it timed out after {limit:?}"))),
         };
-        self.story.answered((attempt, graph), (&outcome, why), is_reply_lost);
+        self.event_log.answered(attempt, graph, &outcome, why, is_reply_lost);
         if key.op == Op::Undo {
             self.undone.insert(key.step);
         }
@@ -312,7 +312,7 @@ impl<'a> TestRun<'a> {
         if *first != outcome {
             let what = effect_name(graph, (key.step, key.op));
             let expected = "gives the same answer to all requests with the same key";
-            let (first, came) = (Story::outcome(first), Story::outcome(&outcome));
+            let (first, came) = (EventLog::outcome(first), EventLog::outcome(&outcome));
             return Err((format!("{what} {expected}"), format!("{first} at first, then {came}")));
         }
         Ok(outcome)
@@ -332,7 +332,7 @@ impl<'a> TestRun<'a> {
             return Err((self.describe_expected_end(), format!("it is stuck at {names}: {cause}")));
         }
         self.has_retried = true;
-        self.story.note("it is stuck, and an operator retries it");
+        self.event_log.note("it is stuck, and an operator retries it");
         let mut out = Vec::new();
         let ordered = self.planner.order(self.now, Order::Retry(None), "for the test", &mut out);
         ordered.expect("what is stuck can be tried again");
@@ -379,7 +379,7 @@ impl<'a> TestRun<'a> {
     async fn check(&mut self, ended: &Saga<Bytes>, when: &str) -> Result<(), Mismatch> {
         let checked = self.case.fixtures.check(&self.common, ended).await;
         checked.map_err(|wrong| {
-            let word = Story::ending(ended);
+            let word = EventLog::ending(ended);
             (format!("the checks pass when it {word}{when}"), wrong)
         })
     }
@@ -400,7 +400,7 @@ impl<'a> TestRun<'a> {
         let requests: Vec<Attempt> = requests.map(|sent| sent.attempt.clone()).collect();
         for (at, attempt) in requests.iter().enumerate() {
             if at == 0 {
-                self.story.note("it has ended, and late requests arrive");
+                self.event_log.note("it has ended, and late requests arrive");
             }
             self.call_participant(attempt, true).await?;
             let EffectKey { step, op, .. } = attempt.call.key;
@@ -454,8 +454,8 @@ impl<'a> TestRun<'a> {
             | Fault::UndoRepliesLost(_) => None,
         };
         let graph = &self.case.graph;
-        let record = record.map(|entry| Story::record_name(entry, graph)).unwrap_or_default();
+        let record = record.map(|entry| EventLog::record_name(entry, graph)).unwrap_or_default();
         let run = self.script.name(graph, &record);
-        Broken { story: self.story.lines(), ..self.case.broken(run, mismatch) }
+        Broken { event_log: self.event_log.lines(), ..self.case.broken(run, mismatch) }
     }
 }

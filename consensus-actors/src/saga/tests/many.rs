@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    error::Error,
+    base::error::Error,
     saga::store::{HELD_MAX, Row},
 };
 
@@ -77,7 +77,7 @@ impl Setup {
 // Goal: a saga that cannot be continued, because its definition is unknown or its log is
 // inconsistent, is stuck. The other 999 all end, with the same executor.
 #[test]
-fn s09_broken_saga_does_not_stop_999_others() {
+fn broken_saga_does_not_stop_999_others() {
     for is_known in [true, false] {
         let mut setup = Setup::new(true);
         let bad = SagaId(500);
@@ -113,7 +113,7 @@ fn s09_broken_saga_does_not_stop_999_others() {
 // Goal: ten thousand stuck sagas cause no write, no timer and no more bytes while they wait, also
 // after another executor has taken over. New sagas still end, and are refused at the limit.
 #[test]
-fn s32_stuck_sagas_do_not_block_others() {
+fn stuck_sagas_do_not_block_others() {
     const STUCK: u128 = 10_000;
     let mut setup = Setup::new(true);
     for number in 0..STUCK {
@@ -160,7 +160,7 @@ fn s32_stuck_sagas_do_not_block_others() {
 // Goal: ten thousand sagas that are under way at once all end. Those with a refused step are
 // undone.
 #[test]
-fn s32_ten_thousand_at_once_all_end() {
+fn ten_thousand_at_once_all_end() {
     let mut setup = Setup::new(true);
     for number in 0..10_000 {
         assert_eq!(setup.begin(SagaId(number), number % 4 == 0), Reply::Begun(Ok(())));
@@ -181,7 +181,7 @@ fn s32_ten_thousand_at_once_all_end() {
 // Goal: if the mailbox of a participant is full, that is not a refusal. The outcome of the step is
 // unknown, and it is requested again.
 #[test]
-fn s20_full_mailbox_is_unknown() {
+fn full_mailbox_is_unknown() {
     let full = || Err::<Guarded<u16>, _>(Error::too_many_waiting(8_192));
     assert_eq!(Outcome::<u16>::from(full()), Outcome::Unknown);
     assert_eq!(Outcome::<u16>::called(full().map(|_| 0)), Outcome::Unknown);

@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use super::{
-    super::{Flaw, plan::Plan, random::Random, trace::What, workload::Body},
+    super::{Flaw, plan::Plan, trace::What, workload::Body},
     history::{Changes, KEYS},
-    model::{self, Command},
+    model,
+    model::Command,
     world::{Checked, Event, OPERATIONS, World},
 };
 use crate::{
-    encoding::read_value,
-    error::Outcome,
-    eventual::{Action, Answered, Context, Failure, Input, Level, Request},
-    members::NodeId,
-    process::Ticket,
-    time::Time,
+    base::{msgpack::read_value, time::Time},
+    contract::{error::Outcome, membership::voters::NodeId, process::Ticket},
+    protocols::{
+        eventual::{Action, Answered, Context, Failure, Input, Level, Request},
+        sim_hooks::random::Random,
+    },
 };
 
 const TIMEOUT: Duration = Duration::from_millis(400);

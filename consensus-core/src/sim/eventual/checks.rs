@@ -7,8 +7,9 @@ use super::{
     world::{Checked, PerKey, World},
 };
 use crate::{
-    eventual::{Dot, Effect, Level, Replica, Writer},
-    members::NodeId,
+    contract::membership::voters::NodeId,
+    protocols::eventual::{Effect, Level, Replica},
+    state::dot::{Dot, Writer},
 };
 
 /// Returns the changes to a key that a replica has seen.

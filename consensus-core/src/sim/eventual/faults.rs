@@ -6,19 +6,19 @@
 use std::time::Duration;
 
 use super::{
-    super::{
-        fault::{Fault, Faults},
-        incident::Incident,
-        plan::Plan,
-        trace::What,
-    },
+    super::{plan::Plan, trace::What},
     world::{Checked, Event, Node, World},
 };
 use crate::{
-    eventual::{Input, Members},
-    members::NodeId,
-    process::Token,
-    time::Time,
+    base::time::Time,
+    contract::{membership::voters::NodeId, process::Token},
+    protocols::{
+        eventual::{Input, Members},
+        sim_hooks::{
+            fault::{Fault, Faults},
+            incident::Incident,
+        },
+    },
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -45,12 +45,12 @@ impl<const LAZY: bool> World<'_, LAZY> {
             0..=2 if faults.has(Fault::Partition) => {
                 let (ids, sides) = (self.ids(), self.random.any());
                 let side = |node: NodeId| sides >> (node.number() % 64) & 1;
-                self.cut_links(Fault::Partition, (ids, id), lasts, |a, b| side(a) != side(b));
+                self.cut_links(Fault::Partition, ids, id, lasts, |a, b| side(a) != side(b));
             }
             3 if faults.has(Fault::OneWay) => {
                 let (ids, other) = (self.ids(), self.random.below(2) == 0);
                 let is_cut = |from, to| id == if other { from } else { to };
-                self.cut_links(Fault::OneWay, (ids, id), lasts, is_cut);
+                self.cut_links(Fault::OneWay, ids, id, lasts, is_cut);
             }
             4..=6 if faults.has(Fault::CrashBetween) => {
                 self.note_fault(Fault::CrashBetween, id, lasts);
@@ -94,7 +94,8 @@ impl<const LAZY: bool> World<'_, LAZY> {
     fn cut_links(
         &mut self,
         fault: Fault,
-        (ids, id): (Vec<NodeId>, NodeId),
+        ids: Vec<NodeId>,
+        id: NodeId,
         lasts: Duration,
         is_cut: impl Fn(NodeId, NodeId) -> bool,
     ) {
@@ -169,7 +170,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
         if self.random.below(2) == 0 {
             let (ids, lasts) =
                 (self.ids(), self.random.between(Duration::ZERO, Duration::from_secs(1)));
-            self.cut_links(Fault::Partition, (ids, id), lasts, |from, to| from == id || to == id);
+            self.cut_links(Fault::Partition, ids, id, lasts, |from, to| from == id || to == id);
         }
         self.start(id)
     }
@@ -184,7 +185,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
             .take(voters.len().saturating_sub(1) / 2)
             .collect();
         if self.faults.has(Fault::Partition) && self.random.below(3) > 0 {
-            self.cut_links(Fault::Partition, (self.ids(), id), after, |a, b| {
+            self.cut_links(Fault::Partition, self.ids(), id, after, |a, b| {
                 behind.contains(&a) != behind.contains(&b)
             });
         } else {
@@ -214,7 +215,7 @@ impl<const LAZY: bool> World<'_, LAZY> {
         if !behind.is_empty() {
             let lasts = self.random.between(Duration::ZERO, Duration::from_secs(2));
             let is_behind = |node| node == new || behind.contains(&node);
-            self.cut_links(Fault::Partition, (self.ids(), new), lasts, |a, b| {
+            self.cut_links(Fault::Partition, self.ids(), new, lasts, |a, b| {
                 is_behind(a) != is_behind(b)
             });
         }

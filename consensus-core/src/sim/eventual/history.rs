@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::model::Command;
-use crate::eventual::Dot;
+use crate::state::dot::Dot;
 
 /// The keys that callers use.
 pub(super) const KEYS: [&str; 3] = ["a", "b", "c"];

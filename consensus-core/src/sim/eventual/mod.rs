@@ -27,15 +27,19 @@ use world::World;
 
 use super::{
     failure::Failure,
-    fault::{Fault, Faults},
-    incident::Incident,
     plan::Plan,
-    random::Random,
     report::Report,
     shrinking::{Shrunk, shrink_operations},
     workload::Body,
 };
-use crate::eventual::Machine;
+use crate::protocols::{
+    eventual::Machine,
+    sim_hooks::{
+        fault::{Fault, Faults},
+        incident::Incident,
+        random::Random,
+    },
+};
 
 /// A user's struct in a simulated eventual group.
 pub trait Subject {

@@ -9,17 +9,19 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    super::{random::Random, workload::Body},
+    super::workload::Body,
     history::{Change, Changes},
 };
 use crate::{
-    encoding::read_value,
-    eventual::{
-        AddWinsMap, AddWinsSet, Counter, FieldError, FieldReader, FieldWriter, LastWrite, Merge,
-        Mergeable, Versions,
+    base::{interface::Interface, msgpack::read_value},
+    protocols::{
+        eventual::{
+            AddWinsMap, AddWinsSet, Counter, FieldError, FieldReader, FieldWriter, LastWrite,
+            Merge, Mergeable, Versions,
+        },
+        sim_hooks::random::Random,
     },
-    interface::Interface,
-    state_machine::{Cx, StateMachine},
+    state::state_machine::{Cx, StateMachine},
 };
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -116,9 +118,9 @@ pub(super) fn draw(call: usize, random: &mut Random) -> Body {
         10 | 11 => Command::Stock(item, by),
         12 => Command::RemoveStock(item),
         13 => Command::Tag(value),
-        _ => return Body::Query(crate::codec::to_compact(&())),
+        _ => return Body::Query(crate::base::codec::to_compact(&())),
     };
-    Body::Command(crate::codec::to_compact(&command))
+    Body::Command(crate::base::codec::to_compact(&command))
 }
 
 /// The changes that a replica has seen.

@@ -9,9 +9,7 @@ use super::{
     super::{
         Failure, Flaw,
         engine::Engine,
-        fault::{Fault, Faults},
         plan::Plan,
-        random::Random,
         trace::{What, nanoseconds},
     },
     Subject,
@@ -20,15 +18,26 @@ use super::{
     model::Basket,
 };
 use crate::{
-    eventual::{
-        Config, Effect, Input, JournalRecord, Machine, Members, Message, Metadata, MetadataCommand,
-        Mutant, Replica, RequestId, Writer,
+    base::{
+        bug_switch::Bugs,
+        sorted::SortedMap,
+        time::{Time, WallTime},
     },
-    members::NodeId,
-    mutation::Bugs,
-    process::{GroupId, Token},
-    sorted::SortedMap,
-    time::{Time, WallTime},
+    contract::{
+        membership::voters::NodeId,
+        process::{GroupId, Token},
+    },
+    protocols::{
+        eventual::{
+            Config, Effect, Input, JournalRecord, Machine, Members, Message, Metadata,
+            MetadataCommand, Mutant, Replica, RequestId,
+        },
+        sim_hooks::{
+            fault::{Fault, Faults},
+            random::Random,
+        },
+    },
+    state::dot::Writer,
 };
 
 /// The random stream of the operations. The faults and the network have others.
@@ -124,7 +133,7 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
     pub(super) fn new(plan: &Plan, subject: Option<&'a dyn Subject>, operations: usize) -> Self {
         #[cfg(feature = "mutants")]
         let bugs = match plan.bug() {
-            Some(crate::mutants::Bug::Eventual(mutant)) => Bugs::only(mutant),
+            Some(crate::protocols::mutants::Bug::Eventual(mutant)) => Bugs::only(mutant),
             Some(_) | None => Bugs::default(),
         };
         #[cfg(not(feature = "mutants"))]
@@ -264,7 +273,7 @@ impl<'a, const LAZY: bool> World<'a, LAZY> {
         }
         let (writer, mut out) = (Writer(self.random.any()), Vec::new());
         let mut replica = self.recover(id, writer, &mut out);
-        replica.raise(crate::replica::FRAMEWORK_VERSION, &mut out);
+        replica.raise(crate::state::replica::FRAMEWORK_VERSION, &mut out);
         self.engine.note(Some(id), [3, 0, 0], || What::Up { text: "starts".to_owned() });
         let node = self.node(id);
         (node.replica, node.writer, node.log_read) = (Some(replica), writer, 0);

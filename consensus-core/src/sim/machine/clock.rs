@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::{
-    replica::ClockReading,
-    time::{Time, WallTime},
+    base::time::{Time, WallTime},
+    state::replica::ClockReading,
 };
 
 /// A node's clocks.

@@ -8,7 +8,9 @@ use super::{
     participant::Effect,
     world::World,
 };
-use crate::saga::{Class, Direction, EffectKey, Entry, Op, Order, Record, SagaId, StepId, Verdict};
+use crate::protocols::saga::{
+    Class, Direction, EffectKey, Entry, Op, Order, Record, SagaId, StepId, Verdict,
+};
 
 impl<const LAZY: bool> World<LAZY> {
     pub(super) fn on_ended(&mut self, saga: SagaId, verdict: Verdict) -> Result<(), Failure> {

@@ -8,16 +8,18 @@ use bytes::Bytes;
 use super::{
     super::{
         failure::{Failure, Flaw},
-        fault::Fault,
         trace::What,
     },
     graphs::below,
     nested::StepRequest,
     world::{COORDINATOR, Executor, SimEvent, TICK, World},
 };
-use crate::saga::{
-    Age, AppendError, Call, Effect, Entry, Epoch, Event, Order, Place, Record, Request, Saga,
-    SagaId, Seq, StepId,
+use crate::protocols::{
+    saga::{
+        Age, AppendError, Call, Effect, Entry, Epoch, Event, Order, Place, Record, Request, Saga,
+        SagaId, Seq, StepId,
+    },
+    sim_hooks::fault::Fault,
 };
 
 impl<const LAZY: bool> World<LAZY> {
@@ -73,14 +75,15 @@ impl<const LAZY: bool> World<LAZY> {
             let mut out = Vec::new();
             let definition = self.definitions.get(&id).expect("each saga has a definition");
             let of = ((id, Arc::clone(&definition.graph)), (epoch, self.bugs));
-            let log = (self.ledger.log(id), Bytes::new());
-            let saga = match Saga::open(of.0, of.1, log, self.now, &mut out) {
-                Ok(saga) => saga,
-                Err(error) => {
-                    let what = format!("saga {} cannot be resumed: {error}", id.0);
-                    return self.fail(Flaw::Durability, what);
-                }
-            };
+            let saga =
+                match Saga::open(of.0, of.1, self.ledger.log(id), Bytes::new(), self.now, &mut out)
+                {
+                    Ok(saga) => saga,
+                    Err(error) => {
+                        let what = format!("saga {} cannot be resumed: {error}", id.0);
+                        return self.fail(Flaw::Durability, what);
+                    }
+                };
             if let Some(it) = self.executors.get_mut(executor) {
                 it.last_loaded = it.last_loaded.max(place);
                 it.sagas.insert(id, saga);

@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use rand_chacha::{ChaCha8Rng, rand_core::Rng};
 
 use crate::{
-    saga::{Class, Graph, Retry, Step, StepId},
-    sorted::SortedMap,
+    base::sorted::SortedMap,
+    protocols::saga::{Class, Graph, Retry, Step, StepId},
 };
 
 /// Draws a number below `limit`.

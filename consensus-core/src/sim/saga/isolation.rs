@@ -7,7 +7,7 @@ use super::{
     nested::StepRequest,
     world::World,
 };
-use crate::saga::{Effect, Entry, Record, Saga, SagaId, Standing, StepId, Verdict};
+use crate::protocols::saga::{Effect, Entry, Record, Saga, SagaId, Standing, StepId, Verdict};
 
 impl<const LAZY: bool> World<LAZY> {
     /// Checks a saga that begins. It must begin once, and no other saga that uses one of its keys

@@ -19,13 +19,13 @@ use world::World;
 
 use super::{
     failure::Failure,
-    fault::Fault,
     plan::Plan,
     report::Report,
     served::Reads,
     shrinking::{Shrunk, shrink_operations},
     trace::What,
 };
+use crate::protocols::sim_hooks::fault::Fault;
 
 /// The faults that runs of sagas can have: faults of the network, executors that are killed
 /// (`CrashBetween`) or continue after they were replaced (`Pause`), and participants that restart

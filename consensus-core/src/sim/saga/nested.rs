@@ -10,12 +10,16 @@ use std::{
 use bytes::Bytes;
 
 use super::{
-    super::{failure::Failure, fault::Fault},
+    super::failure::Failure,
     graphs::{Definition, below, happens},
     world::{SimEvent, World},
 };
-use crate::saga::{
-    EffectKey, Epoch, Op, Order, Outcome, Parent, Place, SagaId, Start, StartError, StepId, Verdict,
+use crate::protocols::{
+    saga::{
+        EffectKey, Epoch, Op, Order, Outcome, Parent, Place, SagaId, Start, StartError, StepId,
+        Verdict,
+    },
+    sim_hooks::fault::Fault,
 };
 
 /// An attempt at a step that is a saga, or at its compensation.

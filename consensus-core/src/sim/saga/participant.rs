@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 
 use super::graphs::happens;
-use crate::saga::{Answer, Barrier, EffectKey, Epoch, Op, Request, SagaId, StepId};
+use crate::protocols::saga::{Answer, Barrier, EffectKey, Epoch, Op, Request, SagaId, StepId};
 
 /// How often a step was done and undone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,8 @@ impl Participant {
     pub(super) fn carry_out(
         &mut self,
         request: Request,
-        (calm, refuses): (bool, bool),
+        calm: bool,
+        refuses: bool,
         random: &mut ChaCha8Rng,
     ) -> Option<Answer> {
         let key = request.key;

@@ -11,23 +11,26 @@ use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
 use super::{
     super::{
         failure::{Failure, Flaw},
-        fault::{Counts, Fault, Faults},
         plan::Plan,
         report::Report,
         served::Reads,
         trace::{Trace, What},
     },
-    graphs::{self, Definition, below, happens},
+    graphs,
+    graphs::{Definition, below, happens},
     nested::{SagaStates, StepRequest},
     participant::Participant,
 };
 use crate::{
-    mutation::Bugs,
-    saga::{
-        Admission, Answer, AppendError, Barrier, CoordinatorId, EffectKey, Entry, Epoch, Event,
-        Ledger, Mutant, NestedSagas, Order, Outcome, Place, Request, Saga, SagaId, Seq, Verdict,
+    base::{bug_switch::Bugs, time::Time},
+    protocols::{
+        saga::{
+            Admission, Answer, AppendError, Barrier, CoordinatorId, EffectKey, Entry, Epoch, Event,
+            Ledger, Mutant, NestedSagas, Order, Outcome, Place, Request, Saga, SagaId, Seq,
+            Verdict,
+        },
+        sim_hooks::fault::{Counts, Fault, Faults},
     },
-    time::Time,
 };
 
 /// How many services there are.
@@ -130,7 +133,7 @@ impl<const LAZY: bool> World<LAZY> {
     pub(super) fn new(plan: &Plan, count: u64) -> Self {
         #[cfg(feature = "mutants")]
         let bugs = match plan.bug() {
-            Some(crate::mutants::Bug::Saga(mutant)) => Bugs::only(mutant),
+            Some(crate::protocols::mutants::Bug::Saga(mutant)) => Bugs::only(mutant),
             Some(_) | None => Bugs::default(),
         };
         #[cfg(not(feature = "mutants"))]
@@ -313,7 +316,7 @@ impl<const LAZY: bool> World<LAZY> {
                 self.on_request(executor, request, attempt)
             }
             SimEvent::Finish { executor, request, attempt, generation } => {
-                self.on_finish((executor, generation), request, attempt)
+                self.on_finish(executor, generation, request, attempt)
             }
             SimEvent::Reply { executor, key, attempt, outcome } => {
                 let event = Event::Replied { key, attempt, outcome };
@@ -391,7 +394,8 @@ impl<const LAZY: bool> World<LAZY> {
 
     pub(super) fn on_finish(
         &mut self,
-        (executor, generation): (usize, u64),
+        executor: usize,
+        generation: u64,
         request: Request,
         attempt: u32,
     ) -> Result<(), Failure> {
@@ -404,7 +408,7 @@ impl<const LAZY: bool> World<LAZY> {
             return Ok(());
         }
         let before = participant.effect(key);
-        let answer = participant.carry_out(request, (calm, refuses), &mut self.random);
+        let answer = participant.carry_out(request, calm, refuses, &mut self.random);
         let after = participant.effect(key);
         if before != after {
             self.check_effect(key)?;

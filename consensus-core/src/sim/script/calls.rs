@@ -3,10 +3,13 @@
 use bytes::Bytes;
 
 use super::{
-    super::{fault::Faults, plan::Plan, random::Random, workload::Body},
+    super::{plan::Plan, workload::Body},
     CALLS, Environment, FaultEvent, PlannedCall, RequestedLevel, draw_times,
 };
-use crate::read::ReadLevel;
+use crate::{
+    contract::read::ReadLevel,
+    protocols::sim_hooks::{fault::Faults, random::Random},
+};
 
 pub(super) fn calls(
     plan: &Plan,
@@ -16,7 +19,7 @@ pub(super) fn calls(
 ) -> Vec<PlannedCall> {
     let mut random = Random::new(plan.seed(), CALLS);
     let keyed = if environment.sessions_expire { 0 } else { random.below(500_000) };
-    let mut times = draw_times(plan, (environment, fault_events), &mut random, bodies.len());
+    let mut times = draw_times(plan, environment, fault_events, &mut random, bodies.len());
     times.sort_unstable();
     let mut calls = Vec::with_capacity(times.len());
     for (number, (at, (body, declared))) in times.into_iter().zip(bodies).enumerate() {
@@ -28,7 +31,7 @@ pub(super) fn calls(
         let number = if reused { number / 2 } else { number };
         let key = key.then(|| Bytes::from(format!("op{number}")));
         // Some callers give up early. Most wait longer than a change of leaders takes.
-        let patience = match random.below(10) {
+        let time_limit = match random.below(10) {
             0 if !is_calm => {
                 random.between(environment.election_timeout / 10, environment.election_timeout)
             }
@@ -41,7 +44,7 @@ pub(super) fn calls(
         } else {
             draw_read_level(environment, declared, &mut random)
         };
-        calls.push(PlannedCall { at, body, pick: random.any(), key, patience, read_level });
+        calls.push(PlannedCall { at, body, pick: random.any(), key, time_limit, read_level });
     }
     calls
 }

@@ -30,7 +30,8 @@ impl Seen {
     pub(super) fn adds<M: Model>(
         &mut self,
         search: &Search<'_, M>,
-        (state, is_distinguishable): (&M::State, bool),
+        state: &M::State,
+        is_distinguishable: bool,
         latest: Moment,
     ) -> bool {
         if self.size >= REMEMBERED_MAX {

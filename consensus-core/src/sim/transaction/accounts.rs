@@ -3,9 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    interface::{Argument, Interface, Operation},
-    keyed::Keyed,
-    state_machine::{Cx, StateMachine},
+    base::interface::{Argument, Interface, Operation},
+    state::{
+        keyed::Keyed,
+        state_machine::{Cx, StateMachine},
+    },
 };
 
 /// The accounts of a group.

@@ -5,13 +5,13 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::{
-    super::random::Random,
-    accounts::{Command, Query},
-};
+use super::accounts::{Command, Query};
 use crate::{
-    keyed::ForKey,
-    transaction::{Call, Role},
+    protocols::sim_hooks::random::Random,
+    state::{
+        keyed::ForKey,
+        transaction::{Call, Role},
+    },
 };
 
 /// The number of replicated groups. A service with an interface of its own comes after them.
@@ -189,7 +189,7 @@ fn balance(parts: &mut [Part], amount: u64) {
 }
 
 /// Draws how long a caller waits.
-pub(super) fn draw_patience(random: &mut Random, has_faults: bool) -> Duration {
+pub(super) fn draw_time_limit(random: &mut Random, has_faults: bool) -> Duration {
     match has_faults {
         true => random.between(Duration::from_millis(200), Duration::from_secs(4)),
         false => Duration::from_secs(20),

@@ -16,11 +16,15 @@ use super::{
     world::World,
 };
 use crate::{
-    codec::{Decode, put_u64},
-    encoding::read_value,
-    keyed::ForKey,
-    replica::{Body, Envelope, GroupCommand, Rejection, Reply},
-    transaction::{Answer, TransactionCommand, TransactionQuery},
+    base::{
+        codec::{Decode, put_u64},
+        msgpack::read_value,
+    },
+    state::{
+        keyed::ForKey,
+        replica::{Body, Envelope, GroupCommand, Rejection, Reply},
+        transaction::{Answer, TransactionCommand, TransactionQuery},
+    },
 };
 
 /// Returns the number of the account with this name.
@@ -60,7 +64,7 @@ impl<const LAZY: bool> World<LAZY> {
             index: site.index.0,
             text: text(&command, reply),
         });
-        self.check_reply(site, (request.into(), command), reply)
+        self.check_reply(site, request.into(), command, reply)
             .map_err(|(flaw, what)| self.failure(flaw, what))?;
         self.check_state(group)
     }
@@ -69,7 +73,8 @@ impl<const LAZY: bool> World<LAZY> {
     fn check_reply(
         &mut self,
         site: Site,
-        (request, command): (Bytes, Bytes),
+        request: Bytes,
+        command: Bytes,
         reply: &Reply,
     ) -> Result<(), Contradiction> {
         if matches!(reply, Err(Rejection::Locked | Rejection::AlreadyAnswered)) {
@@ -124,7 +129,7 @@ impl<const LAZY: bool> World<LAZY> {
             (
                 TransactionCommand::Commit { id, replies: others, .. },
                 Answer::Accepted { replies },
-            ) => self.model.commit(id, site, (&replies, &others))?,
+            ) => self.model.commit(id, site, &replies, &others)?,
             (
                 TransactionCommand::Begin { id, .. } | TransactionCommand::Commit { id, .. },
                 Answer::Repeated { replies, others },

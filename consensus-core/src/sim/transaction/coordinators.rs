@@ -5,20 +5,25 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    super::{failure::Failure, fault::Fault, trace::What},
+    super::{failure::Failure, trace::What},
     calls::{Ask, Transaction},
     groups::{content_of, id_of, participant},
     requests::{Content, Waiter},
     world::{COORDINATORS, SimEvent, World},
 };
 use crate::{
-    codec::Decode,
-    log::Index,
-    replica::Reply,
-    time::{Time, WallTime},
-    transaction::{
-        Answer, Call, Coordinator, Decision, Effect, Event, Role, TransactionCommand,
-        TransactionId, TransactionKey, TransactionQuery, Verdict, Vote,
+    base::{
+        codec::Decode,
+        time::{Time, WallTime},
+    },
+    contract::log::Index,
+    protocols::sim_hooks::fault::Fault,
+    state::{
+        replica::Reply,
+        transaction::{
+            Answer, Call, Coordinator, Decision, Effect, Event, Role, TransactionCommand,
+            TransactionId, TransactionKey, TransactionQuery, Verdict, Vote,
+        },
     },
 };
 
@@ -37,14 +42,14 @@ pub(super) enum Ended {
 #[derive(Clone, Debug)]
 pub(super) struct CallState {
     pub(super) ask: Ask,
-    patience: Duration,
+    time_limit: Duration,
     deadline: Time,
     ended: Option<Ended>,
 }
 
 impl CallState {
-    pub(super) fn new(ask: Ask, patience: Duration) -> Self {
-        Self { ask, patience, deadline: Time::ZERO, ended: None }
+    pub(super) fn new(ask: Ask, time_limit: Duration) -> Self {
+        Self { ask, time_limit, deadline: Time::ZERO, ended: None }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -79,7 +84,7 @@ impl<const LAZY: bool> World<LAZY> {
     pub(super) fn on_call(&mut self, number: usize) -> Result<(), Failure> {
         let now = self.now;
         let Some(call) = self.calls.get_mut(number) else { return Ok(()) };
-        call.deadline = now + call.patience;
+        call.deadline = now + call.time_limit;
         let (ask, deadline) = (call.ask.clone(), call.deadline);
         self.note(None, [2, number as u64, 0], || What::Call {
             operation: number as u64,
@@ -95,7 +100,7 @@ impl<const LAZY: bool> World<LAZY> {
             Call::Command(command) => Content::Command(command),
         };
         let client = number % COORDINATORS;
-        self.request((client, group), content, Waiter::Caller(number), deadline);
+        self.request(client, group, content, Waiter::Caller(number), deadline);
         Ok(())
     }
 
@@ -235,11 +240,11 @@ impl<const LAZY: bool> World<LAZY> {
         let Some(attempt) = self.attempts.get_mut(&id) else { return };
         let deadline = self.calls.get(attempt.call).map_or(self.now, |call| call.deadline);
         // A client may give up a request earlier than the caller.
-        let patience = self.random.between(Duration::from_millis(200), Duration::from_secs(4));
-        let deadline = deadline.min(self.now + patience);
+        let time_limit = self.random.between(Duration::from_millis(200), Duration::from_secs(4));
+        let deadline = deadline.min(self.now + time_limit);
         let client = attempt.call % COORDINATORS;
-        if let Some((to, content, until)) = attempt.request(id, effect, (self.now, deadline)) {
-            self.request((client, to), content, Waiter::Coordinator(id, effect), until);
+        if let Some((to, content, until)) = attempt.request(id, effect, self.now, deadline) {
+            self.request(client, to, content, Waiter::Coordinator(id, effect), until);
         }
     }
 
@@ -329,7 +334,8 @@ impl Attempt {
         &mut self,
         id: TransactionId,
         effect: Effect,
-        (now, deadline): (Time, Time),
+        now: Time,
+        deadline: Time,
     ) -> Option<(usize, Content, Time)> {
         let (home, expires) = (self.transaction.home, self.expires);
         let part = |at: usize| self.transaction.parts.get(at);

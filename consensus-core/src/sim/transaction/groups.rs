@@ -12,7 +12,6 @@ use bytes::Bytes;
 use super::{
     super::{
         failure::{Failure, Flaw},
-        fault::Fault,
         host::{Server, ServerInput},
     },
     accounts::{Account, Accounts, Command},
@@ -21,23 +20,31 @@ use super::{
     world::{COORDINATORS, REVIEW, START, SimEvent, World},
 };
 use crate::{
-    client::{self, Attempt, Attempted, Request, Response},
-    codec::{Decode, Encode},
-    log::{Decided, Index},
-    members::NodeId,
-    membership::Membership,
-    mutation::Bugs,
-    process::{GroupId, Submission, Ticket},
-    read::ReadLevel,
-    replica::{AnyReplica, Body, ClockReading, StateType},
-    replica::{Envelope, GroupCommand, Reply, Versions},
-    server::{self, Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput},
-    sorted::SortedSet,
-    state_machine::{Key, StateMachine},
-    time::Time,
-    time::WallTime,
-    transaction::{
-        Action, Answer, Decision, Mutant, Participant, Parts, TransactionCommand, TransactionId,
+    base::{
+        bug_switch::Bugs,
+        codec::{Decode, Encode},
+        sorted::SortedSet,
+        time::{Time, WallTime},
+    },
+    client,
+    client::{Attempt, Attempted, Request, Response},
+    contract::{
+        log::{Decided, Index},
+        membership::{Membership, voters::NodeId},
+        process::{GroupId, Submission, Ticket},
+        read::ReadLevel,
+    },
+    protocols::sim_hooks::fault::Fault,
+    server,
+    server::{Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput},
+    state::{
+        replica::{
+            AnyReplica, Body, ClockReading, Envelope, GroupCommand, Reply, StateType, Versions,
+        },
+        state_machine::{Key, StateMachine},
+        transaction::{
+            Action, Answer, Decision, Mutant, Participant, Parts, TransactionCommand, TransactionId,
+        },
     },
 };
 
@@ -183,8 +190,13 @@ impl<const LAZY: bool> World<LAZY> {
         for at in 0..(GROUPS + 1) * ACCOUNTS {
             let (group, account) = (at / ACCOUNTS, at % ACCOUNTS);
             let step = Step { account, act: Act::Change(Command::Credit { amount }) };
-            let to = (COORDINATORS + group, group);
-            self.request(to, Content::Command(step.encoded()), Waiter::Nobody, Time::MAX);
+            self.request(
+                COORDINATORS + group,
+                group,
+                Content::Command(step.encoded()),
+                Waiter::Nobody,
+                Time::MAX,
+            );
         }
     }
 
@@ -383,7 +395,7 @@ impl<const LAZY: bool> World<LAZY> {
         };
         for (participant, to, command) in requests {
             let waiter = Waiter::Leader(Duty { group: at, term, id, participant });
-            self.request((client, to), content_of(command), waiter, until);
+            self.request(client, to, content_of(command), waiter, until);
         }
     }
 
@@ -409,8 +421,13 @@ impl<const LAZY: bool> World<LAZY> {
             (_, _) => return,
         };
         self.tally.recovered += 1;
-        let to = (COORDINATORS + at, at);
-        self.request(to, content_of(command), Waiter::Nobody, self.now + Duration::from_secs(1));
+        self.request(
+            COORDINATORS + at,
+            at,
+            content_of(command),
+            Waiter::Nobody,
+            self.now + Duration::from_secs(1),
+        );
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{time::Time, transaction::TransactionId};
+use crate::{base::time::Time, state::transaction::TransactionId};
 
 /// An operation that may have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

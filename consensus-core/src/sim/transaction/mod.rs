@@ -23,12 +23,12 @@ use world::World;
 
 use super::{
     failure::Failure,
-    fault::Fault,
     plan::Plan,
     report::Report,
     shrinking::{Shrunk, shrink_operations},
     trace::What,
 };
+use crate::protocols::sim_hooks::fault::Fault;
 
 /// The faults that runs of transactions can have: faults of the network, leaders that change and
 /// lose entries (`CrashBefore`), coordinators that fail (`CrashBetween`) or pause, wall clocks that

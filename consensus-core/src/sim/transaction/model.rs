@@ -19,13 +19,17 @@ use super::{
     history::{History, Operation},
 };
 use crate::{
-    encoding::read_value,
-    log::Index,
-    replica::{Reply, encode_reply},
-    sorted::{SortedMap, SortedSet},
-    state_machine::{Cx, StateMachine},
-    time::{Time, WallTime},
-    transaction::{Role, TransactionId},
+    base::{
+        msgpack::read_value,
+        sorted::{SortedMap, SortedSet},
+        time::{Time, WallTime},
+    },
+    contract::log::Index,
+    state::{
+        replica::{Reply, encode_reply},
+        state_machine::{Cx, StateMachine},
+        transaction::{Role, TransactionId},
+    },
 };
 
 /// A position in the log of a group, which commands are told.
@@ -250,7 +254,8 @@ impl Model {
         &mut self,
         id: TransactionId,
         site: Site,
-        (replies, others): (&[Bytes], &Bytes),
+        replies: &[Bytes],
+        others: &Bytes,
     ) -> Result<(), Contradiction> {
         let Some(record) = self.transactions.get_mut(&id) else { return Ok(()) };
         if std::mem::replace(&mut record.is_committed, true) {

@@ -6,16 +6,18 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 
 use super::{
-    super::{failure::Failure, fault::Fault},
+    super::failure::Failure,
     calls::GROUPS,
     world::{SimEvent, World},
 };
 use crate::{
-    codec::Encode,
-    log::Index,
-    replica::{Body, Envelope, Rejection, Reply, RequestId, SessionId},
-    time::Time,
-    transaction::{Effect, TransactionId},
+    base::{codec::Encode, time::Time},
+    contract::log::Index,
+    protocols::sim_hooks::fault::Fault,
+    state::{
+        replica::{Body, Envelope, Rejection, Reply, RequestId, SessionId},
+        transaction::{Effect, TransactionId},
+    },
 };
 
 /// How long a client waits for an answer before it sends a request again. The time doubles.
@@ -90,7 +92,8 @@ impl<const LAZY: bool> World<LAZY> {
     /// Sends a request of a client to a group, again and again until there is an answer.
     pub(super) fn request(
         &mut self,
-        (client, to): (usize, usize),
+        client: usize,
+        to: usize,
         content: Content,
         waiter: Waiter,
         until: Time,

@@ -8,26 +8,32 @@ use std::{
 use super::{
     super::{
         failure::{Failure, Flaw},
-        fault::{Counts, Fault, Faults},
         plan::Plan,
-        random::Random,
         report::Report,
         served::Reads,
         trace::{Trace, What},
     },
-    calls::{self, Ask, GROUPS},
+    calls,
+    calls::{Ask, GROUPS},
     coordinators::{Attempt, CallState},
     groups::Group,
     model::Model,
     requests::{Client, Message, Request},
 };
 use crate::{
-    log::Index,
-    members::NodeId,
-    mutation::Bugs,
-    replica::Reply,
-    time::{Time, WallTime},
-    transaction::{Event, Mutant, TransactionId},
+    base::{
+        bug_switch::Bugs,
+        time::{Time, WallTime},
+    },
+    contract::{log::Index, membership::voters::NodeId},
+    protocols::sim_hooks::{
+        fault::{Counts, Fault, Faults},
+        random::Random,
+    },
+    state::{
+        replica::Reply,
+        transaction::{Event, Mutant, TransactionId},
+    },
 };
 
 /// How often a leader looks after unfinished transactions and waiting requests.
@@ -114,7 +120,7 @@ impl<const LAZY: bool> World<LAZY> {
     pub(super) fn new(plan: &Plan, count: usize) -> Self {
         #[cfg(feature = "mutants")]
         let bugs = match plan.bug() {
-            Some(crate::mutants::Bug::Transaction(mutant)) => Bugs::only(mutant),
+            Some(crate::protocols::mutants::Bug::Transaction(mutant)) => Bugs::only(mutant),
             Some(_) | None => Bugs::default(),
         };
         #[cfg(not(feature = "mutants"))]
@@ -161,12 +167,12 @@ impl<const LAZY: bool> World<LAZY> {
             let ask = calls::draw(&mut random, number as u64, has_faults);
             let crowd = random.pick(&crowds).copied().unwrap_or_default();
             let at = crowd + random.between(Duration::ZERO, Duration::from_millis(100));
-            let patience = calls::draw_patience(&mut random, has_faults);
+            let time_limit = calls::draw_time_limit(&mut random, has_faults);
             let is_keyed = matches!(&ask, Ask::Transaction(it) if it.key.is_some());
             let again = (is_keyed && has_faults && random.happens(500_000))
                 .then(|| at + random.between(Duration::ZERO, Duration::from_millis(1_500)));
             for at in std::iter::once(at).chain(again) {
-                self.calls.push(CallState::new(ask.clone(), patience));
+                self.calls.push(CallState::new(ask.clone(), time_limit));
                 let call = self.calls.len() - 1;
                 // Without faults, callers come one after the other.
                 if has_faults || call == 0 {

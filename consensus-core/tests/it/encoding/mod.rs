@@ -9,8 +9,8 @@ use std::{collections::BTreeMap, marker::PhantomData};
 use consensus_core::{
     Cx, Decided, GroupId, Index, Interface, Members, StateMachine, WallTime,
     codec::Encode,
-    encoding::{COMMAND_DEPTH_MAX, STATE_DEPTH_MAX, STATE_STACK_BYTES, write_command},
     journal::MemoryDisk,
+    msgpack::{COMMAND_DEPTH_MAX, STATE_DEPTH_MAX, STATE_STACK_BYTES, write_command},
     replica::{Body, GroupCommand, Rejection, Replica, Reply, Versions},
     snapshot::{Cut, Draft, Manifest, Reader, SnapshotError},
 };

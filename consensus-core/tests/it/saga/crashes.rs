@@ -13,7 +13,7 @@ use super::harness::{Harness, ID, graph, graph_within};
 // Goal: a linear saga is either completed or fully undone, wherever its executor crashes.
 // Method: crash after each record, without rejections and with each step rejected.
 #[test]
-fn s01_crash_after_each_record() {
+fn crash_after_each_record() {
     let graph = graph("a b<a c!<b d+<c");
     for refused in ["", "a", "b", "c"] {
         for crash_at in 1..20 {
@@ -47,7 +47,7 @@ pub(super) fn all_of_four() -> impl Iterator<Item = String> {
 // Method: use each set of edges, reject each step, and crash after each record, also while the saga
 // is being undone.
 #[test]
-fn s02_crash_anywhere_in_any_graph() {
+fn crash_anywhere_in_any_graph() {
     for text in all_of_four() {
         let graph = graph(&text);
         for refused in ["a", "b", "c", "d"] {
@@ -64,7 +64,7 @@ fn s02_crash_anywhere_in_any_graph() {
 // Goal: a step is undone after all steps that depend on it, even if they depend on it only through
 // steps without an effect.
 #[test]
-pub(crate) fn s02_undo_runs_backwards() {
+pub(crate) fn undo_runs_backwards() {
     let mut harness = Harness::begin(graph("a b?<a c<b d<c"));
     harness.play(&|step| step == "d", None);
     assert_eq!(harness.done, ["a", "b", "c", "undo c", "undo a"]);
@@ -73,7 +73,7 @@ pub(crate) fn s02_undo_runs_backwards() {
 
 // Goal: if two steps fail at the same time, the saga is undone once.
 #[test]
-fn s03_two_steps_fail_at_once() {
+fn two_steps_fail_at_once() {
     let mut harness = Harness::begin(graph("a b<a c<a d<a"));
     harness.append();
     harness.serve("a");
@@ -90,7 +90,7 @@ fn s03_two_steps_fail_at_once() {
 
 // Goal: if two compensations fail at the same time, the saga is stuck, and both are reported.
 #[test]
-fn s04_two_undos_fail_at_once() {
+fn two_undos_fail_at_once() {
     let mut harness = Harness::begin(graph("a b c<a,b"));
     harness.play(&|step| step == "c" || step.starts_with("undo"), None);
     assert_eq!(harness.stuck(), ["a", "b"]);
@@ -100,7 +100,7 @@ fn s04_two_undos_fail_at_once() {
 // Goal: a step that was executed but is not in the log as done when the executor crashes is not
 // executed again.
 #[test]
-fn s05_crash_before_the_result_is_logged() {
+fn crash_before_the_result_is_logged() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     let call = harness.pick("a");
@@ -113,7 +113,7 @@ fn s05_crash_before_the_result_is_logged() {
 
 // Goal: a request that was about to be sent when the executor crashed is sent by the next executor.
 #[test]
-fn s06_crash_before_the_request_is_sent() {
+fn crash_before_the_request_is_sent() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     assert_eq!(harness.requests(), ["a"]);
@@ -124,7 +124,7 @@ fn s06_crash_before_the_request_is_sent() {
 
 // Goal: no request is sent before it is in the log.
 #[test]
-pub(crate) fn s06_intent_before_call() {
+pub(crate) fn intent_before_call() {
     let mut harness = Harness::begin(graph("a"));
     harness.step(Event::Tick);
     assert!(harness.requests().is_empty());
@@ -134,7 +134,7 @@ pub(crate) fn s06_intent_before_call() {
 
 // Goal: a log with an impossible record is refused, and nothing is done.
 #[test]
-fn s07_corrupt_record_is_refused() {
+fn corrupt_record_is_refused() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     harness.serve("a");
@@ -159,7 +159,7 @@ fn s07_corrupt_record_is_refused() {
 
 // Goal: a gap in a log is detected both when a record is appended and when the log is read.
 #[test]
-pub(crate) fn s08_gap_is_refused() {
+pub(crate) fn gap_is_refused() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     harness.serve("a");
@@ -177,7 +177,7 @@ pub(crate) fn s08_gap_is_refused() {
 
 // Goal: a record is stored once, even if it is appended again because the reply was lost.
 #[test]
-fn s10_repeated_append_changes_nothing() {
+fn repeated_append_changes_nothing() {
     let mut harness = Harness::begin(graph("a"));
     let first = harness.appends[0].clone();
     harness.append();
@@ -188,7 +188,7 @@ fn s10_repeated_append_changes_nothing() {
 
 // Goal: no request is sent while appends fail, and another executor can continue the saga.
 #[test]
-fn s11_no_request_is_sent_while_appends_fail() {
+fn no_request_is_sent_while_appends_fail() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     let call = harness.pick("a");
@@ -204,7 +204,7 @@ fn s11_no_request_is_sent_while_appends_fail() {
 
 // Goal: a saga cannot continue with a changed definition, but it can with its own.
 #[test]
-fn s13_changed_definition_is_refused() {
+fn changed_definition_is_refused() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     let own = std::mem::replace(&mut harness.graph, graph("a b"));
@@ -220,7 +220,7 @@ fn s13_changed_definition_is_refused() {
 // Goal: a compensation gets the output of its step, also from an executor that did not receive that
 // output itself.
 #[test]
-fn s28_undo_gets_the_output_after_a_crash() {
+fn undo_gets_the_output_after_a_crash() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     harness.serve("a");
@@ -235,7 +235,7 @@ fn s28_undo_gets_the_output_after_a_crash() {
 // Goal: if the executors of a saga crash again and again without any progress, the saga is finally
 // stopped and reported, until an operator has it retried.
 #[test]
-fn s33_saga_without_progress_is_quarantined() {
+fn saga_without_progress_is_quarantined() {
     use consensus_core::saga::{Order, RESUMES_MAX};
 
     let mut harness = Harness::begin(graph("a"));

@@ -10,25 +10,24 @@ mod random;
 
 #[cfg(feature = "mutants")]
 pub(crate) use self::{
-    crashes::{s02_undo_runs_backwards, s06_intent_before_call, s08_gap_is_refused},
+    crashes::{gap_is_refused, intent_before_call, undo_runs_backwards},
     nested_sagas::{
-        s29_cancelled_saga_does_not_begin, s29_deadlock_is_refused, s29_keys_are_granted_in_order,
-        s29_keys_are_held_during_undo, s29_keys_of_a_nested_saga_are_held_for_its_parent,
-        s29_keys_stay_locked_after_the_parent_is_abandoned,
-        s31_ended_nested_saga_is_kept_for_its_parent, s31_late_request_starts_no_saga,
-        s31_refused_step_stays_refused, s31_repeated_request_starts_no_second_saga,
+        cancelled_saga_does_not_begin, deadlock_is_refused,
+        ended_nested_saga_is_kept_for_its_parent, keys_are_granted_in_order,
+        keys_are_held_during_undo, keys_of_a_nested_saga_are_held_for_its_parent,
+        keys_stay_locked_after_the_parent_is_abandoned, late_request_starts_no_saga,
+        refused_step_stays_refused, repeated_request_starts_no_second_saga,
     },
     operators::{
-        s24_pivot_waits_for_all, s25_cancel_before_pivot_only,
-        s25_cancelled_saga_requests_no_more_steps,
+        cancel_before_pivot_only, cancelled_saga_requests_no_more_steps, pivot_waits_for_all,
     },
     outcomes::{
-        s15_retry_has_the_same_key, s19_lost_step_is_undone, s19_unknown_is_resolved_first,
-        s20_unknown_is_not_rejected,
+        lost_step_is_undone, retry_has_the_same_key, unknown_is_not_rejected,
+        unknown_is_resolved_first,
     },
     participants::{
-        s15_reply_lost_effect_once, s15_steps_of_running_sagas_are_remembered,
-        s16_action_after_undo_is_refused, s17_undo_before_action_undoes_nothing,
-        s34_replaced_executor_cannot_append, s34_replaced_executor_is_refused_by_participants,
+        action_after_undo_is_refused, replaced_executor_cannot_append,
+        replaced_executor_is_refused_by_participants, reply_lost_effect_once,
+        steps_of_running_sagas_are_remembered, undo_before_action_undoes_nothing,
     },
 };

@@ -15,7 +15,7 @@ use super::{
 // Goal: if a compensation fails, the saga is stuck, the other compensations are done, and an
 // operator can have the saga finished.
 #[test]
-fn s22_failed_undo_is_stuck_until_retried() {
+fn failed_undo_is_stuck_until_retried() {
     let mut harness = Harness::begin(graph("a b<a c<b"));
     harness.play(&|step| step == "c" || step == "undo b", None);
     assert_eq!((harness.stuck(), harness.verdict.clone()), (vec!["b"], None));
@@ -30,7 +30,7 @@ fn s22_failed_undo_is_stuck_until_retried() {
 // Goal: an operator's order is in the log with its reason. An executor that was replaced cannot
 // carry out orders.
 #[test]
-fn s23_orders_are_logged_and_fenced() {
+fn orders_are_logged_and_fenced() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.play(&|step| step == "b" || step == "undo a", None);
     assert_eq!(harness.stuck(), ["a"]);
@@ -59,7 +59,7 @@ fn s23_orders_are_logged_and_fenced() {
 // Goal: a step after the pivot cannot be skipped if later steps depend on it, but the saga can be
 // abandoned.
 #[test]
-fn s23_needed_step_cannot_be_skipped() {
+fn needed_step_cannot_be_skipped() {
     let mut harness = Harness::begin(graph("a! b+<a c+<b"));
     harness.append();
     harness.serve("a");
@@ -76,7 +76,7 @@ fn s23_needed_step_cannot_be_skipped() {
 
 // Goal: the pivot begins when all steps before it are done, even those that it does not name.
 #[test]
-pub(crate) fn s24_pivot_waits_for_all() {
+pub(crate) fn pivot_waits_for_all() {
     let mut harness = Harness::begin(graph("a b c!<a"));
     harness.append();
     harness.serve("a");
@@ -88,7 +88,7 @@ pub(crate) fn s24_pivot_waits_for_all() {
 // Goal: after the pivot nothing is undone. A step that fails there is retried, then reported to
 // operators.
 #[test]
-fn s24_failure_after_the_pivot_undoes_nothing() {
+fn failure_after_the_pivot_undoes_nothing() {
     let mut harness = Harness::begin(graph("a b!<a c+<b"));
     harness.play(&|step| step == "c", None);
     assert_eq!((harness.stuck(), harness.verdict.clone()), (vec!["c"], None));
@@ -100,7 +100,7 @@ fn s24_failure_after_the_pivot_undoes_nothing() {
 
 // Goal: a pivot with an unknown outcome is neither undone nor forgotten.
 #[test]
-fn s24_lost_pivot_waits_for_an_operator() {
+fn lost_pivot_waits_for_an_operator() {
     let mut harness = Harness::begin(graph("a b!<a"));
     harness.append();
     harness.serve("a");
@@ -122,7 +122,7 @@ fn s24_lost_pivot_waits_for_an_operator() {
 
 // Goal: a saga can be cancelled once, and only before the pivot was requested.
 #[test]
-pub(crate) fn s25_cancel_before_pivot_only() {
+pub(crate) fn cancel_before_pivot_only() {
     let mut harness = Harness::begin(graph("a b!<a"));
     harness.append();
     harness.serve("a");
@@ -143,7 +143,7 @@ pub(crate) fn s25_cancel_before_pivot_only() {
 // is undone, and is refused if its request arrives later.
 // Method: cancel once before the step is requested again, and once with another executor.
 #[test]
-pub(crate) fn s25_cancelled_saga_requests_no_more_steps() {
+pub(crate) fn cancelled_saga_requests_no_more_steps() {
     let mut harness = Harness::begin(graph("a b"));
     harness.append();
     harness.serve("a");
@@ -173,7 +173,7 @@ pub(crate) fn s25_cancelled_saga_requests_no_more_steps() {
 // Method: use each graph of four steps, and crash after each record, both before and during the
 // undo.
 #[test]
-pub(crate) fn s31_completed_saga_is_revoked() {
+pub(crate) fn completed_saga_is_revoked() {
     for (text, crash_at) in all_of_four().flat_map(|text| (0..20).map(move |at| (text.clone(), at)))
     {
         let mut harness = Harness::begin(graph(&text));
@@ -197,7 +197,7 @@ pub(crate) fn s31_completed_saga_is_revoked() {
 // Goal: a completed saga cannot be undone if it has a pivot, and neither can a saga whose pivot was
 // requested.
 #[test]
-fn s31_saga_after_its_pivot_is_not_revoked() {
+fn saga_after_its_pivot_is_not_revoked() {
     let mut harness = Harness::begin(graph("a b!<a"));
     harness.append();
     harness.serve("a");
@@ -211,7 +211,7 @@ fn s31_saga_after_its_pivot_is_not_revoked() {
 // it, and the saga is not quarantined.
 // Method: resume it more often than is allowed for a saga without progress.
 #[test]
-fn s32_resuming_a_stuck_saga_writes_no_record() {
+fn resuming_a_stuck_saga_writes_no_record() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.play(&|step| step == "b" || step == "undo a", None);
     assert_eq!(harness.stuck(), ["a"]);

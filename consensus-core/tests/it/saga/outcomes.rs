@@ -19,7 +19,7 @@ fn counts(harness: &Harness) -> Vec<(&str, Op, u32)> {
 
 // Goal: all attempts at a step have the same key.
 #[test]
-pub(crate) fn s15_retry_has_the_same_key() {
+pub(crate) fn retry_has_the_same_key() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     let first = harness.pick("a");
@@ -33,7 +33,7 @@ pub(crate) fn s15_retry_has_the_same_key() {
 // Goal: nothing is undone while the outcome of a requested step is unknown. Then that step is
 // undone, too.
 #[test]
-pub(crate) fn s19_unknown_is_resolved_first() {
+pub(crate) fn unknown_is_resolved_first() {
     let mut harness = Harness::begin(graph("a b"));
     harness.append();
     let b = harness.pick("b");
@@ -51,7 +51,7 @@ pub(crate) fn s19_unknown_is_resolved_first() {
 
 // Goal: a step without any answer to all its attempts is undone as well.
 #[test]
-pub(crate) fn s19_lost_step_is_undone() {
+pub(crate) fn lost_step_is_undone() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     let call = harness.pick("a");
@@ -71,7 +71,7 @@ pub(crate) fn s19_lost_step_is_undone() {
 // Goal: an unknown outcome does not count as a rejection. The step is requested again, and its
 // result counts.
 #[test]
-pub(crate) fn s20_unknown_is_not_rejected() {
+pub(crate) fn unknown_is_not_rejected() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     let call = harness.pick("a");
@@ -84,7 +84,7 @@ pub(crate) fn s20_unknown_is_not_rejected() {
 
 // Goal: a compensation that fails temporarily is retried, after pauses within their limits.
 #[test]
-fn s21_undo_is_tried_again() {
+fn undo_is_tried_again() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     harness.serve("a");
@@ -102,7 +102,7 @@ fn s21_undo_is_tried_again() {
 
 // Goal: pauses differ, so that requests that failed together are not repeated at the same time.
 #[test]
-fn s21_pauses_are_jittered() {
+fn pauses_are_jittered() {
     let pauses: std::collections::BTreeSet<Duration> = (0..20)
         .map(|seed| {
             let retry = graph("a").steps().next().map(|(_, step)| step.retry).expect("a step");
@@ -114,7 +114,7 @@ fn s21_pauses_are_jittered() {
 
 // Goal: a saga is undone after its deadline, but only when all requests in flight are resolved.
 #[test]
-fn s26_deadline_resolves_then_undoes() {
+fn deadline_resolves_then_undoes() {
     let mut harness = Harness::begin(graph_within("a b<a", Some(Duration::from_millis(500))));
     harness.append();
     harness.serve("a");
@@ -133,7 +133,7 @@ fn s26_deadline_resolves_then_undoes() {
 // with its own clock.
 // Method: continue with another executor whose clock is a million seconds ahead.
 #[test]
-fn s37_clock_jumps_make_no_deadline_early() {
+fn clock_jumps_make_no_deadline_early() {
     let mut harness = Harness::begin(graph_within("a b<a", Some(Duration::from_secs(10))));
     harness.append();
     harness.tick(Duration::from_millis(900));
@@ -148,7 +148,7 @@ fn s37_clock_jumps_make_no_deadline_early() {
 
 // Goal: a rejected retriable step is requested again with another key.
 #[test]
-fn s24_retriable_step_has_another_key_each_round() {
+fn retriable_step_has_another_key_each_round() {
     let mut harness = Harness::begin(graph("a! b+<a"));
     harness.append();
     harness.serve("a");

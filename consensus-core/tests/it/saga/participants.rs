@@ -36,7 +36,7 @@ fn done(text: &'static str) -> Answer {
 // Goal: if a reply is lost, the step is executed only once, and the repeated request gets the same
 // answer.
 #[test]
-pub(crate) fn s15_reply_lost_effect_once() {
+pub(crate) fn reply_lost_effect_once() {
     let mut harness = Harness::begin(graph("a"));
     harness.append();
     let call = harness.pick("a");
@@ -50,7 +50,7 @@ pub(crate) fn s15_reply_lost_effect_once() {
 
 // Goal: the steps of a running saga are remembered when earlier sagas have ended.
 #[test]
-pub(crate) fn s15_steps_of_running_sagas_are_remembered() {
+pub(crate) fn steps_of_running_sagas_are_remembered() {
     let mut barrier = barrier();
     for place in [1, 2] {
         let of = Request { age: aged(place, 1), ..request(key(Op::Action), EPOCH) };
@@ -64,7 +64,7 @@ pub(crate) fn s15_steps_of_running_sagas_are_remembered() {
 
 // Goal: a request for a step is refused if it arrives again after the step's compensation.
 #[test]
-pub(crate) fn s16_action_after_undo_is_refused() {
+pub(crate) fn action_after_undo_is_refused() {
     let mut barrier = barrier();
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
     barrier.finish(request(key(Op::Action), EPOCH), None);
@@ -79,7 +79,7 @@ pub(crate) fn s16_action_after_undo_is_refused() {
 // Goal: a compensation that arrives before its step undoes nothing, and the step is refused from
 // then on.
 #[test]
-pub(crate) fn s17_undo_before_action_undoes_nothing() {
+pub(crate) fn undo_before_action_undoes_nothing() {
     let mut barrier = barrier();
     assert_eq!(barrier.admit(request(key(Op::Undo), EPOCH)), Admission::Replay(done("")));
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Sealed);
@@ -89,7 +89,7 @@ pub(crate) fn s17_undo_before_action_undoes_nothing() {
 // Goal: if two equal requests arrive at the same time, one is executed, and the other must be
 // repeated.
 #[test]
-fn s18_one_of_two_equal_requests_is_executed() {
+fn one_of_two_equal_requests_is_executed() {
     let mut barrier = barrier();
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Busy);
@@ -106,7 +106,7 @@ fn s18_one_of_two_equal_requests_is_executed() {
 // Goal: after a restart of the participant, a request that was being executed may be repeated, but
 // not one that was answered.
 #[test]
-fn s18_restart_resets_running_requests() {
+fn restart_resets_running_requests() {
     let mut barrier = barrier();
     let other = Request { age: aged(2, 1), ..request(key(Op::Action), EPOCH) };
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
@@ -119,7 +119,7 @@ fn s18_restart_resets_running_requests() {
 
 // Goal: a rejected compensation is executed again when an operator has it retried.
 #[test]
-fn s22_refused_undo_runs_again_in_its_next_round() {
+fn refused_undo_runs_again_in_its_next_round() {
     let mut barrier = barrier();
     let no = || Answer::Rejected(Bytes::from_static(b"no"));
     assert_eq!(barrier.admit(request(key(Op::Action), EPOCH)), Admission::Run(None));
@@ -133,7 +133,7 @@ fn s22_refused_undo_runs_again_in_its_next_round() {
 
 // Goal: an executor that was replaced cannot append to the log.
 #[test]
-pub(crate) fn s34_replaced_executor_cannot_append() {
+pub(crate) fn replaced_executor_cannot_append() {
     let mut harness = Harness::begin(graph("a b<a"));
     harness.append();
     let (old, last) = (harness.epoch, harness.ledger.log(ID).last().cloned().expect("it began"));
@@ -147,7 +147,7 @@ pub(crate) fn s34_replaced_executor_cannot_append() {
 
 // Goal: a participant that has received a request from the next executor refuses the previous one.
 #[test]
-pub(crate) fn s34_replaced_executor_is_refused_by_participants() {
+pub(crate) fn replaced_executor_is_refused_by_participants() {
     let mut barrier = barrier();
     let other = Request { age: aged(2, 1), ..request(key(Op::Action), Epoch(4)) };
     assert_eq!(barrier.admit(other), Admission::Run(None));

@@ -13,10 +13,10 @@ struct Script(Coordinator);
 impl Script {
     /// Starts a transaction. It must request these effects first.
     fn start(roles: &[Role], first: &[Effect]) -> Self {
-        Self::start_with((roles, false, false), first)
+        Self::start_with(roles, false, false, first)
     }
 
-    fn start_with((roles, is_ordered, is_keyed): (&[Role], bool, bool), first: &[Effect]) -> Self {
+    fn start_with(roles: &[Role], is_ordered: bool, is_keyed: bool, first: &[Effect]) -> Self {
         let mut out = Vec::new();
         let coordinator = Coordinator::start(roles.to_vec(), is_ordered, is_keyed, &mut out);
         assert_eq!(out, first);
@@ -159,9 +159,9 @@ pub(crate) fn reads_are_checked_before_the_decision() {
 #[test]
 pub(crate) fn locks_are_taken_in_order_after_a_conflict() {
     let roles = [Role::Service, Role::Group, Role::Group, Role::Home];
-    let mut script = Script::start_with((&roles, false, false), &[prepare(0, true)]);
+    let mut script = Script::start_with(&roles, false, false, &[prepare(0, true)]);
     script.on(yes(0), &[prepare(1, false), prepare(2, false)]);
-    let mut script = Script::start_with((&roles, true, false), &[prepare(0, true)]);
+    let mut script = Script::start_with(&roles, true, false, &[prepare(0, true)]);
     script.on(yes(0), &[prepare(1, true)]);
     script.on(yes(1), &[prepare(2, true)]);
     script.on(yes(2), &[Effect::Commit]);
@@ -171,10 +171,10 @@ pub(crate) fn locks_are_taken_in_order_after_a_conflict() {
 // participant. Without changes there is no home and nothing to announce.
 #[test]
 fn attempt_with_a_key_is_announced() {
-    let mut script = Script::start_with((&[Role::Home], false, true), &[Effect::Begin]);
+    let mut script = Script::start_with(&[Role::Home], false, true, &[Effect::Begin]);
     script.on(Event::Begun, &[Effect::Commit]);
     script.on(Event::Begun, &[]);
-    Script::start_with((&[Role::Reader], false, true), &[Effect::Read(0)]);
+    Script::start_with(&[Role::Reader], false, true, &[Effect::Read(0)]);
 }
 
 // Goal: at its deadline a transaction is aborted, unless the home was asked to commit. Then the

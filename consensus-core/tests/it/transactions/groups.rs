@@ -208,7 +208,7 @@ pub(crate) fn read_before_a_restore_counts_as_changed() {
 // Goal: an operator's decision for a branch in doubt is carried out, and stays visible until the
 // operator forgets it. If the home has decided otherwise, the group reports that (TPC-P09).
 #[test]
-pub(crate) fn s46_operators_decision_is_kept_until_it_is_forgotten() {
+pub(crate) fn operators_decision_is_kept_until_it_is_forgotten() {
     use consensus_core::transaction::WaitsFor;
 
     let mut group = Group::new(1);
@@ -251,7 +251,7 @@ fn lonely_decision(group: &Group, heuristic: Option<Heuristic>) -> Option<(u64, 
 // Goal: a group in doubt decides alone only if the operator has configured that, and not before the
 // configured time (TPC-P09).
 #[test]
-fn s46_group_decides_alone_only_if_configured() {
+fn group_decides_alone_only_if_configured() {
     let mut group = Group::new(1);
     group.prepare(ID, vec![withdraw("a", 30)]);
     assert_eq!(lonely_decision(&group, None), None);
@@ -267,7 +267,7 @@ fn s46_group_decides_alone_only_if_configured() {
 // Goal: an operator cannot override a branch of the home, which decides by itself. Otherwise the
 // home could commit a transaction without its own part.
 #[test]
-fn s46_home_is_not_overridden() {
+fn home_is_not_overridden() {
     let mut home = Group::new(9);
     home.prepare(ID, vec![withdraw("a", 30)]);
     let decide = TransactionCommand::Override { id: ID, decision: Decision::Abort };
@@ -280,7 +280,7 @@ fn s46_home_is_not_overridden() {
 // Goal: the decision of one transaction does not affect another one, and an unknown transaction is
 // ignored (TPC-P10).
 #[test]
-fn s48_foreign_transactions_are_ignored() {
+fn foreign_transactions_are_ignored() {
     let mut group = Group::new(1);
     group.prepare(ID, vec![deposit("a", 1)]);
     for decision in [Decision::Commit, Decision::Abort] {

@@ -24,9 +24,9 @@ pub(crate) use self::{
     groups::{
         batch_ends_at_a_locked_command, command_waits_for_the_decision,
         locked_part_is_refused_or_waited_for, locked_read_counts_as_changed,
-        prepared_branch_has_no_effect, prepared_branch_never_decides_alone,
-        query_waits_for_the_decision, read_before_a_restore_counts_as_changed,
-        refused_call_changes_nothing, s46_operators_decision_is_kept_until_it_is_forgotten,
+        operators_decision_is_kept_until_it_is_forgotten, prepared_branch_has_no_effect,
+        prepared_branch_never_decides_alone, query_waits_for_the_decision,
+        read_before_a_restore_counts_as_changed, refused_call_changes_nothing,
         snapshot_contains_prepared_branches, unreadable_branch_stops_the_replica,
     },
     homes::{

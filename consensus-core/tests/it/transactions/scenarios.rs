@@ -23,7 +23,7 @@ fn is_commit(effect: &Effect) -> bool {
 // Goal: if the coordinator fails before the decision, no group commits, and all locks are released.
 // Method: it fails before each of its effects up to the request to commit.
 #[test]
-fn s38_coordinator_fails_before_the_decision() {
+fn coordinator_fails_before_the_decision() {
     for steps in 0..=2 {
         let mut run = Run::transfer();
         for _ in 0..steps {
@@ -37,7 +37,7 @@ fn s38_coordinator_fails_before_the_decision() {
 // Goal: if the coordinator fails after the decision, all groups commit.
 // Method: it fails before any, one or all participants are told.
 #[test]
-fn s39_coordinator_fails_after_the_decision() {
+fn coordinator_fails_after_the_decision() {
     for told in 0..=2 {
         let mut run = Run::transfer();
         run.run_until(|effect| matches!(effect, Effect::Finish(..)));
@@ -52,7 +52,7 @@ fn s39_coordinator_fails_after_the_decision() {
 // Goal: groups that are restored from snapshots between any two steps end in the same state, and
 // the decision is carried out once, however often it arrives.
 #[test]
-fn s40_restored_participants_converge() {
+fn restored_participants_converge() {
     let mut run = Run::transfer();
     while let Some(effect) = run.effects.front().copied() {
         run.groups.iter_mut().for_each(Group::restore);
@@ -70,7 +70,7 @@ fn s40_restored_participants_converge() {
 // Goal: a lost vote aborts the transaction. The late branch is aborted, too, a repeated request
 // gets the same vote, and a commit of an unknown transaction changes nothing.
 #[test]
-fn s41_lost_and_late_votes() {
+fn lost_and_late_votes() {
     let mut run = Run::transfer();
     let [first, second] = [0, 1].map(|_| run.effects.pop_front().expect("both are asked"));
     let vote = run.carry_out(first).expect("it votes");
@@ -89,7 +89,7 @@ fn s41_lost_and_late_votes() {
 
 // Goal: if one participant refuses, or the home does, no group commits.
 #[test]
-fn s42_one_refusal_aborts_all() {
+fn one_refusal_aborts_all() {
     for refuses in 0..3 {
         let amount = |group| if group == refuses { 101 } else { 30 };
         let part = |group, role| -> Part { (group, role, vec![withdraw("a", amount(group))]) };
@@ -102,7 +102,7 @@ fn s42_one_refusal_aborts_all() {
 
 // Goal: a transaction with one participant is a single entry.
 #[test]
-fn s43_single_participant_commits_with_one_entry() {
+fn single_participant_commits_with_one_entry() {
     let calls = vec![withdraw("a", 30), deposit("b", 30)];
     let mut run = Run::new(1, vec![(0, Role::Home, calls)]);
     assert_eq!(run.step(), Some(Effect::Commit));
@@ -119,7 +119,7 @@ fn s43_single_participant_commits_with_one_entry() {
 // * A refusal leaves an entry in the log, since a log has the request before the group votes.
 // * A group that is only read is asked once more, at the end, because it locks nothing (TPC-P08).
 #[test]
-fn s44_cost_is_that_of_presumed_abort() {
+fn cost_is_that_of_presumed_abort() {
     let costs = |run: &Run| (run.groups.iter().map(|it| it.entries).collect(), run.messages);
     let mut committed = Run::transfer();
     committed.run();
@@ -146,7 +146,7 @@ fn s44_cost_is_that_of_presumed_abort() {
 
 // Goal: a participant in doubt stays in doubt and visible while the home does not answer.
 #[test]
-fn s45_participant_in_doubt_is_visible() {
+fn participant_in_doubt_is_visible() {
     let mut run = Run::transfer();
     run.run_until(is_commit);
     let participant = &mut run.groups[0];
@@ -162,7 +162,7 @@ fn s45_participant_in_doubt_is_visible() {
 // Goal: leaders that look after a live transaction do not abort it.
 // Method: a participant asks for the decision directly before the home commits.
 #[test]
-fn s47_recovery_does_not_abort_a_live_transaction() {
+fn recovery_does_not_abort_a_live_transaction() {
     let mut run = Run::transfer();
     run.run_until(is_commit);
     run.home().now = EXPIRES;
@@ -173,7 +173,7 @@ fn s47_recovery_does_not_abort_a_live_transaction() {
 
 // Goal: a branch that arrives after the abort is refused, or aborted later.
 #[test]
-fn s50_branch_after_the_abort_ends_aborted() {
+fn branch_after_the_abort_ends_aborted() {
     for now in [EXPIRES, LATER] {
         let mut run = Run::transfer();
         let prepare = run.effects.pop_front().expect("it asks for a vote");
@@ -189,7 +189,7 @@ fn s50_branch_after_the_abort_ends_aborted() {
 // Goal: transfers never change the total, whether they commit, abort, or are left by their
 // coordinator at any point.
 #[test]
-fn s54_total_is_constant() {
+fn total_is_constant() {
     for amount in [30, 101] {
         let transfer = || {
             let pay = vec![withdraw("a", amount)];

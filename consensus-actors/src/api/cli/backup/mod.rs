@@ -1,0 +1,210 @@
+//! `backup save`, `backup check` and `backup restore`.
+
+mod streams;
+
+use std::{
+    fmt::Display,
+    fs::File,
+    io::{self, BufWriter},
+    path::{Path, PathBuf},
+    process::ExitCode,
+    time::{Duration, Instant, SystemTime},
+};
+
+use clap::Subcommand;
+use serde_json::json;
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::streams::{Download, is_standard_output, open_input, open_output};
+use super::{
+    call::print_error,
+    http,
+    options::{Output, Target},
+    say,
+    snapshot::{age, table},
+    warn,
+};
+use crate::{
+    base::error::{Code, Error, Result},
+    node::backup::{
+        format::{Part, Reader, Writer},
+        restore::{Contents, check, restore},
+        seed::{FileWriter, write_parts},
+    },
+    storage::durable_file::exit_without_drafts,
+};
+
+/// The time limit for a whole backup.
+const TIME_LIMIT: Duration = Duration::from_secs(6 * 3_600);
+
+#[derive(Debug, Subcommand)]
+pub(super) enum BackupVerb {
+    /// Copies all groups of a running cluster, as they were at one moment.
+    Save {
+        /// The file, or - for standard output. An earlier backup in a file is replaced once the new
+        /// one is complete.
+        file: PathBuf,
+        /// For how long the cluster may delay writes at a time. Default: 2s.
+        #[arg(long, value_name = "TIME")]
+        pause_max: Option<String>,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Reads a whole backup, and shows what it contains.
+    Check {
+        /// The backup, or - for standard input.
+        file: PathBuf,
+        /// The output format.
+        #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
+        output: Output,
+    },
+    /// Makes the data directory of a new cluster. Each founder starts on a copy of it.
+    Restore {
+        /// The backup, or - for standard input.
+        file: PathBuf,
+        /// A new or empty directory.
+        dir: PathBuf,
+        /// The name of the new cluster. Default: that of the old one.
+        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        cluster: Option<String>,
+    },
+}
+
+pub(super) fn failure(path: &Path) -> impl Fn(io::Error) -> Error {
+    move |error| Error::new(Code::Backup, format!("{}: {error}", path.display()))
+}
+
+pub(super) fn backup(verb: BackupVerb) -> Result<ExitCode> {
+    match verb {
+        BackupVerb::Save { file, pause_max, target } => return save(&file, pause_max, &target),
+        BackupVerb::Check { file, output } => {
+            let checked = open_input(&file).and_then(|parts| check(parts, |_, _| Ok(())));
+            print_contents(&checked.map_err(failure(&file))?, output, say);
+        }
+        BackupVerb::Restore { file, dir, cluster } => {
+            let restored =
+                open_input(&file).and_then(|parts| restore(parts, cluster.clone(), &dir));
+            let contents = restored.map_err(failure(&file))?;
+            print_contents(&contents, Output::Table, say);
+            print_next_steps(&dir, &cluster.unwrap_or(contents.header.cluster));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn save(file: &Path, pause_max: Option<String>, target: &Target) -> Result<ExitCode> {
+    let stream = open_output(file).map_err(failure(file))?;
+    let uses_stdout = is_standard_output(file);
+    let node = target.address()?;
+    let unreachable = |error| Error::new(Code::Unreachable, stopped_message(&node, error));
+    // A node that hangs is noticed here, long before the limit for the whole backup.
+    http::get(&node, "/v1/status", &[])?;
+    let request = node.agent(TIME_LIMIT).post(node.url("/v1/backup"));
+    let mut response = request
+        .query_pairs(pause_max.map(|it| ("pause_max", it)))
+        .send_empty()
+        .map_err(unreachable)?;
+    if response.status() != 200 {
+        // An error in JSON would go to standard output.
+        let output = if uses_stdout { Output::Table } else { target.output };
+        return Ok(print_error(&response.body_mut().read_json().map_err(unreachable)?, output));
+    }
+    let mut download = Download { body: response.body_mut().as_reader(), ended: None };
+    let write = |out: &mut FileWriter<'_>| {
+        copy(&mut download, out).map_err(|error| match download.ended {
+            Some(reason) => io::Error::other(stopped_message(&node, reason)),
+            None => error,
+        })
+    };
+    let (saved, prefix) = match stream {
+        Some(stream) => (write_stream(stream, write), "no whole backup was written to "),
+        None => {
+            (clean_up_on_signal().and_then(|()| write_parts(file, write)), "nothing was saved to ")
+        }
+    };
+    let contents = saved.map_err(|error| failure(file)(error).with_prefix(prefix))?;
+    print_contents(&contents, target.output, if uses_stdout { warn } else { say });
+    Ok(ExitCode::SUCCESS)
+}
+
+fn stopped_message(node: impl Display, reason: impl Display) -> String {
+    format!(
+        "the node at {node} has stopped, or the connection was lost ({reason}); see its log, and \
+         save again from any node"
+    )
+}
+
+/// Checks and copies all parts, and shows the progress.
+fn copy(download: &mut Download<'_>, out: &mut FileWriter<'_>) -> io::Result<Contents> {
+    let mut shown = Instant::now();
+    check(Reader::new(download)?, |part, Contents { header, states, bytes, .. }| {
+        if let Some(state) = states.last()
+            && (matches!(part, Part::Group { .. }) || shown.elapsed().as_secs() > 0)
+        {
+            shown = Instant::now();
+            warn(format_args!(
+                "group {} of {}: {}, {} MiB so far",
+                states.len(),
+                header.groups,
+                state.group,
+                bytes >> 20
+            ));
+        }
+        out.put(part)
+    })
+}
+
+/// Writes a backup in place. After an error its end is missing, so no reader accepts it.
+fn write_stream(
+    mut stream: File,
+    write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<Contents>,
+) -> io::Result<Contents> {
+    let mut out = Writer::new(BufWriter::new(&mut stream))?;
+    let contents = write(&mut out)?;
+    out.finish()?;
+    if stream.metadata()?.is_file() {
+        stream.sync_all()?;
+    }
+    Ok(contents)
+}
+
+/// Makes SIGINT and SIGTERM remove the unfinished file. SIGHUP is left alone, for `nohup`.
+fn clean_up_on_signal() -> io::Result<()> {
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+        let mut signals = runtime.block_on(async { signal(kind) })?;
+        std::thread::spawn(move || {
+            runtime.block_on(signals.recv());
+            exit_without_drafts(128 + kind.as_raw_value())
+        });
+    }
+    Ok(())
+}
+
+fn print_contents(contents: &Contents, output: Output, print: fn(String)) {
+    let Contents { header, states, decisions, .. } = contents;
+    header.warnings.iter().for_each(|warning| warn(format_args!("warning: {warning}")));
+    if output == Output::Json {
+        return print(json!(contents).to_string());
+    }
+    let mut table = table(&["GROUP", "INDEX", "BYTES"]);
+    table.add_rows(
+        states.iter().map(|it| [it.group.clone(), it.index.to_string(), it.bytes.to_string()]),
+    );
+    let taken = age(Some(header.time), SystemTime::now());
+    print(format!(
+        "intact backup of cluster {}, taken {taken}\n{table}\ndecisions: {decisions}",
+        header.cluster
+    ));
+}
+
+pub(super) fn print_next_steps(dir: &Path, cluster: &str) {
+    say(format_args!(
+        "\n{} is the data directory of a new cluster {cluster:?}.\n\
+         1. Stop all nodes of the old cluster.\n\
+         2. Before you start a node, copy the directory to each node in `peers`.\n\
+         3. Start the nodes with `serve`, all with the same release.\n\
+         4. Run `doctor`. Sagas that were under way wait for your order.",
+        dir.display()
+    ));
+}

@@ -1,0 +1,91 @@
+//! Where a backup comes from and goes to: files, pipes, devices, and the answer of a node.
+
+use std::{
+    fs::{File, Metadata},
+    io::{self, BufReader, IsTerminal, Read},
+    os::{
+        fd::AsFd,
+        unix::fs::{FileTypeExt, MetadataExt},
+    },
+    path::Path,
+};
+
+use crate::{
+    node::backup::{format::Reader, seed::read_parts},
+    storage::durable_file::follow_links,
+};
+
+/// The name of standard input and output.
+const STANDARD: &str = "-";
+
+pub(super) fn open_input(path: &Path) -> io::Result<Reader<BufReader<File>>> {
+    let file = if path == STANDARD { duplicate(io::stdin())? } else { File::open(path)? };
+    Reader::new(BufReader::new(refuse_terminal(file)?))
+}
+
+/// Opens a pipe, a device or a descriptor. Returns `None` for a file that may be replaced.
+pub(super) fn open_output(path: &Path) -> io::Result<Option<File>> {
+    let is_stream = |it: &Metadata| it.file_type().is_fifo() || it.file_type().is_char_device();
+    let file = match path.metadata() {
+        _ if is_standard_output(path) => duplicate(io::stdout())?,
+        Ok(found) if is_stream(&found) || is_descriptor(path) => {
+            File::options().append(true).open(path)?
+        }
+        Ok(found) if !found.is_file() || found.len() > 0 && read_parts(path).is_err() => {
+            return Err(io::Error::other("it exists and is no backup; name another file"));
+        }
+        Ok(_) | Err(_) => return Ok(None),
+    };
+    let found = file.metadata()?;
+    if !found.file_type().is_char_device() && is_same(&found, io::stderr()) {
+        return Err(io::Error::other(
+            "messages would be mixed into the backup; send standard error elsewhere",
+        ));
+    }
+    refuse_terminal(file).map(Some)
+}
+
+pub(super) fn is_standard_output(path: &Path) -> bool {
+    path == STANDARD || path.metadata().is_ok_and(|it| is_same(&it, io::stdout()))
+}
+
+/// Returns whether a path leads to an open file of this process, as `/dev/fd/3` does.
+fn is_descriptor(path: &Path) -> bool {
+    let Ok(descriptors) = Path::new("/dev/fd").canonicalize() else { return false };
+    follow_links(path).filter_map(|it| it.parent()?.canonicalize().ok()).any(|it| it == descriptors)
+}
+
+fn is_same(file: &Metadata, stream: impl AsFd) -> bool {
+    let other = duplicate(stream).and_then(|it| it.metadata());
+    other.is_ok_and(|it| (it.dev(), it.ino()) == (file.dev(), file.ino()))
+}
+
+fn duplicate(stream: impl AsFd) -> io::Result<File> {
+    stream.as_fd().try_clone_to_owned().map(File::from)
+}
+
+fn refuse_terminal(file: File) -> io::Result<File> {
+    if file.is_terminal() {
+        return Err(io::Error::other("it is a terminal; name a file, or use a pipe"));
+    }
+    Ok(file)
+}
+
+/// The answer of a node. It tells a lost connection from other errors.
+pub(super) struct Download<'a> {
+    pub(super) body: ureq::BodyReader<'a>,
+    /// Why no more bytes arrive.
+    pub(super) ended: Option<String>,
+}
+
+impl Read for Download<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let read = self.body.read(out);
+        self.ended = match &read {
+            Ok(0) if !out.is_empty() => Some("its answer ended early".to_owned()),
+            Ok(_) => None,
+            Err(error) => Some(error.to_string()),
+        };
+        read
+    }
+}

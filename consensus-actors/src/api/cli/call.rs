@@ -1,0 +1,103 @@
+//! `call` and `delete`: call a command or a query of a group by its name, or delete a state.
+
+use std::{process::ExitCode, time::Duration};
+
+use comfy_table::{Table, presets};
+use serde_json::Value;
+
+use super::{
+    http,
+    json::{items, plain_text},
+    options::{self, Output},
+    say, warn,
+};
+use crate::base::error::{Code, Error, Result};
+
+/// Calls a command or query. Returns exit code 0 with the reply, 1 if the call failed or was not
+/// applied, and 3 if the outcome is unknown.
+pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
+    let (addr, group, name) = (&options.target.address()?, &options.group, &options.name);
+    let (status, interface) = http::get(addr, &http::path(&["v1", "groups", group]), &[])?;
+    if status != 200 {
+        return Ok(print_error(&interface, options.target.output));
+    }
+    let queries = items(&interface, "queries");
+    let named = |operation: &&Value| operation.get("name").and_then(Value::as_str) == Some(name);
+    // The node finishes the call at the group's deadline, and its answer arrives a little later.
+    let deadline = interface.get("deadline_ms").and_then(Value::as_u64).unwrap_or_default();
+    let time_limit = http::TIME_LIMIT.max(Duration::from_millis(deadline) + http::TIME_LIMIT / 3);
+    let path = |kind| match &options.key {
+        Some(key) => http::path(&["v1", "groups", group, "keys", key, kind, name]),
+        None => http::path(&["v1", "groups", group, kind, name]),
+    };
+    // An unknown name is sent as a command, and the node's error lists the known names.
+    let mut headers = options.headers().map_err(|text| Error::new(Code::InvalidArgument, text))?;
+    let (status, body) = if queries.clone().find(named).is_some() {
+        if options.write.is_some() {
+            let message = format!("{name:?} is a query, and --write applies to commands only");
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        http::read(addr, &path("queries"), &options.arguments, &headers, time_limit)?
+    } else if options.read.is_some() {
+        let message = format!("{name:?} is not a query, and --read applies to queries only");
+        return Err(Error::new(Code::InvalidArgument, message));
+    } else {
+        headers.extend(options.idempotency_key.clone().map(|key| ("Idempotency-Key", key)));
+        http::command(addr, &path("commands"), &options.arguments, &headers, time_limit)?
+    };
+    if status != 200 {
+        return Ok(print_error(&body, options.target.output));
+    }
+    match options.target.output {
+        Output::Json => say(&body),
+        Output::Table => print_reply(body.get("reply").unwrap_or(&Value::Null)),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Deletes a state. The exit codes are those of [`call`].
+pub(super) fn delete(options: &options::Delete) -> Result<ExitCode> {
+    let path = match &options.key {
+        Some(key) => http::path(&["v1", "groups", &options.group, "keys", key]),
+        None => http::path(&["v1", "groups", &options.group, "state"]),
+    };
+    let (status, body) = http::delete(&options.target.address()?, &path, &[], &options.headers())?;
+    match options.target.output {
+        output if status != 200 => return Ok(print_error(&body, output)),
+        Output::Json => say(&body),
+        Output::Table => say("deleted"),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Prints an error and returns the exit code for its outcome.
+pub(super) fn print_error(problem: &Value, output: Output) -> ExitCode {
+    let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default();
+    match output {
+        Output::Json => say(problem),
+        Output::Table => {
+            let (code, detail, outcome) = (text("code"), text("detail"), text("outcome"));
+            warn(format_args!("error: {code} {detail} ({outcome})"));
+        }
+    }
+    if text("outcome") == "unknown" { ExitCode::from(3) } else { ExitCode::FAILURE }
+}
+
+/// Prints a reply: a list of lists as a table, a text without quotes, and all other values as JSON.
+fn print_reply(reply: &Value) {
+    let rows: Option<Vec<&Vec<Value>>> = reply
+        .as_array()
+        .filter(|rows| !rows.is_empty())
+        .and_then(|rows| rows.iter().map(Value::as_array).collect());
+    match (rows, reply) {
+        (Some(rows), _) => {
+            let mut table = Table::new();
+            table.load_style(presets::NOTHING);
+            for row in rows {
+                table.add_row(row.iter().map(plain_text));
+            }
+            say(table);
+        }
+        (None, reply) => say(plain_text(reply)),
+    }
+}

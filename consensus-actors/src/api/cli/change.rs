@@ -1,0 +1,188 @@
+//! `add`, `promote`, `demote`, `remove` and `replace`: membership changes.
+//!
+//! The called node describes the effect of a change on the quorum. The change starts only after the
+//! user has confirmed it. It continues even if this command ends. The same command then waits for
+//! it again.
+
+use std::{
+    io::{BufRead, IsTerminal, Write},
+    process::ExitCode,
+    thread,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+
+use super::{
+    USAGE,
+    call::print_error,
+    endpoint::Endpoint,
+    http::{self, Answer},
+    members,
+    options::{AcceptLoss, Add, Changing, Demote, Output, Promote, Remove, Replace},
+    say, warn,
+};
+use crate::base::error::Result;
+
+/// The interval at which a change in progress is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Exit code 3: the change has not ended, and it is unknown whether it will.
+const UNFINISHED: u8 = 3;
+
+/// A membership change as an HTTP request.
+struct Request {
+    method: &'static str,
+    path: String,
+    arguments: Vec<(String, String)>,
+    /// The new node, which has to catch up.
+    new_node: Option<u64>,
+}
+
+/// Adds a node.
+pub(super) fn add(options: &Add) -> Result<ExitCode> {
+    let part = match (options.learner, options.witness) {
+        (true, _) => "learner",
+        (_, true) => "witness",
+        (false, false) => "voter",
+    };
+    let mut arguments = new_node_arguments(options.id, options.address.as_deref());
+    arguments.push(("as".to_owned(), part.to_owned()));
+    let path = "/v1/members".to_owned();
+    let request = Request { method: "POST", path, arguments, new_node: Some(options.id) };
+    change(request, &options.changing)
+}
+
+/// Makes a learner a voter.
+pub(super) fn promote(options: &Promote) -> Result<ExitCode> {
+    change_vote(options.id, "promote", &options.changing)
+}
+
+/// Makes a voter a learner.
+pub(super) fn demote(options: &Demote) -> Result<ExitCode> {
+    change_vote(options.id, "demote", &options.changing)
+}
+
+fn change_vote(id: u64, verb: &str, changing: &Changing) -> Result<ExitCode> {
+    let path = http::path(&["v1", "members", &id.to_string(), verb]);
+    let request = Request { method: "POST", path, arguments: Vec::new(), new_node: None };
+    change(request, changing)
+}
+
+/// Removes a member.
+pub(super) fn remove(options: &Remove) -> Result<ExitCode> {
+    let path = http::path(&["v1", "members", &options.id.to_string()]);
+    let request = Request { method: "DELETE", path, arguments: Vec::new(), new_node: None };
+    change(request, &options.changing)
+}
+
+/// Replaces a member with a new node.
+pub(super) fn replace(options: &Replace) -> Result<ExitCode> {
+    let path = http::path(&["v1", "members", &options.dead.to_string(), "replace"]);
+    let arguments = new_node_arguments(options.new, options.address.as_deref());
+    let request = Request { method: "POST", path, arguments, new_node: Some(options.new) };
+    change(request, &options.changing)
+}
+
+/// Replaces the acceptors of decisions and Paxos Commit, although too few of them are left.
+pub(super) fn accept_loss(AcceptLoss { yes, target }: AcceptLoss) -> Result<ExitCode> {
+    let path = "/v1/acceptors/accept-loss".to_owned();
+    let request = Request { method: "POST", path, arguments: Vec::new(), new_node: None };
+    change(request, &Changing { group: None, yes, wait: Duration::ZERO, target })
+}
+
+fn new_node_arguments(id: u64, address: Option<&str>) -> Vec<(String, String)> {
+    let address = address.map(|address| ("address".to_owned(), address.to_owned()));
+    [("id".to_owned(), id.to_string())].into_iter().chain(address).collect()
+}
+
+/// Shows the effect of a change, asks for confirmation, requests the change, and waits for its end.
+fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
+    let (addr, output) = (&options.target.address()?, options.target.output);
+    let group = options.group.iter().map(|group| ("group".to_owned(), group.clone()));
+    request.arguments.extend(group);
+    let (status, preview) = request.send(addr, true)?;
+    if status >= 300 {
+        return Ok(print_error(&preview, output));
+    }
+    let effect = preview.get("effect").and_then(Value::as_str).unwrap_or_default();
+    let is_done = preview.get("done") == Some(&Value::Bool(true));
+    if is_done || options.yes {
+        if output == Output::Table {
+            say(effect);
+        }
+    } else if !is_confirmed(effect)? {
+        return Ok(ExitCode::from(USAGE));
+    }
+
+    let until = Instant::now() + crate::base::duration::bounded(options.wait);
+    let mut shown = String::new();
+    loop {
+        let (status, body) = request.send(addr, false)?;
+        if status >= 300 {
+            return Ok(print_error(&body, output));
+        }
+        let is_over = Instant::now() >= until;
+        let is_done = body.get("done") == Some(&Value::Bool(true));
+        if is_done || is_over {
+            return Ok(finish(&body, is_done, output));
+        }
+        if output == Output::Table {
+            show_progress(addr, &request, &mut shown)?;
+        }
+        thread::sleep(CHECK_INTERVAL);
+    }
+}
+
+impl Request {
+    fn send(&self, addr: &Endpoint, is_preview: bool) -> Result<Answer> {
+        let mut arguments = self.arguments.clone();
+        if is_preview {
+            arguments.push(("preview".to_owned(), "true".to_owned()));
+        }
+        match self.method {
+            "DELETE" => http::delete(addr, &self.path, &arguments, &[]),
+            _ => http::post(addr, &self.path, &arguments),
+        }
+    }
+}
+
+/// Asks the user to confirm a change.
+fn is_confirmed(effect: &str) -> Result<bool> {
+    if !std::io::stdin().is_terminal() {
+        warn(format_args!("{effect}. Nothing was changed; repeat it with --yes to confirm"));
+        return Ok(false);
+    }
+    write!(std::io::stderr(), "{effect}. Continue? [y/N] ")?;
+    std::io::stderr().flush()?;
+    let mut answer = String::new();
+    std::io::stdin().lock().read_line(&mut answer)?;
+    Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
+}
+
+/// Prints how far the new node has caught up, as the called node knows it.
+fn show_progress(addr: &Endpoint, request: &Request, shown: &mut String) -> Result {
+    let Some(new_node) = request.new_node else { return Ok(()) };
+    let line = match members::behind(&members::request_members(addr)?, new_node) {
+        Some(0) => format!("n{new_node} has caught up"),
+        Some(behind) => format!("n{new_node} is catching up: {behind} entries behind"),
+        None => format!("n{new_node} is catching up"),
+    };
+    if *shown != line {
+        say(&line);
+        *shown = line;
+    }
+    Ok(())
+}
+
+/// Prints the result of a change.
+fn finish(body: &Value, is_done: bool, output: Output) -> ExitCode {
+    match output {
+        Output::Json => say(body),
+        Output::Table if is_done => say("done"),
+        Output::Table => {
+            say("the change continues without this command; run it again to wait for the end");
+        }
+    }
+    if is_done { ExitCode::SUCCESS } else { ExitCode::from(UNFINISHED) }
+}

@@ -1,0 +1,83 @@
+//! `dev cut` and `dev heal`: cut and join the links between the nodes of a running `dev` cluster.
+
+use std::{collections::BTreeSet, process::ExitCode};
+
+use clap::Subcommand;
+use serde_json::Value;
+
+use super::{
+    call::print_error,
+    endpoint::Endpoint,
+    http,
+    json::items,
+    options::{Output, Target},
+    say, warn,
+};
+use crate::base::error::{Code, Error, Result};
+
+#[derive(Debug, Subcommand)]
+pub(super) enum DevVerb {
+    /// Cuts the links between sets of nodes: `cut 1 2,3`. It replaces an earlier cut.
+    Cut {
+        /// The ids of the nodes on each side, with commas.
+        #[arg(required = true, num_args = 2.., value_name = "NODES", value_parser = side)]
+        sides: Vec<BTreeSet<u16>>,
+    },
+    /// Joins all links again.
+    Heal,
+}
+
+fn side(text: &str) -> Result<BTreeSet<u16>, String> {
+    let ids = text.split(',').map(|id| id.trim().parse().ok().filter(|id| (1..100).contains(id)));
+    ids.collect::<Option<_>>().ok_or_else(|| "write a side as the ids of nodes, such as 2,3".into())
+}
+
+/// Tells each node from which peers it is cut off.
+pub(super) fn run(verb: &DevVerb, base_port: u16) -> Result<ExitCode> {
+    let sides = match verb {
+        DevVerb::Cut { sides } => &sides[..],
+        DevVerb::Heal => &[],
+    };
+    let members = members(base_port)?;
+    let mut named = BTreeSet::new();
+    if let Some(id) = sides.iter().flatten().find(|id| !members.contains(id) || !named.insert(*id))
+    {
+        let message = format!("name each node once at most: {id} is not one of {}", list(&members));
+        let twice = format!("node {id} is on two sides; name each node once at most");
+        return Err(Error::new(Code::Config, if members.contains(id) { twice } else { message }));
+    }
+    for id in &members {
+        let is_named = sides.iter().any(|side| side.contains(id));
+        let others = sides.iter().filter(|side| is_named && !side.contains(id));
+        let peers = [("peers".to_owned(), list(&others.flatten().copied().collect()))];
+        match http::post(&endpoint(base_port, *id)?, "/v1/dev/cut", &peers) {
+            Ok((200, _)) => {}
+            Ok((_, problem)) => return Ok(print_error(&problem, Output::Table)),
+            Err(_) => warn(format_args!("node {id} is down; its peers know of the change")),
+        }
+    }
+    match sides {
+        [] => say("all links are joined"),
+        _ => say(format_args!("cut: {}", sides.iter().map(list).collect::<Vec<_>>().join(" | "))),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn list(ids: &BTreeSet<u16>) -> String {
+    ids.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn endpoint(base_port: u16, id: u16) -> Result<Endpoint> {
+    Target { addr: Some(format!("127.0.0.1:{}", base_port + id)), ..Target::default() }.address()
+}
+
+/// Returns the members of all groups, as node 1 knows them, or node 2 if node 1 is down.
+fn members(base_port: u16) -> Result<BTreeSet<u16>> {
+    let status = |id| http::get(&endpoint(base_port, id)?, "/v1/status", &[]);
+    let (_, status) = status(1).or_else(|_| status(2)).map_err(|_| {
+        let message = "no `dev` cluster answers; start one, or give its --base-port";
+        Error::new(Code::Unreachable, message)
+    })?;
+    let ids = items(&status, "groups").flat_map(|group| items(group, "members"));
+    Ok(ids.filter_map(Value::as_u64).filter(|id| *id < 100).map(|id| id as u16).collect())
+}

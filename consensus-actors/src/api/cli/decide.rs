@@ -1,0 +1,39 @@
+//! `decide`: values that the cluster decides on once.
+
+use std::process::ExitCode;
+
+use serde_json::Value;
+
+use super::{call, http, json::plain_text, options, options::Output, say};
+use crate::base::error::{Code, Error, Result};
+
+/// Decides on a value, or shows the decided one. Returns exit code 0 with the value, 1 if there is
+/// none, and 3 if the outcome is unknown.
+pub(super) fn decide(options: &options::Decide) -> Result<ExitCode> {
+    let addr = &options.target.address()?;
+    let path = http::path(&["v1", "decisions", &options.name]);
+    let (status, body) = match &options.value {
+        // A value that is not JSON is a text.
+        Some(text) => {
+            let value = match crate::base::json::read(text.as_bytes()) {
+                Err(error) if error.is_data() => {
+                    return Err(Error::new(
+                        Code::InvalidArgument,
+                        format!("{error}; name it once"),
+                    ));
+                }
+                read => read.unwrap_or_else(|_| Value::from(text.as_str())),
+            };
+            http::put(addr, &path, &value)?
+        }
+        None => http::get(addr, &path, &[])?,
+    };
+    if status != 200 {
+        return Ok(call::print_error(&body, options.target.output));
+    }
+    match options.target.output {
+        Output::Json => say(&body),
+        Output::Table => say(plain_text(body.get("value").unwrap_or(&Value::Null))),
+    }
+    Ok(ExitCode::SUCCESS)
+}

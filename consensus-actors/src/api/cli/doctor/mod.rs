@@ -1,0 +1,131 @@
+//! `doctor`: reads the configuration and the state of all nodes, and says what to mend.
+
+mod cluster;
+
+use std::{process::ExitCode, thread, time::Duration};
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::{
+    endpoint::Endpoint,
+    http,
+    json::{items, plain_text},
+    members::request_members,
+    options::{Output, Target},
+    say, serve,
+};
+use crate::{
+    base::error::{Code, Error, Result},
+    config::Sources,
+    node::security::Security,
+};
+
+/// With findings, the cluster is asked again after this time. An election, or a connection after a
+/// restart, has usually ended by then.
+const SECOND_LOOK_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Default, Serialize)]
+struct Findings(Vec<Finding>);
+
+#[derive(PartialEq, Serialize)]
+struct Finding {
+    problem: String,
+    fix: String,
+}
+
+/// Prints the findings. Returns exit code 1 if there are any.
+pub(super) fn doctor(target: &Target) -> ExitCode {
+    let mut findings = Findings::default();
+    findings.check_configuration(target);
+    if let Err(error) = target.address().and_then(|node| findings.check_cluster(&node)) {
+        findings.add(
+            error.message(),
+            match error.code() {
+                Code::Unreachable => "start it with `serve`, or run `doctor --addr OTHER_NODE`",
+                Code::Unauthenticated | Code::Forbidden => "`tls client DIR NAME --role read`",
+                _ => "correct it, then run `doctor`",
+            },
+        );
+    }
+    match target.output {
+        Output::Json => say(json!({ "findings": findings })),
+        Output::Table if findings.0.is_empty() => say("no findings"),
+        Output::Table => findings
+            .0
+            .iter()
+            .for_each(|it| say(format_args!("! {}\n  fix: {}", it.problem, it.fix))),
+    }
+    if findings.0.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Returns the diagnoses of all nodes that answer.
+fn diagnose(node: &Endpoint) -> Result<Value> {
+    // This also reports a refusal of the caller.
+    let members = request_members(node)?;
+    let (_, mut answer) = http::get(node, "/v1/status", &[("diagnose".into(), "true".into())])?;
+    // A node of an earlier release returns its own status.
+    if answer["node"].is_number() {
+        answer["diagnosis"] = json!({ "members": members });
+        return Ok(json!({ "nodes": [answer] }));
+    }
+    if !answer["nodes"][0].is_object() {
+        return Err(Error::new(Code::Unreachable, plain_text(&answer["detail"])));
+    }
+    Ok(answer)
+}
+
+impl Findings {
+    fn add(&mut self, problem: impl Into<String>, fix: impl Into<String>) {
+        // Parts of both come from other nodes, and must not control the terminal.
+        let [problem, fix] =
+            [problem.into(), fix.into()].map(|it| it.replace(char::is_control, " "));
+        if self.0.iter().all(|known| known.problem != problem) {
+            self.0.push(Finding { problem, fix });
+        }
+    }
+
+    fn check_configuration(&mut self, target: &Target) {
+        let sources = Sources { file: target.configured.config.clone(), flags: Vec::new() };
+        let problems = match sources.read() {
+            // The configuration of an operator's machine, or one for all nodes, is incomplete.
+            Ok(layers) if !layers.missing().is_empty() => Vec::new(),
+            Ok(layers) => {
+                Vec::from_iter(serve::complete(layers).and_then(|it| Security::open(&it)).err())
+            }
+            Err(problems) => problems,
+        };
+        problems
+            .iter()
+            .for_each(|it| self.add(it.message(), "correct it, then run `config check`"));
+    }
+
+    fn check_cluster(&mut self, node: &Endpoint) -> Result {
+        let (mut answer, mut first) = (diagnose(node)?, Self::default());
+        cluster::Cluster::new(&answer).check(&mut first);
+        if !first.0.is_empty() {
+            thread::sleep(SECOND_LOOK_AFTER);
+            answer = diagnose(node)?;
+            cluster::Cluster::new(&answer).check(self);
+        }
+        let called = &answer["nodes"][0];
+        for group in items(called, "groups") {
+            let name = plain_text(&group["name"]);
+            let probe = &called["diagnosis"]["groups"][&name];
+            let answers = probe["answers"] != false && probe["obstacle"].is_null();
+            if group["sagas"] == true && !group["leader"].is_null() && answers {
+                let query = [("stuck".to_owned(), "true".to_owned())];
+                let (_, stuck) = http::get(node, &http::path(&["v1", "sagas", &name]), &query)?;
+                for id in items(&stuck, "sagas").map(|saga| plain_text(&saga["id"])) {
+                    self.add(
+                        format!("saga {id} of {name} is stuck"),
+                        format!(
+                            "`saga show {name} {id}`, then `saga retry`, `cancel` or `abandon`"
+                        ),
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+}

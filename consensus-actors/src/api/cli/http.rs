@@ -1,0 +1,197 @@
+//! HTTP requests to a node.
+
+use std::time::Duration;
+
+use consensus_core::Outcome;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use super::endpoint::Endpoint;
+use crate::base::error::{Code, Error, Result};
+
+/// How long a node may take to answer. It is longer than the node's own limit for a call.
+pub(super) const TIME_LIMIT: Duration = Duration::from_secs(15);
+
+/// A node's answer: its HTTP status and the JSON body.
+pub(super) type Answer = (u16, Value);
+
+/// The names and values of a request's headers.
+type Headers = [(&'static str, String)];
+
+/// Returns the URL path of these segments. Special characters are encoded.
+pub(super) fn path(segments: &[&str]) -> String {
+    const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    segments.iter().map(|segment| format!("/{}", utf8_percent_encode(segment, &ENCODED))).collect()
+}
+
+/// Returns the error if the node cannot have received the request, or `None` if it may have.
+fn error_before_sending(addr: &Endpoint, error: &ureq::Error) -> Option<Error> {
+    use std::io::ErrorKind;
+    let message = match error {
+        ureq::Error::Http(_) | ureq::Error::BadUri(_) => {
+            format!("the request is invalid: {error}; check --addr and --idempotency-key")
+        }
+        ureq::Error::HostNotFound | ureq::Error::ConnectionFailed => no_node_message(addr, error),
+        ureq::Error::Io(io)
+            if io.get_ref().and_then(|it| it.downcast_ref()).is_some_and(is_of_handshake) =>
+        {
+            format!("TLS with {addr} failed: {io}; check --tls-dir and --addr")
+        }
+        ureq::Error::Io(io) => match io.kind() {
+            ErrorKind::ConnectionRefused
+            | ErrorKind::HostUnreachable
+            | ErrorKind::NetworkUnreachable
+            | ErrorKind::AddrNotAvailable
+            | ErrorKind::InvalidInput => no_node_message(addr, error),
+            _ => return None,
+        },
+        _ => return None,
+    };
+    Some(Error::new(Code::Unreachable, message))
+}
+
+fn is_of_handshake(error: &rustls::Error) -> bool {
+    use rustls::{
+        AlertDescription::{CertificateExpired, UnknownCA},
+        Error,
+    };
+    matches!(
+        error,
+        Error::InvalidCertificate(_) | Error::AlertReceived(UnknownCA | CertificateExpired)
+    )
+}
+
+pub(super) fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
+    format!(
+        "no node answers at {addr}: {error}; start it, or set another address with --addr or \
+         CONSENSUS_ADDR; give --tls-dir if, and only if, it serves HTTPS"
+    )
+}
+
+/// Reads a JSON response, as all responses of a node are. Adds the token of the header, if
+/// there is one.
+fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::Error> {
+    let status = response.status().as_u16();
+    let mut body: Value = response.body_mut().read_json()?;
+    let token =
+        ["Commit-Token", "Session-Token"].into_iter().find_map(|name| response.headers().get(name));
+    let token = token.and_then(|token| token.to_str().ok());
+    if let (Some(token), Some(body)) = (token, body.as_object_mut()) {
+        body.insert("token".to_owned(), token.into());
+    }
+    Ok((status, body))
+}
+
+/// Sends a GET request to the node at `addr`.
+pub(super) fn get(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Result<Answer> {
+    read(addr, path, query, &[], TIME_LIMIT)
+}
+
+/// Sends a GET request to the node at `addr`, with the headers of a query.
+pub(super) fn read(
+    addr: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+    headers: &Headers,
+    time_limit: Duration,
+) -> Result<Answer> {
+    let request = addr.agent(time_limit).get(addr.url(path));
+    let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
+    let response = with_headers(request, headers).call().map_err(|error| {
+        let unreachable = || Error::new(Code::Unreachable, no_node_message(addr, &error));
+        error_before_sending(addr, &error).unwrap_or_else(unreachable)
+    })?;
+    let (status, body) = read_answer(response).map_err(|error| {
+        let message = format!("the server at {addr} is not a node: {error}; check --addr");
+        Error::new(Code::Unreachable, message)
+    })?;
+    match [Code::Unauthenticated, Code::Forbidden]
+        .into_iter()
+        .find(|it| body["code"] == it.as_str())
+    {
+        Some(code) => Err(Error::new(code, body["detail"].as_str().unwrap_or_default())),
+        None => Ok((status, body)),
+    }
+}
+
+/// Sends a DELETE request to the node at `addr`, with the arguments in the URL.
+pub(super) fn delete(
+    addr: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+    headers: &Headers,
+) -> Result<Answer> {
+    let request = addr.agent(TIME_LIMIT).delete(addr.url(path));
+    let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
+    let answer = with_headers(request, headers).call().and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
+}
+
+/// Sends an operator's POST request to the node at `addr`, with the arguments in the URL.
+pub(super) fn post(addr: &Endpoint, path: &str, query: &[(String, String)]) -> Result<Answer> {
+    post_within(addr, path, query, TIME_LIMIT)
+}
+
+/// Sends a request like [`post`], with another time limit.
+pub(super) fn post_within(
+    addr: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+    time_limit: Duration,
+) -> Result<Answer> {
+    let request = addr.agent(time_limit).post(addr.url(path));
+    let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
+    let answer = request.send_empty().and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
+}
+
+/// Sends a PUT request with a value to the node at `addr`.
+pub(super) fn put(addr: &Endpoint, path: &str, value: &Value) -> Result<Answer> {
+    let request = addr.agent(TIME_LIMIT).put(addr.url(path));
+    let answer = request.send_json(value).and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, REPEAT_ADVICE))
+}
+
+/// Sends a POST request with a JSON body. With a `key`, it takes effect only once.
+pub(super) fn post_json(
+    addr: &Endpoint,
+    path: &str,
+    body: &Value,
+    key: Option<&str>,
+) -> Result<Answer> {
+    let request = addr.agent(TIME_LIMIT).post(addr.url(path));
+    let key = key.map(|key| ("Idempotency-Key", key.to_owned()));
+    let answer = with_headers(request, key.as_slice()).send_json(body).and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
+}
+
+/// Sends a command to a group.
+pub(super) fn command(
+    addr: &Endpoint,
+    path: &str,
+    query: &[(String, String)],
+    headers: &Headers,
+    time_limit: Duration,
+) -> Result<Answer> {
+    let request = addr.agent(time_limit).post(addr.url(path));
+    let request = query.iter().fold(request, |request, (name, value)| request.query(name, value));
+    let answer = with_headers(request, headers).send_empty().and_then(read_answer);
+    answer.map_err(|error| lost_answer(addr, &error, COMMAND_ADVICE))
+}
+
+fn with_headers<B>(request: ureq::RequestBuilder<B>, headers: &Headers) -> ureq::RequestBuilder<B> {
+    headers.iter().fold(request, |request, (name, value)| request.header(*name, value))
+}
+
+/// An operator's request may be repeated, because it takes effect only once.
+const REPEAT_ADVICE: &str = "repeat the command to see the result";
+
+const COMMAND_ADVICE: &str = "the command may have been applied: check the state before you repeat \
+                              it, or repeat it with the same --idempotency-key";
+
+fn lost_answer(addr: &Endpoint, error: &ureq::Error, advice: &str) -> Error {
+    error_before_sending(addr, error).unwrap_or_else(|| {
+        let message = format!("the answer of the node at {addr} was lost: {error}; {advice}");
+        Error::new(Code::Unreachable, message).with_outcome(Outcome::Unknown)
+    })
+}

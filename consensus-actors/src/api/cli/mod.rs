@@ -1,0 +1,141 @@
+//! The command line that every application gets through `#[consensus_actors::main]`.
+
+mod admin;
+mod availability;
+mod backup;
+mod call;
+mod change;
+mod config;
+mod cut;
+mod decide;
+mod dev;
+mod doctor;
+mod endpoint;
+mod flags;
+mod http;
+mod json;
+mod keys;
+mod members;
+mod options;
+mod recover;
+mod saga;
+mod serve;
+mod snapshot;
+mod status;
+mod target;
+mod tls;
+pub mod tools;
+mod tx;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory, FromArgMatches};
+
+use self::options::{Dev, OperatorVerb, Options, Verb};
+use crate::{
+    base::error::{Error, Result},
+    node::Node,
+};
+
+/// The name and version of an application, for help texts and defaults.
+#[derive(Clone, Copy, Debug)]
+struct Application {
+    name: &'static str,
+    version: &'static str,
+}
+
+/// Exit code 2: the command line or the configuration is invalid. clap uses the same code.
+const USAGE: u8 = 2;
+
+/// Runs the application `name`: parses the command line, and calls `run` with the node if the
+/// command starts one.
+pub fn main<F, Fut>(name: &'static str, version: &'static str, run: F) -> ExitCode
+where
+    F: FnOnce(Node) -> Fut + Send + 'static,
+    Fut: Future<Output = Result>,
+{
+    let application = Application { name, version };
+    crate::node::diagnosis::PROGRAM_RELEASE.set(version).ok();
+    let command = Options::command().name(name).bin_name(name).version(application.version);
+    let parsed = command.try_get_matches().and_then(|found| Options::from_arg_matches(&found));
+    let options = match parsed {
+        Ok(options) => options,
+        Err(error) => {
+            error.print().ok();
+            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(USAGE));
+        }
+    };
+    let done = match options.verb {
+        None => serve::run_single(application, options.configured, run),
+        Some(Verb::Serve(serve)) => serve::serve(application, serve, run),
+        Some(Verb::Dev(Dev { verb: Some(verb), base_port, .. })) => cut::run(&verb, base_port),
+        Some(Verb::Dev(dev)) => dev::dev(application, dev),
+        Some(Verb::Operator(verb)) => operate(verb),
+    };
+    finish(done)
+}
+
+fn operate(verb: OperatorVerb) -> Result<ExitCode> {
+    match verb {
+        OperatorVerb::Status(status) => status::status(&status),
+        OperatorVerb::Members(options) => members::members(&options),
+        OperatorVerb::Add(options) => change::add(&options),
+        OperatorVerb::Promote(options) => change::promote(&options),
+        OperatorVerb::Demote(options) => change::demote(&options),
+        OperatorVerb::Remove(options) => change::remove(&options),
+        OperatorVerb::Replace(options) => change::replace(&options),
+        OperatorVerb::AcceptLoss(options) => change::accept_loss(options),
+        OperatorVerb::Call(call) => call::call(&call),
+        OperatorVerb::Delete(options) => call::delete(&options),
+        OperatorVerb::Availability(options) => Ok(availability::availability(&options)),
+        OperatorVerb::Decide(decide) => decide::decide(&decide),
+        OperatorVerb::Saga(options) => saga::saga(&options),
+        OperatorVerb::Tx(options) => tx::tx(&options),
+        OperatorVerb::TransferLeader(transfer) => admin::transfer_leader(&transfer),
+        OperatorVerb::PassOver(options) => admin::pass_over(&options),
+        OperatorVerb::Snapshot(options) => snapshot::snapshot(&options),
+        OperatorVerb::Keys(verb) => keys::keys(verb),
+        OperatorVerb::Evidence(verb) => keys::evidence(verb),
+        OperatorVerb::Config(config) => config::config(&config),
+        OperatorVerb::Backup(verb) => backup::backup(verb),
+        OperatorVerb::Recover(options) => recover::recover(&options),
+        OperatorVerb::Doctor(target) => Ok(doctor::doctor(&target)),
+        OperatorVerb::Tls(verb) => tls::tls(verb),
+    }
+}
+
+/// Returns the exit code for the result of a command. Prints the error, if any.
+pub fn finish(done: Result<ExitCode>) -> ExitCode {
+    done.unwrap_or_else(|error| {
+        report_error(&error);
+        ExitCode::from(exit_code(&error))
+    })
+}
+
+/// Returns 2 for an invalid configuration, 3 if the outcome is unknown, and 1 for all other errors.
+fn exit_code(error: &Error) -> u8 {
+    match (error.code(), error.outcome()) {
+        (crate::base::error::Code::Config, _) => USAGE,
+        (_, consensus_core::Outcome::Unknown) => 3,
+        (_, consensus_core::Outcome::NotApplied | consensus_core::Outcome::Applied) => 1,
+    }
+}
+
+/// Prints an error to standard error.
+fn report_error(error: &Error) {
+    warn(format_args!("error: {error}"));
+}
+
+/// Prints a message to standard error.
+pub fn warn(line: impl std::fmt::Display) {
+    use std::io::Write;
+    // A closed or full standard error does not change how the command ends.
+    writeln!(std::io::stderr(), "{line}").ok();
+}
+
+/// Prints a line of the command's result to standard output.
+pub fn say(line: impl std::fmt::Display) {
+    use std::io::Write;
+    // It is not an error if the reader has closed the pipe, as in `| head`.
+    writeln!(std::io::stdout(), "{line}").ok();
+}

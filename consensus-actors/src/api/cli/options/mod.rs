@@ -1,0 +1,285 @@
+//! The subcommands and options of the command line. The doc comments are the help texts.
+
+mod call;
+mod membership;
+
+use std::{path::PathBuf, time::Duration};
+
+pub(super) use call::{Call, Delete};
+use clap::{Args, Parser, Subcommand, ValueEnum};
+pub(super) use membership::{AcceptLoss, Add, Changing, Demote, Promote, Remove, Replace};
+
+use super::flags;
+use crate::base::duration::IntoDuration;
+
+/// A replicated application. Without a command, it runs a single node that needs no configuration.
+#[derive(Debug, Parser)]
+#[command(disable_help_subcommand = true, args_conflicts_with_subcommands = true)]
+pub(super) struct Options {
+    #[command(flatten)]
+    pub(super) configured: flags::Configured,
+    #[command(subcommand)]
+    pub(super) verb: Option<Verb>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Verb {
+    /// Starts a cluster on this machine, for development and tests.
+    Dev(Dev),
+    /// Runs one node of a cluster.
+    Serve(Serve),
+    #[command(flatten)]
+    Operator(OperatorVerb),
+}
+
+// The verbs of both an application and `consensus`.
+#[derive(Debug, Subcommand)]
+pub(super) enum OperatorVerb {
+    /// Shows the state of the groups on a node.
+    Status(Status),
+    /// Shows the members of a cluster.
+    Members(Members),
+    /// Adds a node to a cluster. By default it becomes a voter once it has caught up.
+    Add(Add),
+    /// Makes a learner a voter.
+    Promote(Promote),
+    /// Makes a voter a learner.
+    Demote(Demote),
+    /// Permanently removes a node from a cluster.
+    Remove(Remove),
+    /// Replaces a member with a new node in one step, even if the member is lost.
+    Replace(Replace),
+    /// Lets decisions and Paxos Commit continue after too many of their acceptors have left.
+    AcceptLoss(AcceptLoss),
+    /// Calls a command or a query of a group.
+    Call(Call),
+    /// Deletes a state of an eventual group.
+    Delete(Delete),
+    /// Decides on a value, once for the whole cluster, or shows the decided value.
+    Decide(Decide),
+    /// Lists and shows sagas, and retries, skips, cancels or abandons them.
+    Saga(super::saga::Options),
+    /// Runs transactions, and shows or resolves unfinished ones.
+    Tx(super::tx::Options),
+    /// Transfers the leadership of a group to another node.
+    TransferLeader(TransferLeader),
+    /// Skips a log entry that no release can read, and at which a group has stopped.
+    ///
+    /// This command can also be written `skip-entry`.
+    #[command(visible_alias = "skip-entry")]
+    PassOver(PassOver),
+    /// Takes a snapshot of a group on a node, or lists the node's snapshots.
+    Snapshot(Snapshot),
+    /// Saves, checks and restores a backup of all groups.
+    #[command(subcommand)]
+    Backup(super::backup::BackupVerb),
+    /// Founds a new cluster from the disks that are left, after a majority is lost for good.
+    Recover(super::recover::Recover),
+    /// Checks the configuration and the cluster, and says how to mend each finding.
+    Doctor(Target),
+    /// Makes certificates and tokens.
+    #[command(subcommand)]
+    Tls(super::tls::TlsVerb),
+    /// Generates the keys that pbft needs.
+    #[command(subcommand)]
+    Keys(super::keys::KeysVerb),
+    /// Checks the evidence against a faulty replica under pbft.
+    #[command(subcommand)]
+    Evidence(super::keys::EvidenceVerb),
+    /// Computes how often each protocol can serve.
+    Availability(super::availability::Availability),
+    /// Shows or checks the configuration.
+    Config(Config),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Dev {
+    #[command(subcommand)]
+    pub(super) verb: Option<super::cut::DevVerb>,
+    /// The number of nodes. Default: 3, or 4 with pbft.
+    #[arg(
+        long,
+        value_name = "COUNT",
+        value_parser = clap::value_parser!(u16).range(1..=9)
+    )]
+    pub(super) nodes: Option<u16>,
+    /// The base for port numbers. Node i serves HTTP at this port plus i, and peers at this port
+    /// plus 100 plus i.
+    #[arg(
+        long,
+        value_name = "PORT",
+        default_value_t = 4700,
+        global = true,
+        value_parser = clap::value_parser!(u16).range(1..=65_000)
+    )]
+    pub(super) base_port: u16,
+    /// The directory for the nodes' data. Default: a temporary directory, which is removed at the
+    /// end.
+    #[arg(long, value_name = "DIR")]
+    pub(super) data: Option<PathBuf>,
+    /// The protocol of all groups: raft, multi_paxos, pbft or eventual.
+    ///
+    /// Default: the protocol in the configuration, then the one that the application sets.
+    #[arg(long, value_name = "NAME")]
+    pub(super) protocol: Option<String>,
+    /// Does not restart a node that has crashed.
+    #[arg(long)]
+    pub(super) no_restart: bool,
+    #[command(flatten)]
+    pub(super) configured: flags::Configured,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Serve {
+    #[command(flatten)]
+    pub(super) settings: flags::Settings,
+    /// Ends the node when its standard input is closed, so that a child of `dev` does not outlive
+    /// its parent.
+    #[arg(long, hide = true)]
+    pub(super) end_with_stdin: bool,
+    /// Uses the default settings of `dev`.
+    #[arg(long, hide = true)]
+    pub(super) dev_defaults: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Config {
+    #[command(subcommand)]
+    pub(super) verb: ConfigVerb,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum ConfigVerb {
+    /// Prints the effective settings as a configuration file.
+    Show(Show),
+    /// Checks whether the settings are valid, without starting a node.
+    Check(CheckConfig),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Show {
+    /// Shows the settings of the running node that serves HTTP at this address.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(super) addr: Option<String>,
+    /// Shows the source of each value.
+    #[arg(long)]
+    pub(super) origin: bool,
+    /// The output format.
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Output::Table)]
+    pub(super) output: Output,
+    #[command(flatten)]
+    pub(super) settings: flags::Settings,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct CheckConfig {
+    #[command(flatten)]
+    pub(super) settings: flags::Settings,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Status {
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Members {
+    /// Shows only the members of this group.
+    #[arg(long, value_name = "GROUP")]
+    pub(super) group: Option<String>,
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Decide {
+    /// The name of the decision.
+    pub(super) name: String,
+    /// The value to decide on, as JSON or text. Without a value, the decided one is shown.
+    pub(super) value: Option<String>,
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct TransferLeader {
+    /// The group, or a family for all of its groups.
+    pub(super) group: String,
+    /// The id of the new leader. Default: the most suitable node.
+    pub(super) to: Option<u64>,
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct PassOver {
+    /// The group.
+    pub(super) group: String,
+    /// The index of the entry, as shown by `status`.
+    pub(super) index: u64,
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Snapshot {
+    /// The action.
+    #[arg(value_enum)]
+    pub(super) action: SnapshotAction,
+    /// The group or family. Without one, `list` shows the snapshots of all groups.
+    #[arg(required_if_eq("action", "save"))]
+    pub(super) group: Option<String>,
+    #[command(flatten)]
+    pub(super) target: Target,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum SnapshotAction {
+    /// Takes a snapshot of the state that the node has applied, and waits until it is durable.
+    Save,
+    /// Lists the node's snapshots, oldest first.
+    List,
+}
+
+#[derive(Debug, Default, Args)]
+pub(super) struct Target {
+    /// The HTTP address of any node of the cluster. It may begin with http:// or https://.
+    ///
+    /// Default: the address in CONSENSUS_ADDR, then the one in the configuration, then
+    /// 127.0.0.1:4701.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(super) addr: Option<String>,
+    /// The directory with ca.crt and the caller's certificate. Default: `tls.dir`.
+    #[arg(long, value_name = "DIR")]
+    pub(super) tls_dir: Option<PathBuf>,
+    /// The file with a token, which is sent instead of a certificate. Default: `token_file`.
+    #[arg(long, value_name = "FILE")]
+    pub(super) token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(super) configured: flags::Configured,
+    /// The output format.
+    #[arg(long, value_name = "FORMAT", value_enum, default_value_t = Output::Table)]
+    pub(super) output: Output,
+}
+
+/// The format in which a verb prints its result.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Output {
+    /// Text for people.
+    #[default]
+    Table,
+    /// JSON for programs.
+    Json,
+}
+
+pub(super) fn argument(text: &str) -> Result<(String, String), String> {
+    let parsed = text.split_once('=');
+    let parsed = parsed.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    parsed.ok_or_else(|| "write each argument as NAME=VALUE, such as by=1".to_owned())
+}
+
+/// Parses a duration such as `1s`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    text.into_duration().map_err(|error| error.message().to_owned())
+}

@@ -1,0 +1,109 @@
+//! `recover`: shows what the remaining disks hold, and founds a new cluster from them.
+
+use std::{io, path::PathBuf, process::ExitCode, time::SystemTime};
+
+use clap::Args;
+use consensus_core::sorted::SortedMap;
+
+use super::{
+    backup::{failure, print_next_steps},
+    say,
+    snapshot::{age, table},
+    warn,
+};
+use crate::{
+    base::error::{Code, Error, Result},
+    node::backup::{recover, recover::Survivor, seed::check_empty},
+    storage::group_files::read_names,
+};
+
+#[derive(Debug, Args)]
+pub(super) struct Recover {
+    /// The data directories of all nodes that are left, or copies of them. They are not changed.
+    #[arg(required = true, value_name = "DIR")]
+    directories: Vec<PathBuf>,
+    /// The new data directory. Without it, the command only shows what the disks hold.
+    #[arg(long, value_name = "DIR")]
+    into: Option<PathBuf>,
+    /// The cluster's name, instead of the question for it.
+    #[arg(long, value_name = "NAME", requires = "into")]
+    confirm: Option<String>,
+    /// Continues even if no disk has a usable copy of some group. That group starts empty.
+    #[arg(long)]
+    drop_unusable: bool,
+    /// With pbft: the directory with public.json and the keys of these nodes.
+    #[arg(long, value_name = "DIR", env = "CONSENSUS_KEYS")]
+    keys: Option<PathBuf>,
+}
+
+const MAY_BE_LOST: &str = "
+What may be lost:
+* Commands and decisions that only the missing nodes had, even if they were acknowledged.
+* A part of a transaction, if the copy of one group is older than that of another.
+Commands at the end of a log take effect, even if their callers got no answer.";
+
+pub(super) fn recover(options: &Recover) -> Result<ExitCode> {
+    let refuse =
+        |message: &str| Err(Error::new(Code::Backup, format!("{message}; nothing was written")));
+    let open =
+        |path: &PathBuf| Survivor::open(path, options.keys.as_deref()).map_err(failure(path));
+    let survivors: Vec<Survivor> = options.directories.iter().map(open).collect::<Result<_>>()?;
+    let first = &survivors[0].identity;
+    if survivors.iter().any(|it| !it.identity.is_of_cluster_of(first)) {
+        return refuse("these directories belong to different clusters");
+    }
+    say(format_args!("cluster {}", first.cluster));
+    print_copies(&survivors);
+    say(MAY_BE_LOST);
+    let Some(into) = &options.into else {
+        say("\nTo found a new cluster from these copies, add --into DIR.");
+        return Ok(ExitCode::SUCCESS);
+    };
+    if recover::choose(&survivors).values().any(Option::is_none) && !options.drop_unusable {
+        return refuse("a group has no usable copy: restore a backup, or add --drop-unusable");
+    }
+    check_empty(into).map_err(|error| Error::new(Code::Backup, error.to_string()))?;
+    let answer = options.confirm.clone().or_else(|| {
+        warn("\nIf the other nodes are gone for good, type the cluster's name:");
+        io::stdin().lines().next()?.ok()
+    });
+    if answer.as_deref().map(str::trim) != Some(first.cluster.trim()) {
+        return refuse("the cluster's name was not confirmed: type it, or add --confirm NAME");
+    }
+    recover::recover(&survivors, into).map_err(failure(into))?;
+    print_next_steps(into, &first.cluster);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn print_copies(survivors: &[Survivor]) {
+    let names: SortedMap<_, _> = survivors.iter().flat_map(|it| read_names(&it.path)).collect();
+    let mut rows = Vec::new();
+    for (group, best) in recover::choose(survivors) {
+        let name = names.get(&group).cloned().unwrap_or_else(|| format!("{group:?}"));
+        for (disk, copy) in survivors.iter().filter_map(|it| Some((it, it.groups.get(&group)?))) {
+            let [snapshot, last, time, note] = match copy {
+                Err(error) => ["-".into(), "-".into(), "-".into(), format!("unusable: {error}")],
+                Ok(copy) => {
+                    let is_used = best.is_some_and(|best| std::ptr::eq(best, copy));
+                    let mut note = if is_used { "used" } else { "not used" }.to_owned();
+                    if copy.has_diverged {
+                        note += "; it had diverged";
+                    }
+                    if copy.log.unusable > 0 {
+                        note +=
+                            &format!("; {} later entries are lost after a gap", copy.log.unusable);
+                    }
+                    [
+                        copy.log.after.to_string(),
+                        copy.log.last().to_string(),
+                        age(copy.time().map(|it| it.0), SystemTime::now()),
+                        note,
+                    ]
+                }
+            };
+            rows.push([name.clone(), disk.identity.node.to_string(), snapshot, last, time, note]);
+        }
+    }
+    rows.sort();
+    say(table(&["GROUP", "NODE", "SNAPSHOT", "LAST INDEX", "LAST COMMAND", "COPY"]).add_rows(rows));
+}

@@ -1,0 +1,129 @@
+//! `serve`, and the application without a command: one node in this process.
+
+use std::{
+    io::{IsTerminal, Read},
+    path::PathBuf,
+    process::ExitCode,
+    sync::OnceLock,
+};
+
+use tracing_subscriber::EnvFilter;
+
+use super::{Application, flags::Configured, options::Serve, say, target::DEFAULT_ADDRESS};
+use crate::{
+    base::error::{Code, Error, Result},
+    config,
+    config::{
+        Address, Layers, Settings, Sources,
+        table::{CLUSTER, DATA, HTTP, ID, LOG},
+    },
+    node,
+    node::Node,
+};
+
+/// Runs a single node that needs no configuration.
+pub(super) fn run_single<F, Fut>(
+    application: Application,
+    configured: Configured,
+    run: F,
+) -> Result<ExitCode>
+where
+    F: FnOnce(Node) -> Fut,
+    Fut: Future<Output = Result>,
+{
+    let started = node::signals::watch_from_start()?;
+    let name = application.name;
+    let sources = Sources { file: configured.config, flags: Vec::new() };
+    let mut layers = sources.read().map_err(config::first_error)?;
+    if !layers.peers().is_empty() {
+        let message = format!(
+            "`{name}` without a command runs a single node, but the configuration names peers; \
+             start one of them with `{name} serve --id ID`"
+        );
+        return Err(Error::new(Code::Config, message));
+    }
+    layers.set_default(&ID, 1);
+    layers.set_default(&HTTP, Address(DEFAULT_ADDRESS.to_owned()));
+    layers.set_default(&DATA, PathBuf::from("data").join(name));
+    layers.set_default(&CLUSTER, name.to_owned());
+    let settings = Settings::new(layers)?;
+    let http = settings.http.expect("it has a default");
+    let scheme = if settings.serves_https() { "https" } else { "http" };
+    say(format_args!(
+        "{name}: a single node, HTTP at {scheme}://{http}, data in {}\ntry:  {name} status\n      \
+         {name} dev     (a cluster of three)",
+        settings.data.display()
+    ));
+    run_node(settings, &started, false, run)
+}
+
+/// Runs one node of a cluster.
+pub(super) fn serve<F, Fut>(_: Application, options: Serve, run: F) -> Result<ExitCode>
+where
+    F: FnOnce(Node) -> Fut,
+    Fut: Future<Output = Result>,
+{
+    let started = node::signals::watch_from_start()?;
+    let mut layers = options.settings.0.read().map_err(config::first_error)?;
+    if options.dev_defaults {
+        layers.set_dev_defaults();
+    }
+    run_node(complete(layers)?, &started, options.end_with_stdin, run)
+}
+
+/// Returns the settings of a node, or an error if a required setting is missing.
+pub(super) fn complete(layers: Layers) -> Result<Settings> {
+    let missing = layers.missing();
+    if !missing.is_empty() {
+        return Err(config::missing_error(&missing, layers.id()));
+    }
+    Settings::new(layers)
+}
+
+fn run_node<F, Fut>(
+    settings: Settings,
+    started: &OnceLock<Node>,
+    ends_with_stdin: bool,
+    run: F,
+) -> Result<ExitCode>
+where
+    F: FnOnce(Node) -> Fut,
+    Fut: Future<Output = Result>,
+{
+    trace(&settings.get(&LOG));
+    crate::telemetry::trace::with_exporter(&settings.cluster.clone(), || {
+        let node = node::launch::launch(settings, crate::api::http::serve)?;
+        started.set(node.clone()).ok();
+        if ends_with_stdin {
+            end_with_stdin(node.clone());
+        }
+        let done = actix_rt::System::new().block_on(run(node.clone()));
+        node.stop();
+        let done = if node::signals::is_ending() { Ok(()) } else { done };
+        done.map(|()| ExitCode::SUCCESS)
+    })
+}
+
+/// Prints log events that pass the filter to standard error.
+fn trace(filter: &str) {
+    let set = tracing_subscriber::fmt()
+        .with_env_filter(EnvFilter::new(filter))
+        .with_writer(std::io::stderr)
+        .with_ansi(std::io::stderr().is_terminal())
+        // A closed or full standard error must not end the process.
+        .log_internal_errors(false)
+        .try_init();
+    // If `main` has set its own subscriber, that one is kept.
+    set.ok();
+}
+
+/// Shuts this process down when its parent has ended. The parent holds the other end of the pipe,
+/// so the pipe closes however the parent ends.
+fn end_with_stdin(node: Node) {
+    std::thread::spawn(move || {
+        let mut rest = Vec::new();
+        std::io::stdin().read_to_end(&mut rest).ok();
+        actix_rt::System::new().block_on(node.shutdown());
+        std::process::exit(0);
+    });
+}

@@ -1,0 +1,221 @@
+//! `tx`: runs transactions, shows unfinished ones, and sends operators' requests about them.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand, ValueEnum};
+use comfy_table::{Table, presets};
+use serde_json::{Value, json};
+
+use super::{
+    call::print_error,
+    http,
+    json::{items, plain_text},
+    options::{self, Output, Target},
+    say,
+};
+use crate::base::error::{Code, Error, Result};
+
+#[derive(Debug, Args)]
+pub(super) struct Options {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Runs a transaction: either all of its calls take effect, or none.
+    ///
+    /// The calls are separated by `+`. Each has the group, a slash and the key if the group is a
+    /// family, the command or query, and its arguments:
+    /// `tx run bank/alice withdraw cents=30 + bank/bob deposit cents=30`
+    Run(Run),
+    /// Lists the transactions that the groups of a node have not finished for more than a second.
+    List {
+        /// Lists younger ones, too.
+        #[arg(long)]
+        all: bool,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Shows an unfinished transaction.
+    Show {
+        /// The id of the transaction.
+        id: String,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Decides for the groups that wait for a decision, because its group is lost for good.
+    ///
+    /// If the decision was another one, the transaction has taken effect only in part.
+    Resolve {
+        /// The id of the transaction.
+        id: String,
+        /// The decision.
+        #[arg(value_enum)]
+        decision: Resolution,
+        /// The reason, which is written to the log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Deletes what is known of a decision that `resolve` has made.
+    Forget {
+        /// The id of the transaction.
+        id: String,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Run {
+    /// The calls.
+    #[arg(required = true, value_name = "CALL")]
+    calls: Vec<String>,
+    /// Commits the transaction only once, even if it is repeated with this key.
+    #[arg(long, value_name = "KEY")]
+    idempotency_key: Option<String>,
+    /// The time after which the transaction is aborted, such as 2s.
+    #[arg(long, value_name = "DURATION")]
+    timeout: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Resolution {
+    /// The branches take effect.
+    Commit,
+    /// The branches are dropped.
+    Abort,
+}
+
+/// Runs the command.
+pub(super) fn tx(options: &Options) -> Result<ExitCode> {
+    let (target, (status, body)) = match &options.verb {
+        Verb::Run(run) => (&run.target, send(run)?),
+        Verb::List { all, target } => {
+            let query = [("all".to_owned(), all.to_string())];
+            (target, http::get(&target.address()?, "/v1/transactions", &query)?)
+        }
+        Verb::Show { id, target } => {
+            let path = http::path(&["v1", "transactions", id]);
+            (target, http::get(&target.address()?, &path, &[])?)
+        }
+        Verb::Resolve { id, decision, reason, target } => {
+            let decision = match decision {
+                Resolution::Commit => "commit",
+                Resolution::Abort => "abort",
+            };
+            let query = [("decision", decision), ("reason", reason)];
+            let query = query.map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let path = http::path(&["v1", "transactions", id, "resolve"]);
+            (target, http::post(&target.address()?, &path, &query)?)
+        }
+        Verb::Forget { id, target } => {
+            let path = http::path(&["v1", "transactions", id, "forget"]);
+            (target, http::post(&target.address()?, &path, &[])?)
+        }
+    };
+    if status != 200 {
+        return Ok(print_error(&body, target.output));
+    }
+    match (target.output, &options.verb) {
+        (Output::Json, _) => say(&body),
+        (Output::Table, Verb::Run(_)) => {
+            items(&body, "replies").for_each(|reply| say(plain_text(reply)));
+        }
+        (Output::Table, Verb::List { .. } | Verb::Show { .. }) => print_list(&body),
+        (Output::Table, Verb::Resolve { .. } | Verb::Forget { .. }) => {
+            let groups: Vec<String> = items(&body, "groups").map(plain_text).collect();
+            say(format_args!("done for {}", groups.join(", ")));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Sends a transaction to a node.
+fn send(run: &Run) -> Result<http::Answer> {
+    let calls = run.calls.split(|word| word == "+").map(parse);
+    let calls: Vec<Value> = calls.collect::<Result<_>>()?;
+    let mut transaction = json!({ "calls": calls });
+    if let Some(timeout) = &run.timeout {
+        transaction["timeout"] = timeout.clone().into();
+    }
+    let addr = run.target.address()?;
+    http::post_json(&addr, "/v1/transactions", &transaction, run.idempotency_key.as_deref())
+}
+
+/// Parses a call: `bank/alice withdraw cents=30`.
+fn parse(words: &[String]) -> Result<Value> {
+    let [state, call, arguments @ ..] = words else {
+        let message = "write each call as GROUP/KEY COMMAND NAME=VALUE, with + between the calls";
+        return Err(Error::new(Code::InvalidArgument, message));
+    };
+    let (group, key) = match state.split_once('/') {
+        Some((group, key)) => (group, Some(key)),
+        None => (state.as_str(), None),
+    };
+    let mut named = serde_json::Map::new();
+    for argument in arguments {
+        let (name, value) = options::argument(argument).map_err(|advice| {
+            let message = format!("{argument:?} is not an argument; {advice}");
+            Error::new(Code::InvalidArgument, message)
+        })?;
+        if named.contains_key(&name) {
+            let message = format!("`{name}` is named twice; give each argument once");
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        named.insert(name, value.into());
+    }
+    let mut call = json!({ "group": group, "call": call, "texts": named });
+    if let Some(key) = key {
+        call["key"] = key.into();
+    }
+    Ok(call)
+}
+
+fn print_list(body: &Value) {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table.set_header(["ID", "GROUP", "STATE", "AGE MS", "WAITS FOR"]);
+    for it in items(body, "transactions") {
+        let text = |name: &str| it.get(name).map(plain_text).unwrap_or_default();
+        let waits_for = match &*text("state") {
+            "in_doubt" => format!("the decision of {}", text("home")),
+            "committed" => items(it, "waits_for").map(plain_text).collect::<Vec<_>>().join(", "),
+            _ => format!(
+                "`tx forget`: decided {}, and {} decided {}",
+                text("decision"),
+                text("home"),
+                it.get("actual").and_then(Value::as_str).unwrap_or("has not answered")
+            ),
+        };
+        table.add_row([text("id"), text("group"), text("state"), text("age_ms"), waits_for]);
+    }
+    say(table);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: a call names its group, the key of its state, and its arguments. A key may have any
+    // characters after the first slash.
+    #[test]
+    fn calls_are_parsed() {
+        let parse = |text: &str| {
+            let words: Vec<String> = text.split(' ').map(str::to_owned).collect();
+            parse(&words).map_err(|error| error.code())
+        };
+        let withdraw = json!({
+            "group": "bank", "key": "a/b", "call": "withdraw", "texts": { "cents": "30", "x": "=" }
+        });
+        assert_eq!(parse("bank/a/b withdraw cents=30 x=="), Ok(withdraw));
+        let get = json!({ "group": "hits", "call": "get", "texts": {} });
+        assert_eq!(parse("hits get"), Ok(get));
+        assert_eq!(parse("hits"), Err(Code::InvalidArgument));
+        assert_eq!(parse("hits add 1"), Err(Code::InvalidArgument));
+    }
+}

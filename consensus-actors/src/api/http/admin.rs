@@ -1,0 +1,116 @@
+//! Operators' requests to a group.
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use consensus_core::{Index, NodeId, client::Admin};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::deadline;
+use crate::{
+    base::error::{Code, Error, Result},
+    config::sharding::group_name,
+    node::Shared,
+};
+
+/// The new leader. Without one, the most suitable node is chosen.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Transfer {
+    to: Option<NodeId>,
+}
+
+/// Transfers the leadership of a group or a family, and answers with the new leaders.
+pub(super) async fn transfer(
+    node: web::Data<Shared>,
+    group: web::Path<String>,
+    request: HttpRequest,
+    body: web::Bytes,
+) -> Result<HttpResponse> {
+    let Transfer { to } = if body.is_empty() { read_url(&request)? } else { read_body(&body)? };
+    if !body.is_empty() && to.is_some() && read_url(&request).is_ok_and(|url| url.to.is_some()) {
+        let message = "`to` is named twice; give it in the URL or in the body";
+        return Err(Error::new(Code::InvalidArgument, message));
+    }
+    let deadline = deadline(&request)?;
+    let names = group_names(&node, &group);
+    let groups: Vec<_> = names.iter().map(|name| node.group(name)).collect::<Result<_>>()?;
+    // All transfers run at once, so that one deadline holds for the request.
+    let transfers = groups.iter().map(|it| it.admin(Admin::Transfer { to }, deadline));
+    let results = crate::base::runtime::join_all(transfers)
+        .await
+        .into_iter()
+        .map(|replied| Ok(json!({ "leader": replied?.reply })));
+    answer_for_groups(&group, names.into_iter().zip(results).collect())
+}
+
+/// Returns the groups of a family. Any other name stands for itself.
+pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
+    let groups = node.groups.family_size(name).unwrap_or(0);
+    (0..groups.max(1)).map(|number| group_name(name, number, groups)).collect()
+}
+
+/// Answers with the result of a group, or with those of a family under `groups`.
+pub(super) fn answer_for_groups(
+    name: &str,
+    results: Vec<(String, Result<Value>)>,
+) -> Result<HttpResponse> {
+    let (all, failed) = (results.len(), results.iter().filter(|(_, it)| it.is_err()).count());
+    let mut groups = serde_json::Map::new();
+    for (group, result) in results {
+        if group == name {
+            return Ok(HttpResponse::Ok().json(result?));
+        }
+        let value = result.map_err(|error| {
+            error.with_prefix(&format!("failed for {failed} of {all} groups, first for {group}: "))
+        })?;
+        groups.insert(group, value);
+    }
+    Ok(HttpResponse::Ok().json(json!({ "groups": groups })))
+}
+
+/// The entry to skip.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PassOver {
+    index: u64,
+}
+
+/// Makes all replicas skip an entry at which they have stopped because no program can read it.
+pub(super) async fn pass_over(
+    node: web::Data<Shared>,
+    group: web::Path<String>,
+    request: HttpRequest,
+) -> Result<HttpResponse> {
+    let group = node.group(&group)?;
+    let query = web::Query::<PassOver>::from_query(request.query_string()).map_err(|error| {
+        let message = format!(
+            "the URL does not say which entry to skip: {error}; add ?index=12, with the index at \
+             which the group has stopped, as `status` shows it"
+        );
+        Error::new(Code::InvalidArgument, message)
+    })?;
+    let index = query.index;
+    group.pass_over(Index(index), deadline(&request)?).await?;
+    Ok(HttpResponse::Ok().json(json!({ "passed_over": index })))
+}
+
+fn read_url(request: &HttpRequest) -> Result<Transfer> {
+    let transfer = web::Query::from_query(request.query_string());
+    transfer.map(web::Query::into_inner).map_err(|error| {
+        let message = format!(
+            "the URL does not name a valid new leader: {error}; add ?to=2, or leave it out to let \
+             the leader choose"
+        );
+        Error::new(Code::InvalidArgument, message)
+    })
+}
+
+fn read_body(body: &[u8]) -> Result<Transfer> {
+    crate::base::json::read(body).map_err(|error| {
+        let message = format!(
+            "the body does not name a valid new leader: {error}; send {{\"to\":2}}, or no body to \
+             let the leader choose"
+        );
+        Error::new(Code::MalformedBody, message)
+    })
+}

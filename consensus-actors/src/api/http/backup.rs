@@ -1,0 +1,81 @@
+//! `POST /v1/backup`: sends a backup while it is encoded.
+
+use std::{
+    convert::Infallible,
+    io::{self, BufWriter, Write},
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use actix_web::{
+    HttpResponse,
+    body::{BodySize, MessageBody},
+    web,
+};
+use bytes::Bytes;
+use serde::Deserialize;
+use tokio::sync::mpsc;
+
+use super::{Parameters, read_parameters};
+use crate::{
+    base::{duration::IntoDuration, error::Result},
+    group::write_pause::PAUSE_DEFAULT,
+    node::{Shared, launch::run_on_new_thread},
+};
+
+/// How many pieces of up to about 1 MiB wait for the caller.
+const PIECES_MAX: usize = 8;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct BackupArguments {
+    pause_max: Option<String>,
+}
+
+pub(super) async fn backup(
+    node: web::Data<Shared>,
+    arguments: Parameters<BackupArguments>,
+) -> Result<HttpResponse> {
+    let pause_max = read_parameters(arguments, "?pause_max=2s")?.pause_max;
+    let pause_max = pause_max.map_or(Ok(PAUSE_DEFAULT), |text| text.into_duration())?;
+    let backup = node.into_inner().backup(pause_max).await?;
+    let (sender, receiver) = mpsc::channel(PIECES_MAX);
+    run_on_new_thread(Box::new(move || {
+        if let Err(error) = backup.write(BufWriter::new(BodyWriter(sender))) {
+            tracing::error!(%error, "a backup has failed");
+        }
+    }));
+    Ok(HttpResponse::Ok().content_type("application/octet-stream").body(StreamedBody(receiver)))
+}
+
+struct BodyWriter(mpsc::Sender<Bytes>);
+
+impl Write for BodyWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0
+            .blocking_send(Bytes::copy_from_slice(bytes))
+            .map_err(|_| io::ErrorKind::BrokenPipe)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct StreamedBody(mpsc::Receiver<Bytes>);
+
+impl MessageBody for StreamedBody {
+    type Error = Infallible;
+
+    fn size(&self) -> BodySize {
+        BodySize::Stream
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Infallible>>> {
+        self.get_mut().0.poll_recv(cx).map(|piece| piece.map(Ok))
+    }
+}

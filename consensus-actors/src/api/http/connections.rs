@@ -1,0 +1,65 @@
+//! The limit on HTTP connections from clients. The process needs to open files of its own, too.
+
+use std::sync::Arc;
+
+use actix_web::{
+    Error as WebError,
+    body::{BoxBody, MessageBody},
+    dev::{Extensions, ServiceRequest, ServiceResponse},
+    http::header::{CONNECTION, HeaderValue},
+    middleware::Next,
+};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::base::error::{Code, Error};
+
+/// The permit of a connection, or `None` if all permits were taken. It is released when the
+/// connection ends.
+struct ConnectionPermit(Option<OwnedSemaphorePermit>);
+
+/// The permits for connections.
+pub(super) struct HttpConnections {
+    permits: Arc<Semaphore>,
+    limit: usize,
+}
+
+impl HttpConnections {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { permits: Arc::new(Semaphore::new(limit)), limit }
+    }
+
+    /// Gives a connection a permit, as long as there are any. Returns whether it got one.
+    pub(super) fn assign(&self, extensions: &mut Extensions) -> bool {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
+        let has_permit = permit.is_some();
+        extensions.insert(ConnectionPermit(permit));
+        has_permit
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.limit - self.permits.available_permits()
+    }
+}
+
+/// Refuses requests on a connection without a permit, and closes it. Health checks of load
+/// balancers are answered first.
+pub(super) async fn refuse_without_permit<B: MessageBody + 'static>(
+    request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<BoxBody>, WebError> {
+    let permit = request.conn_data::<ConnectionPermit>();
+    let has_permit = permit.is_none_or(|permit| permit.0.is_some());
+    if has_permit {
+        return next.call(request).await.map(ServiceResponse::map_into_boxed_body);
+    }
+    let mut response = match request.path() {
+        "/livez" | "/readyz" => next.call(request).await?.map_into_boxed_body(),
+        _ => {
+            let message = "this node has reached its maximum number of connections; reuse or close \
+                           connections, or raise the limit of open files (`ulimit -n`)";
+            request.error_response(Error::new(Code::Busy, message))
+        }
+    };
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    Ok(response)
+}

@@ -1,0 +1,208 @@
+//! Closes connections whose clients have stalled. actix-web limits only the time for the first head
+//! of a connection.
+
+use std::{
+    cell::Cell,
+    io,
+    pin::Pin,
+    rc::Rc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use actix_web::{
+    Error as WebError,
+    body::{BoxBody, MessageBody},
+    dev::{ServiceRequest, ServiceResponse},
+    middleware::Next,
+    web,
+};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::{Instant, Sleep, sleep},
+};
+
+use super::request_gate::GuardedBody;
+
+/// How long a client may send nothing while its request is incomplete.
+pub(super) const READ_TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// How far each byte moves the deadline. So a request must arrive with 1,000 bytes a second.
+const TIME_PER_BYTE: Duration = Duration::from_millis(1);
+
+/// How long a client may accept nothing of an answer. It may pass a backup on to a slow program.
+const WRITE_TIME_LIMIT: Duration = Duration::from_secs(600);
+
+/// The time at which a connection is closed, unless the node is working on an answer.
+pub(super) struct ReadDeadline {
+    time_limit: Duration,
+    at: Cell<Instant>,
+    answers: Cell<usize>,
+}
+
+impl ReadDeadline {
+    fn renew(&self) {
+        self.at.set(Instant::now() + self.time_limit);
+    }
+
+    fn on_read(&self, bytes: usize) {
+        let earned = TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
+        self.at.set((self.at.get() + earned).min(Instant::now() + self.time_limit));
+    }
+}
+
+/// Suspends a deadline until it is dropped.
+struct Answering(Rc<ReadDeadline>);
+
+impl Answering {
+    fn begin(deadline: &Rc<ReadDeadline>) -> Self {
+        deadline.answers.update(|count| count + 1);
+        Self(Rc::clone(deadline))
+    }
+}
+
+impl Drop for Answering {
+    fn drop(&mut self) {
+        self.0.answers.update(|count| count - 1);
+        self.0.renew();
+    }
+}
+
+/// Reads the body of a request, and then suspends the deadline until the answer is complete.
+pub(super) async fn read_in_time<B: MessageBody + 'static>(
+    mut request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<BoxBody>, WebError> {
+    // No route reads the body of a GET, and some need no credentials.
+    if !request.method().is_safe() {
+        match super::read_body(request.extract::<web::Bytes>().await) {
+            Ok(body) => request.set_payload(body.into()),
+            Err(error) => return Ok(request.error_response(error)),
+        }
+    }
+    let answering = request.conn_data().map(Answering::begin);
+    let response = next.call(request).await?.map_into_boxed_body();
+    Ok(response.map_body(|_, body| BoxBody::new(GuardedBody { body, _guard: answering })))
+}
+
+/// A connection, with or without TLS.
+pub(super) trait Stream: AsyncRead + AsyncWrite {}
+
+impl<T: AsyncRead + AsyncWrite> Stream for T {}
+
+/// A connection whose reads and writes fail when the client has stalled.
+pub(super) struct TimedStream {
+    stream: Pin<Box<dyn Stream>>,
+    pub(super) deadline: Rc<ReadDeadline>,
+    /// What requests know about the connection, until the server takes it.
+    pub(super) data: Cell<actix_web::dev::Extensions>,
+    /// Never later than the deadline. It is only moved when it fires.
+    read_timer: Pin<Box<Sleep>>,
+    /// `Some` while a write waits for the client.
+    write_timer: Option<Pin<Box<Sleep>>>,
+}
+
+impl TimedStream {
+    pub(super) fn new(stream: Pin<Box<dyn Stream>>, time_limit: Duration) -> Self {
+        let read_timer = Box::pin(sleep(time_limit));
+        let at = Cell::new(read_timer.deadline());
+        let deadline = Rc::new(ReadDeadline { time_limit, at, answers: Cell::new(0) });
+        Self { stream, deadline, data: Cell::default(), read_timer, write_timer: None }
+    }
+
+    fn limit_write<T>(
+        &mut self,
+        written: Poll<io::Result<T>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
+        if written.is_ready() {
+            self.write_timer.take().inspect(|_| self.deadline.renew());
+            return written;
+        }
+        let timer = self.write_timer.get_or_insert_with(|| Box::pin(sleep(WRITE_TIME_LIMIT)));
+        timer.as_mut().poll(cx).map(|()| Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+impl AsyncRead for TimedStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { stream, deadline, read_timer, write_timer, .. } = self.get_mut();
+        let before = buffer.filled().len();
+        if let Poll::Ready(read) = stream.as_mut().poll_read(cx, buffer) {
+            deadline.on_read(buffer.filled().len() - before);
+            return Poll::Ready(read);
+        }
+        loop {
+            ready!(read_timer.as_mut().poll(cx));
+            if deadline.answers.get() > 0 || write_timer.is_some() {
+                deadline.renew();
+            }
+            if deadline.at.get() <= Instant::now() {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            read_timer.as_mut().reset(deadline.at.get());
+        }
+    }
+}
+
+impl AsyncWrite for TimedStream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = self.stream.as_mut().poll_write(cx, bytes);
+        // A refusal by a middleware is an answer, too.
+        self.deadline.renew();
+        self.limit_write(written, cx)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = self.stream.as_mut().poll_flush(cx);
+        self.limit_write(flushed, cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let ended = self.stream.as_mut().poll_shutdown(cx);
+        self.limit_write(ended, cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    // Goal: a slow request is read to its end, but not one that arrives byte by byte.
+    #[tokio::test(start_paused = true)]
+    async fn request_needs_a_minimum_rate() {
+        for (bytes_per_second, seconds) in [(1, 10), (1_000, 60)] {
+            let (mut client, server) = duplex(4_096);
+            tokio::spawn(async move {
+                for _ in 0..60 {
+                    client.write_all(&vec![0; bytes_per_second]).await.ok();
+                    sleep(Duration::from_secs(1)).await;
+                }
+            });
+            let (mut stream, began) =
+                (TimedStream::new(Box::pin(server), READ_TIME_LIMIT), Instant::now());
+            let read = stream.read_to_end(&mut Vec::new()).await;
+            assert_eq!((read.is_ok(), began.elapsed().as_secs()), (seconds == 60, seconds));
+        }
+    }
+
+    // Goal: the node may take any time to answer, but the client may not take any time to read.
+    #[tokio::test(start_paused = true)]
+    async fn only_the_client_has_deadlines() {
+        let (_client, server) = duplex(1);
+        let mut stream = TimedStream::new(Box::pin(server), READ_TIME_LIMIT);
+        let _answering = Answering::begin(&stream.deadline);
+        assert!(tokio::time::timeout(WRITE_TIME_LIMIT * 2, stream.read_u8()).await.is_err());
+        assert_eq!(stream.write_all(b"answer").await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+    }
+}

@@ -1,0 +1,51 @@
+//! Refuses URLs that contain bytes which are not UTF-8.
+//!
+//! Such bytes would be replaced when they are decoded, so two different keys or names could become
+//! equal.
+
+use actix_web::{
+    Error as WebError,
+    body::MessageBody,
+    dev::{ServiceRequest, ServiceResponse},
+    middleware::Next,
+};
+use percent_encoding::percent_decode_str;
+
+use crate::base::error::{Code, Error};
+
+/// Passes a request on if its URL is valid UTF-8.
+pub(super) async fn refuse_invalid_utf8<B: MessageBody>(
+    request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<B>, WebError> {
+    let uri = request.uri();
+    if is_utf8(uri.path()) && is_utf8(uri.query().unwrap_or_default()) {
+        return next.call(request).await;
+    }
+    let message = "the URL has bytes that are not UTF-8; encode text as UTF-8, and each of its bytes \
+                   as %XX";
+    Err(Error::new(Code::InvalidArgument, message).into())
+}
+
+/// Returns whether a part of a URL is valid UTF-8 after decoding.
+fn is_utf8(encoded: &str) -> bool {
+    percent_decode_str(encoded).decode_utf8().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: text is accepted in whatever way it is encoded, and all other bytes are refused.
+    #[test]
+    fn only_valid_utf8_is_accepted() {
+        for text in
+            ["", "/v1/status", "key=a%20b", "key=%C3%A9", "key=é", "100%", "%zz", "%4", "%%41"]
+        {
+            assert!(is_utf8(text), "{text}");
+        }
+        for other in ["key=%FF", "%C3", "%c3%28", "a%80b", "/%fe/%ff"] {
+            assert!(!is_utf8(other), "{other}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! `GET /metrics`. Gauges are read anew for each request, so none outlives its peer or leader.
+
+use std::time::Duration;
+
+use actix_web::{HttpResponse, web};
+use consensus_core::divergence::Verdict;
+use metrics::{Label, describe_gauge, gauge, with_local_recorder};
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
+use tokio::time::timeout;
+
+use super::connections::HttpConnections;
+use crate::{base::sync::lock, group::hosted::Group, node::Shared};
+
+/// How long a request waits for the gauges that actors must answer.
+const TIME_LIMIT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+struct Gauges<'a> {
+    recorder: &'a PrometheusRecorder,
+    labels: Vec<Label>,
+}
+
+impl Gauges<'_> {
+    fn with(&self, label: &'static str, value: impl ToString) -> Self {
+        let mut gauges = self.clone();
+        // The exporter would take a backslash in the value for the start of an escape.
+        gauges.labels.push(Label::new(label, value.to_string().replace('\\', "\\\\")));
+        gauges
+    }
+
+    fn set(&self, name: &str, help: &'static str, value: impl Into<f64>) {
+        with_local_recorder(self.recorder, || {
+            describe_gauge!(format!("consensus_{name}"), help);
+            gauge!(format!("consensus_{name}"), self.labels.clone()).set(value.into());
+        });
+    }
+}
+
+pub(super) async fn metrics(
+    node: web::Data<Shared>,
+    connections: web::Data<HttpConnections>,
+) -> HttpResponse {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let gauges = Gauges { recorder: &recorder, labels: Vec::new() };
+    read_node(&node, &connections, &gauges);
+    let groups = node.groups.all();
+    groups.iter().for_each(|(name, group)| read_group(&node, group, &gauges.with("group", name)));
+    let asked = async {
+        for (name, group) in groups.iter().filter(|(_, it)| it.status().1.leader == Some(node.id)) {
+            read_as_leader(&node, name, group, &gauges.with("group", name)).await;
+        }
+    };
+    timeout(TIME_LIMIT, asked).await.ok();
+    HttpResponse::Ok()
+        .content_type("text/plain; version=0.0.4; charset=utf-8")
+        .body(recorder.handle().render() + &node.metrics.render())
+}
+
+fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) {
+    let info = gauges.with("cluster", &node.cluster).with("node", node.id.number());
+    info.with("version", env!("CARGO_PKG_VERSION")).set(
+        "node_info",
+        "The identity of the node.",
+        1,
+    );
+    gauges.set("disk_full", "Whether the journal cannot be written.", node.records.is_disk_full());
+    gauges.set("ready", "Whether /readyz answers 200.", node.unready_reason(None).is_none());
+    let are_lost = node.lost_acceptors().is_some();
+    gauges.set("acceptors_lost", "Whether decisions wait for `accept-loss`.", are_lost);
+    let health = node.identity.reports.health();
+    let (mut peers, suspicion) = (0, node.identity.failure_detector.suspicion());
+    for peer in node.identity.addresses().into_keys().filter(|peer| *peer != node.id) {
+        let is_up = node.identity.failure_detector.is_present(peer);
+        gauges.with("peer", peer.number()).set("peer_up", "Whether the peer is heard.", is_up);
+        if let Some(phi) = suspicion.get(&peer) {
+            gauges.with("peer", peer.number()).set("peer_suspicion", "Phi of the peer.", *phi);
+        }
+        if let Some(health) = health.get(&peer).filter(|_| is_up) {
+            gauges.with("peer", peer.number()).set(
+                "peer_clock_offset_seconds",
+                "How far the peer's clock is ahead.",
+                health.clock_offset_ms as f64 / 1e3,
+            );
+        }
+        peers += usize::from(is_up);
+    }
+    for (kind, count) in
+        [("peer", peers), ("client", node.client_limit.count()), ("http", connections.count())]
+    {
+        gauges.with("kind", kind).set("connections", "Open incoming connections.", count as f64);
+    }
+    for (name, branches) in node.transactions.in_doubt() {
+        let count = branches.map_or(f64::NAN, |count| count as f64);
+        gauges.with("participant", name).set(
+            "participant_in_doubt",
+            "Branches of a service in doubt.",
+            count,
+        );
+    }
+    if let Some(tls) = &node.security.tls {
+        gauges.set(
+            "certificate_expiry_days",
+            "Days until the certificate expires.",
+            tls.days_left(),
+        );
+        let has_failed = lock(&node.security.reload_error).is_some();
+        gauges.set("reload_failed", "Whether changed TLS files cannot be used.", has_failed);
+    }
+}
+
+fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
+    let (_, status, applied) = group.status();
+    gauges.set("has_leader", "Whether a leader is known.", status.leader.is_some());
+    gauges.set("is_leader", "Whether this node leads.", status.leader == Some(node.id));
+    gauges.set("term", "The term, ballot or view.", status.term as f64);
+    gauges.set("committed_index", "The last committed index.", status.committed.0 as f64);
+    gauges.set("applied_index", "The last applied index.", applied.0 as f64);
+    let bytes = group.log.status.snapshots().last().map_or(0, |it| it.length);
+    gauges.set("snapshot_bytes", "The size of the latest snapshot.", bytes as f64);
+    gauges.set(
+        "stopped",
+        "Whether the replica has stopped.",
+        group.log.status.release().stopped.is_some(),
+    );
+    let (transactions, oldest) = group.transaction_status();
+    gauges.set(
+        "transactions_in_doubt",
+        "Transactions without a decision.",
+        transactions.in_doubt as f64,
+    );
+    gauges.set(
+        "in_doubt_age_seconds",
+        "The age of the oldest of them.",
+        oldest.unwrap_or_default().as_secs_f64(),
+    );
+    let (index, verdict) =
+        group.log.status.comparison().unwrap_or_else(|| (Default::default(), Verdict::Agrees));
+    gauges.set("compared_index", "The index of the last comparison of states.", index.0 as f64);
+    let data = group.eventual().map(|data| data.status());
+    let differs = verdict != Verdict::Agrees || data.as_ref().is_some_and(|it| it.mismatches > 0);
+    gauges.set("divergence", "Whether the state differs from others.", differs);
+    if let Some(data) = data {
+        let hints: usize = data.hints.values().sum();
+        gauges.set("eventual_hints", "Keys that peers may lack.", hints as f64);
+        gauges.set("eventual_pending_keys", "Keys with marks.", data.pending_keys as f64);
+    }
+}
+
+async fn read_as_leader(node: &Shared, name: &str, group: &Group, gauges: &Gauges<'_>) {
+    let status = group.status().1;
+    for (peer, matched) in group.followers().await.unwrap_or_default() {
+        // A follower that has not answered lacks at least the log after the snapshot.
+        let matched = if matched.0 == 0 { status.snapshot } else { matched };
+        let lag = status.last.0.saturating_sub(matched.0);
+        gauges.with("peer", peer.number()).set(
+            "peer_lag_entries",
+            "Entries that the peer lacks.",
+            lag as f64,
+        );
+    }
+    if let Ok(sagas) = node.sagas(name)
+        && let Ok(stuck) = sagas.stuck(None).await
+    {
+        gauges.set("sagas_stuck", "Sagas that need an operator, up to 1024.", stuck.len() as f64);
+    }
+}

@@ -1,0 +1,224 @@
+//! `GET /openapi.json`: the routes, and each group's commands and queries, in OpenAPI 3.1.
+
+use std::collections::BTreeSet;
+
+use actix_web::{HttpResponse, web};
+use consensus_core::{Operation, sorted::SortedMap};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::{Value, json};
+
+use super::{
+    levels::SESSION_TOKEN,
+    routes::{ROUTES, RouteInfo},
+};
+use crate::{
+    base::error::{Error, Result},
+    config::sharding::family_of,
+    group::hosted::Group,
+    node::Shared,
+    schema::Schemas,
+};
+
+pub(super) async fn openapi(node: web::Data<Shared>) -> Result<HttpResponse> {
+    // Tracing a type runs the application's `Deserialize`, which may be slow or panic.
+    let document = web::block(move || describe_node(&node)).await;
+    let message = "the `Deserialize` of an argument or a reply has panicked; see the node's log";
+    Ok(HttpResponse::Ok().json(document.map_err(|_| Error::application(message))?))
+}
+
+#[derive(Default)]
+struct Document {
+    paths: SortedMap<String, SortedMap<String, Value>>,
+    ids: BTreeSet<String>,
+    arguments: Schemas,
+    replies: Schemas,
+}
+
+fn describe_node(node: &Shared) -> Value {
+    let mut document = Document { arguments: Schemas::of_arguments(), ..Document::default() };
+    // Calls get a path of their own for each group and operation.
+    for route in
+        ROUTES.iter().filter(|it| !it.path.contains("/commands/") && !it.path.contains("/queries/"))
+    {
+        document.add(route.method, route.path, route.name.to_owned(), describe_route(route));
+    }
+    let groups = node.groups.all();
+    let by_name =
+        groups.iter().filter(|(_, group)| !group.kind.keeps_sagas).map(|(name, group)| {
+            (family_of(name).filter(|it| node.is_family(it)).unwrap_or(name), group)
+        });
+    for (name, group) in by_name.collect::<SortedMap<_, _>>() {
+        document.add_group(name, node.is_family(name), group);
+    }
+    let mut schemas = document.arguments.components;
+    schemas.extend(document.replies.components);
+    let outcome = json!({ "type": "string", "enum": ["applied", "not_applied", "unknown"] });
+    schemas.insert(
+        "Problem".to_owned(),
+        object(json!({ "code": text(), "outcome": outcome, "detail": text() })),
+    );
+    let security =
+        if node.settings().serves_https() { json!([{ "token": [] }]) } else { json!([]) };
+    json!({
+        "openapi": "3.1.0",
+        "info": { "title": node.cluster, "version": env!("CARGO_PKG_VERSION") },
+        "paths": document.paths,
+        "security": security,
+        "components": {
+            "schemas": schemas,
+            "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
+        },
+    })
+}
+
+impl Document {
+    fn add(&mut self, method: &str, path: &str, mut id: String, mut operation: Value) {
+        while !self.ids.insert(id.clone()) {
+            id.push('2');
+        }
+        operation["operationId"] = id.into();
+        operation["responses"]["default"] = json!({
+            "description": "An error. `outcome` says whether a command was applied.",
+            "content": content("application/problem+json", json!({ "$ref": PROBLEM })),
+        });
+        let in_path = path.split('/').filter_map(|it| it.strip_prefix('{')?.strip_suffix('}'));
+        let parameters =
+            operation["parameters"].as_array_mut().expect("each operation has the list");
+        parameters.extend(in_path.map(|name| parameter(name, "path")));
+        self.paths.entry(path.to_owned()).or_default().insert(method.to_lowercase(), operation);
+    }
+
+    fn add_group(&mut self, name: &str, is_family: bool, group: &Group) {
+        const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'_').remove(b'-');
+        (group.kind.add_schemas)(&mut self.arguments, &mut self.replies);
+        let (interface, key) =
+            (group.kind.state.interface, if is_family { "/keys/{key}" } else { "" });
+        for (method, kind, operations) in
+            [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]
+        {
+            for operation in operations {
+                let path = format!(
+                    "/v1/groups/{name}{key}/{kind}/{}",
+                    utf8_percent_encode(operation.name, &ENCODED)
+                );
+                let mut described = self.describe_call(operation, method == "POST");
+                described["tags"] = json!([name]);
+                if group.is_eventual() {
+                    add_levels(&mut described, method != "GET");
+                }
+                self.add(method, &path, format!("{name}_{}", operation.name), described);
+            }
+        }
+    }
+
+    fn describe_call(&mut self, operation: &Operation, is_command: bool) -> Value {
+        let key = (is_command, operation.name);
+        let arguments = self.arguments.operations.remove(&key).unwrap_or_else(|| object(json!({})));
+        let reply = self.replies.operations.remove(&key).unwrap_or_else(|| json!({}));
+        let mut described = json!({ "description": operation.doc });
+        described["responses"]["200"] = json!({
+            "description": "The reply.",
+            "headers": { "Commit-Token": { "schema": text() } },
+            "content": content(JSON, object(json!({ "reply": reply }))),
+        });
+        let header = if is_command { "Idempotency-Key" } else { "Consensus-Read" };
+        let mut parameters =
+            vec![parameter(header, "header"), parameter("Consensus-Deadline", "header")];
+        if is_command {
+            described["requestBody"] =
+                json!({ "required": true, "content": content(JSON, arguments) });
+        } else {
+            for (name, schema) in arguments["properties"].as_object().into_iter().flatten() {
+                let mut argument = parameter(name, "query");
+                argument["required"] = arguments["required"]
+                    .as_array()
+                    .is_some_and(|all| all.iter().any(|it| it == name))
+                    .into();
+                argument["schema"] = in_url(schema);
+                parameters.push(argument);
+            }
+        }
+        described["parameters"] = parameters.into();
+        described
+    }
+}
+
+/// Adds the headers of a call to an eventual group.
+fn add_levels(described: &mut Value, is_write: bool) {
+    described["responses"]["200"]["headers"] = json!({ SESSION_TOKEN: { "schema": text() } });
+    let headers = is_write.then_some("Consensus-Write").into_iter().chain([SESSION_TOKEN]);
+    let parameters = described["parameters"].as_array_mut().expect("each operation has the list");
+    parameters.extend(headers.map(|name| parameter(name, "header")));
+}
+
+/// Returns the schema of an argument in a URL, where lists and structs are texts of JSON.
+fn in_url(schema: &Value) -> Value {
+    let present = schema.pointer("/anyOf/0").unwrap_or(schema);
+    match present["type"].as_str() {
+        Some("string" | "integer" | "number" | "boolean") => present.clone(),
+        Some(_) | None => {
+            json!({ "type": "string", "contentMediaType": JSON, "contentSchema": present })
+        }
+    }
+}
+
+fn describe_route(route: &RouteInfo) -> Value {
+    let mut parameters: Vec<_> =
+        route.parameters.iter().map(|name| parameter(name, "query")).collect();
+    let answer = match route.name {
+        "livez" | "readyz" | "metrics" => content("text/plain", text()),
+        "backup" => {
+            content("application/octet-stream", json!({ "type": "string", "format": "binary" }))
+        }
+        _ => content(JSON, json!({ "type": "object", "additionalProperties": true })),
+    };
+    let mut described = json!({ "summary": route.summary, "tags": ["cluster"] });
+    described["responses"]["200"] = json!({ "description": "The answer.", "content": answer });
+    match route.role {
+        Some(role) => described["description"] = format!("Needs the role {role}.").into(),
+        None => described["security"] = json!([]),
+    }
+    let body = match route.name {
+        "decide" => Some(json!({})),
+        "run_transaction" => {
+            parameters.extend(
+                ["Idempotency-Key", "Consensus-Deadline"].map(|it| parameter(it, "header")),
+            );
+            let mut call = object(json!({ "group": text(), "call": text() }));
+            call["properties"]["key"] = text();
+            call["properties"]["arguments"] =
+                json!({ "type": "object", "additionalProperties": true });
+            Some(object(json!({ "calls": { "type": "array", "items": call } })))
+        }
+        _ => None,
+    };
+    if let Some(body) = body {
+        described["requestBody"] = json!({ "required": true, "content": content(JSON, body) });
+    }
+    described["parameters"] = parameters.into();
+    if route.name.starts_with("delete_") {
+        add_levels(&mut described, true);
+    }
+    described
+}
+
+const JSON: &str = "application/json";
+const PROBLEM: &str = "#/components/schemas/Problem";
+
+fn text() -> Value {
+    json!({ "type": "string" })
+}
+
+/// Returns the schema of an object that has all of these properties.
+fn object(properties: Value) -> Value {
+    let required: Vec<_> = properties.as_object().into_iter().flat_map(|it| it.keys()).collect();
+    json!({ "type": "object", "properties": properties, "required": required })
+}
+
+fn content(media_type: &str, schema: Value) -> Value {
+    json!({ media_type: { "schema": schema } })
+}
+
+fn parameter(name: &str, place: &str) -> Value {
+    json!({ "name": name, "in": place, "required": place == "path", "schema": text() })
+}

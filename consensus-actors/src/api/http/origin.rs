@@ -1,0 +1,105 @@
+//! Refuses requests that a foreign web page makes a browser send.
+//!
+//! Plain HTTP is for loopback only. But a browser on the same machine can reach it, and any web
+//! page can make the browser send requests. Such a request has an `Origin` of another machine. If
+//! the page's host name resolves to this machine, the request has a `Host` of another machine.
+
+use std::sync::Arc;
+
+use actix_web::{
+    Error as WebError,
+    body::MessageBody,
+    dev::{ServiceRequest, ServiceResponse},
+    http::header::{HOST, HeaderName, ORIGIN},
+    middleware::Next,
+};
+
+use crate::base::error::{Code, Error};
+
+/// The host names under which a reverse proxy forwards requests, in lower case.
+pub(super) struct Hosts(pub(super) Vec<String>);
+
+/// Passes a request on unless it comes from a foreign web page.
+pub(super) async fn refuse_foreign<B: MessageBody>(
+    request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<B>, WebError> {
+    for header in [ORIGIN, HOST] {
+        // With TLS, a browser has checked the host. It may still send a certificate for any page.
+        let is_checked = header == HOST && super::server::is_secure(&request);
+        if !is_checked && !is_local(&request, &header) {
+            let message = format!(
+                "the header {header} names another machine; a node answers programs on its own \
+                 machine, not web pages from elsewhere: call it as 127.0.0.1 or localhost, or, behind \
+                 a reverse proxy, name the host in `http_hosts`"
+            );
+            return Err(Error::new(Code::ForeignOrigin, message).into());
+        }
+    }
+    next.call(request).await
+}
+
+/// Returns whether a header is missing, or names this machine or a host of the reverse proxy.
+fn is_local(request: &ServiceRequest, header: &HeaderName) -> bool {
+    let Some(value) = request.headers().get(header) else { return true };
+    let Ok(value) = value.to_str() else { return false };
+    let authority = value.split_once("://").map_or(value, |(_, authority)| authority);
+    let host = match authority.strip_prefix('[') {
+        Some(v6) => v6.split(']').next().unwrap_or_default(),
+        None => authority.split(':').next().unwrap_or_default(),
+    };
+    let proxied = request.app_data::<Arc<Hosts>>();
+    let is_proxied = |hosts: &Arc<Hosts>| hosts.0.contains(&host.to_lowercase());
+    host.eq_ignore_ascii_case("localhost")
+        || !host.is_empty() && proxied.is_some_and(is_proxied)
+        || host.parse::<std::net::IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::test::TestRequest;
+
+    use super::*;
+
+    fn local(header: HeaderName, value: &'static str) -> bool {
+        is_local(
+            &TestRequest::default().insert_header((header.clone(), value)).to_srv_request(),
+            &header,
+        )
+    }
+
+    // Goal: the names of a reverse proxy are accepted, and parts of them are not.
+    #[test]
+    fn hosts_of_a_proxy_are_accepted() {
+        let hosts = Arc::new(Hosts(vec!["counter.example".to_owned(), String::new()]));
+        for (value, expected) in [
+            ("counter.example", true),
+            ("https://Counter.Example:8443", true),
+            ("example", false),
+            ("counter.example.evil.example", false),
+            ("", false),
+        ] {
+            let request = TestRequest::default().app_data(Arc::clone(&hosts));
+            let request = request.insert_header((ORIGIN, value)).to_srv_request();
+            assert_eq!(is_local(&request, &ORIGIN), expected, "{value}");
+        }
+    }
+
+    // Goal: all names of this machine are accepted, and names of other machines are not.
+    #[test]
+    fn foreign_hosts_are_refused() {
+        for host in ["localhost:4701", "LOCALHOST", "127.0.0.1:4701", "127.0.0.9", "[::1]:4701"] {
+            assert!(local(HOST, host), "{host}");
+        }
+        for origin in ["http://localhost:3000", "http://127.0.0.1", "https://[::1]:8443"] {
+            assert!(local(ORIGIN, origin), "{origin}");
+        }
+        for host in ["evil.example", "localhost.evil.example", "127.0.0.1.evil.example", "10.0.0.1"]
+        {
+            assert!(!local(HOST, host), "{host}");
+        }
+        for origin in ["http://evil.example", "null", "https://localhost.evil.example:443"] {
+            assert!(!local(ORIGIN, origin), "{origin}");
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! `/v1/sagas/{group}`: shows sagas, and accepts operators' requests about them.
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{Parameters, read_parameters};
+use crate::{
+    base::error::{Code, Error, Result},
+    node::Shared,
+    saga::json,
+};
+
+/// The sagas to list.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListArguments {
+    #[serde(default)]
+    stuck: bool,
+    after: Option<String>,
+}
+
+/// The arguments of an operator's request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OrderArguments {
+    #[serde(default)]
+    reason: String,
+    step: Option<String>,
+}
+
+/// Lists sagas that have not ended.
+pub(super) async fn list(
+    node: web::Data<Shared>,
+    group: web::Path<String>,
+    arguments: Parameters<ListArguments>,
+) -> Result<HttpResponse> {
+    let sagas = node.sagas(&group)?;
+    let ListArguments { stuck, after } = read_parameters(arguments, "?stuck=true&after=ID")?;
+    let after = after.as_deref().map(json::read_id).transpose()?;
+    let listed = if stuck { sagas.stuck(after).await? } else { sagas.list(after).await? };
+    let listed: Vec<_> = listed.iter().map(json::row).collect();
+    Ok(HttpResponse::Ok().json(json!({ "sagas": listed })))
+}
+
+/// Returns the state of a saga and its steps, the requests in progress, and its log.
+pub(super) async fn show(
+    node: web::Data<Shared>,
+    path: web::Path<(String, String)>,
+) -> Result<HttpResponse> {
+    let (group, id) = path.into_inner();
+    let sagas = node.sagas(&group)?;
+    let shown = sagas.show(json::read_id(&id)?).await?;
+    Ok(HttpResponse::Ok().json(json::shown(&shown, sagas.graph_of(&shown.log))))
+}
+
+/// Carries out an operator's request.
+pub(super) async fn order(
+    node: web::Data<Shared>,
+    path: web::Path<(String, String, String)>,
+    arguments: Parameters<OrderArguments>,
+    request: HttpRequest,
+) -> Result<HttpResponse> {
+    let (group, id, order) = path.into_inner();
+    let (sagas, id) = (node.sagas(&group)?, json::read_id(&id)?);
+    let wanted = "?reason=WHY, and &step=NAME to skip one";
+    let OrderArguments { reason, step } = read_parameters(arguments, wanted)?;
+    let reason = match super::auth::principal(&request).name {
+        Some(caller) if !reason.trim().is_empty() => format!("{caller}: {reason}"),
+        Some(_) | None => reason,
+    };
+    match (&*order, step) {
+        ("cancel", None) => sagas.cancel(id, &reason).await?,
+        ("retry", None) => sagas.retry(id, &reason).await?,
+        ("abandon", None) => sagas.abandon(id, &reason).await?,
+        ("skip", Some(step)) => sagas.skip(id, &step, &reason).await?,
+        ("skip", None) => {
+            let message = "the step to skip is missing; write ?step=NAME&reason=WHY";
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        ("cancel" | "retry" | "abandon", Some(_)) => {
+            let message = format!("{order} applies to the whole saga; leave out the step");
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        (_, _) => {
+            let message = format!("{order:?} is unknown; use cancel, retry, skip or abandon");
+            return Err(Error::new(Code::UnknownPath, message));
+        }
+    }
+    Ok(HttpResponse::Ok().json(json!({ "done": order })))
+}

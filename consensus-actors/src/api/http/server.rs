@@ -1,0 +1,124 @@
+//! Accepts HTTP connections. actix-web's `HttpServer` is not used, because it cannot close a
+//! connection that has stalled.
+
+use std::{io, net::TcpListener, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+
+use actix_http::{HttpService, Protocol};
+use actix_service::{ServiceFactoryExt, fn_service, map_config};
+use actix_web::{
+    App,
+    dev::{AppConfig, Extensions, Server, ServiceRequest},
+    middleware::from_fn,
+    web,
+};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::TlsAcceptor;
+
+use super::{
+    BODY_BYTES_MAX, add_routes, auth,
+    connections::{self, HttpConnections},
+    deadline::{self, READ_TIME_LIMIT, Stream, TimedStream},
+    encoding, origin, request_gate, unknown_path,
+};
+use crate::{
+    net::{tls::Tls, transport::network::keep_alive},
+    node::Shared,
+};
+
+/// How long a TLS handshake may take.
+const HANDSHAKE_TIME_LIMIT: Duration = Duration::from_secs(3);
+
+/// The time for each step of a connection beyond the limit. Health checks need its place.
+const SURPLUS_TIME_LIMIT: Duration = Duration::from_secs(1);
+
+/// How long a client may go on sending after its last answer.
+const CLOSE_TIME_LIMIT: Duration = Duration::from_secs(1);
+
+/// Marks a connection without TLS.
+struct Plain;
+
+/// Returns whether a request has come over TLS.
+pub(super) fn is_secure(request: &ServiceRequest) -> bool {
+    request.conn_data::<Plain>().is_none()
+}
+
+/// Serves HTTP for a node on `listener`, with up to `connections` connections at once.
+pub(crate) fn serve(
+    listener: TcpListener,
+    connections: usize,
+    node: Arc<Shared>,
+) -> io::Result<Server> {
+    let tls = node.security.tls.clone().filter(|_| node.settings().serves_https()).map(|tls| {
+        let mut config = tls.server_config(false);
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        (tls, TlsAcceptor::from(Arc::new(config)))
+    });
+    let hosts = Arc::new(origin::Hosts(node.http_hosts()));
+    let permits = web::Data::new(HttpConnections::new(connections));
+    let acceptor = Arc::new(Acceptor { tls, permits });
+    let service = move || {
+        let app = App::new()
+            .app_data(Arc::clone(&hosts))
+            .app_data(acceptor.permits.clone())
+            .app_data(web::Data::from(Arc::clone(&node)))
+            .app_data(web::PayloadConfig::new(BODY_BYTES_MAX))
+            .wrap(from_fn(deadline::read_in_time))
+            .wrap(from_fn(|request, next| {
+                crate::telemetry::trace::trace_request(super::routes::matched_path, request, next)
+            }))
+            .wrap(from_fn(encoding::refuse_invalid_utf8))
+            .wrap(from_fn(request_gate::count_requests))
+            .wrap(from_fn(auth::check_role))
+            .wrap(from_fn(origin::refuse_foreign))
+            .wrap(from_fn(connections::refuse_without_permit))
+            .configure(add_routes)
+            .default_service(web::to(unknown_path));
+        let http = HttpService::build()
+            .client_disconnect_timeout(CLOSE_TIME_LIMIT)
+            .on_connect_ext(|stream: &TimedStream, data| {
+                *data = stream.data.take();
+                data.insert(Rc::clone(&stream.deadline));
+            })
+            .finish(map_config(app, |()| AppConfig::default()));
+        let acceptor = Arc::clone(&acceptor);
+        let accept = fn_service(move |stream: TcpStream| {
+            let (acceptor, peer) = (Arc::clone(&acceptor), stream.peer_addr().ok());
+            async move { Ok((acceptor.accept(stream).await?, Protocol::Http1, peer)) }
+        });
+        accept.and_then(http)
+    };
+    let server = Server::build().workers(1).disable_signals().shutdown_timeout(2);
+    // Some more connections are accepted, so that their requests can be refused with a message.
+    let server = server.max_concurrent_connections(connections + connections / 8 + 1);
+    Ok(server.listen("http", listener, service)?.run())
+}
+
+struct Acceptor {
+    tls: Option<(Tls, TlsAcceptor)>,
+    permits: web::Data<HttpConnections>,
+}
+
+impl Acceptor {
+    async fn accept(&self, stream: TcpStream) -> io::Result<TimedStream> {
+        keep_alive(&stream);
+        let mut data = Extensions::new();
+        let time_limit =
+            if self.permits.assign(&mut data) { READ_TIME_LIMIT } else { SURPLUS_TIME_LIMIT };
+        let stream: Pin<Box<dyn Stream>> = match &self.tls {
+            Some((tls, acceptor)) => {
+                let handshake =
+                    timeout(time_limit.min(HANDSHAKE_TIME_LIMIT), acceptor.accept(stream));
+                let stream = handshake.await??;
+                auth::note_certificate(tls, stream.get_ref().1, &mut data);
+                Box::pin(stream)
+            }
+            None => {
+                data.insert(Plain);
+                Box::pin(stream)
+            }
+        };
+        let stream = TimedStream::new(stream, time_limit);
+        stream.data.set(data);
+        Ok(stream)
+    }
+}

@@ -1,0 +1,284 @@
+//! `/v1/transactions`: runs transactions, and shows those that are not finished.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use actix_web::{HttpRequest, HttpResponse, web};
+use consensus_core::{
+    GroupId, WallTime,
+    transaction::{Decision, Participant, TransactionCommand, TransactionId, Unfinished, WaitsFor},
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Body, Parameters, deadline, header, read_body, read_parameters};
+use crate::{
+    base::{
+        arguments,
+        duration::IntoDuration,
+        error::{Code, Error, Result},
+    },
+    group::{
+        calls::encoding::idempotency_key,
+        hosted::Group,
+        named_call::{Arguments, NamedCall},
+    },
+    node::Shared,
+    transactions,
+};
+
+/// The maximum number of calls in a request.
+const CALLS_MAX: usize = 256;
+
+/// A transaction in a request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Transaction {
+    calls: Vec<CallInTransaction>,
+    timeout: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CallInTransaction {
+    group: String,
+    /// The key of the state, if the group is a family.
+    key: Option<String>,
+    /// The command or query.
+    call: String,
+    #[serde(default)]
+    arguments: serde_json::Map<String, Value>,
+    /// The arguments as texts, each of which is read as the type that the operation expects.
+    #[serde(default)]
+    texts: BTreeMap<String, String>,
+}
+
+const FORM: &str = "{\"calls\":[{\"group\":\"bank\",\"key\":\"alice\",\"call\":\"withdraw\",\
+                    \"arguments\":{\"cents\":30}}]}";
+
+/// Runs a transaction.
+pub(super) async fn run(
+    node: web::Data<Shared>,
+    request: HttpRequest,
+    body: Body,
+) -> Result<HttpResponse> {
+    node.check_membership()?;
+    let Transaction { calls, timeout } =
+        crate::base::json::read(&read_body(body)?).map_err(|error| {
+            let message = format!("the body is not a transaction: {error}; write {FORM}");
+            Error::new(Code::MalformedBody, message)
+        })?;
+    if calls.is_empty() || calls.len() > CALLS_MAX {
+        let message = format!("a transaction has 1 to {CALLS_MAX} calls, not {}", calls.len());
+        return Err(Error::new(Code::InvalidArgument, message));
+    }
+    let mut planned = Vec::with_capacity(calls.len());
+    for (position, it) in calls.into_iter().enumerate() {
+        let state = it.key.as_deref();
+        let names = it.arguments.keys().chain(it.texts.keys()).map(String::as_str);
+        arguments::check_names(names.collect()).map_err(|reason| {
+            Error::new(Code::InvalidArgument, format!("call {}: {reason}", position + 1))
+        })?;
+        let arguments = match it.texts.is_empty() {
+            true => Arguments::Json(it.arguments),
+            false => Arguments::Text(it.texts.into_iter().collect()),
+        };
+        let named = NamedCall { state, name: &it.call, arguments, eventual: Default::default() };
+        let call = node.group_of(&it.group, state).and_then(|group| {
+            let is_command =
+                group.kind.state.interface.queries.iter().all(|query| query.name != it.call);
+            node.authorize(&super::auth::principal(&request), &it.group, (&it.call, is_command))?;
+            group
+                .transaction_call(named)
+                .map(|ask| transactions::PlannedCall::Group { sink: group.sink(), ask })
+        });
+        planned.push(call.map_err(|error| error.with_prefix(&format!("call {}: ", position + 1)))?);
+    }
+    let key = header(&request, "Idempotency-Key", Code::InvalidKey)?;
+    let key = key.map(idempotency_key).transpose()?;
+    let timeout = timeout.map(|timeout| timeout.into_duration()).transpose()?;
+    let timeout = timeout.or(deadline(&request)?);
+    let home = transactions::Home::Node(Arc::clone(&node.transactions));
+    let replies = transactions::run(home, planned, key, timeout).await?;
+    let replies: Vec<Value> =
+        replies.iter().map(|reply| arguments::to_json(reply)).collect::<Result<_>>()?;
+    Ok(HttpResponse::Ok().json(json!({ "replies": replies })))
+}
+
+/// A transaction that a group has not finished.
+struct Found {
+    group: String,
+    unfinished: Unfinished,
+    age: Duration,
+}
+
+async fn find(node: &Shared, only: Option<TransactionId>) -> Vec<Found> {
+    let groups: Vec<(String, Arc<Group>)> =
+        node.groups.all().iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect();
+    let mut found = Vec::new();
+    for (name, group) in groups {
+        let Ok(report) = group.transactions().await else { continue };
+        let age = |since: WallTime| report.now.since(since);
+        let unfinished = report.unfinished.into_iter();
+        let unfinished = unfinished.filter(|it| only.is_none_or(|id| it.id == id));
+        found.extend(unfinished.map(|unfinished| Found {
+            group: name.clone(),
+            age: age(unfinished.since),
+            unfinished,
+        }));
+    }
+    found
+}
+
+fn describe(node: &Shared, Found { group, unfinished, age }: &Found) -> Value {
+    let name = |id: &GroupId| {
+        let name = node.groups.name(*id);
+        name.map_or_else(|| format!("{id:?}"), |name| name.to_string())
+    };
+    let decision = |decision: &Decision| match decision {
+        Decision::Commit => "commit",
+        Decision::Abort => "abort",
+    };
+    let mut described = json!({
+        "id": unfinished.id.to_string(),
+        "group": group,
+        "age_ms": age.as_millis() as u64,
+    });
+    let more = match &unfinished.waits_for {
+        WaitsFor::Decision { home, .. } => json!({ "state": "in_doubt", "home": name(home) }),
+        WaitsFor::Participants(participants) => {
+            let participants = participants.iter().map(|participant| match participant {
+                Participant::Group(id) => name(id),
+                Participant::Service(name) => name.clone(),
+            });
+            json!({ "state": "committed", "waits_for": participants.collect::<Vec<_>>() })
+        }
+        WaitsFor::Operator { decision: own, actual, home, .. } => json!({
+            "state": "overridden",
+            "home": name(home),
+            "decision": decision(own),
+            "actual": actual.as_ref().map(decision),
+        }),
+    };
+    if let (Some(described), Value::Object(more)) = (described.as_object_mut(), more) {
+        described.extend(more);
+    }
+    described
+}
+
+/// A transaction is usually finished within this time, and not listed before that.
+const USUAL_AGE: Duration = Duration::from_secs(1);
+
+/// The transactions to list.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ListArguments {
+    /// Whether young ones are listed, too.
+    #[serde(default)]
+    all: bool,
+}
+
+/// Lists the transactions that the groups on this node have not finished.
+pub(super) async fn list(
+    node: web::Data<Shared>,
+    arguments: Parameters<ListArguments>,
+) -> Result<HttpResponse> {
+    let ListArguments { all } = read_parameters(arguments, "?all=true, or no parameters")?;
+    let found = find(&node, None).await;
+    let found = found.iter().filter(|it| all || it.age >= USUAL_AGE);
+    let found: Vec<Value> = found.map(|it| describe(&node, it)).collect();
+    Ok(HttpResponse::Ok().json(json!({ "transactions": found })))
+}
+
+fn read_id(text: &str) -> Result<TransactionId> {
+    text.parse().map_err(|error| {
+        Error::new(Code::InvalidArgument, format!("{text:?} is not a transaction: {error}"))
+    })
+}
+
+async fn find_one(node: &Shared, id: &str) -> Result<(TransactionId, Vec<Found>)> {
+    let id = read_id(id)?;
+    let found = find(node, Some(id)).await;
+    if found.is_empty() {
+        let message = format!(
+            "no group on this node has an unfinished transaction {id}; it is finished, or it has \
+             never begun here"
+        );
+        return Err(Error::new(Code::UnknownTransaction, message));
+    }
+    Ok((id, found))
+}
+
+/// Shows an unfinished transaction, with a row for each group.
+pub(super) async fn show(node: web::Data<Shared>, id: web::Path<String>) -> Result<HttpResponse> {
+    let (_, found) = find_one(&node, &id).await?;
+    let found: Vec<Value> = found.iter().map(|it| describe(&node, it)).collect();
+    Ok(HttpResponse::Ok().json(json!({ "transactions": found })))
+}
+
+/// The arguments of an operator's request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct OrderArguments {
+    reason: Option<String>,
+    decision: Option<String>,
+}
+
+/// Carries out an operator's request. `resolve` decides for the groups that are in doubt, and
+/// `forget` deletes what is known of such a decision.
+pub(super) async fn order(
+    node: web::Data<Shared>,
+    path: web::Path<(String, String)>,
+    arguments: Parameters<OrderArguments>,
+) -> Result<HttpResponse> {
+    const WANTED: &str = "?decision=commit&reason=WHY, or ?decision=abort&reason=WHY";
+    let (id, order) = path.into_inner();
+    let OrderArguments { reason, decision } = read_parameters(arguments, WANTED)?;
+    let (id, found) = find_one(&node, &id).await?;
+    let reason = reason.filter(|reason| !reason.trim().is_empty());
+    let (command, is_concerned): (_, fn(&WaitsFor) -> bool) = match (&*order, decision.as_deref()) {
+        ("resolve", Some("commit" | "abort")) if reason.is_none() => {
+            let message = "a reason is missing, which is written to the log; add &reason=WHY";
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        ("resolve", Some(decision @ ("commit" | "abort"))) => {
+            let decision = match decision {
+                "commit" => Decision::Commit,
+                _ => Decision::Abort,
+            };
+            (TransactionCommand::Override { id, decision }, |it| {
+                matches!(it, WaitsFor::Decision { .. })
+            })
+        }
+        ("forget", None) => (TransactionCommand::ForgetOverride { id }, |it| {
+            matches!(it, WaitsFor::Operator { .. })
+        }),
+        ("resolve" | "forget", _) => {
+            let message = format!("the arguments of {order:?} are invalid; write {WANTED}");
+            return Err(Error::new(Code::InvalidArgument, message));
+        }
+        _ => {
+            let message = format!("{order:?} is unknown; use resolve or forget");
+            return Err(Error::new(Code::UnknownPath, message));
+        }
+    };
+    let concerned: Vec<&Found> =
+        found.iter().filter(|it| is_concerned(&it.unfinished.waits_for)).collect();
+    if concerned.is_empty() {
+        let message = format!(
+            "{order:?} is not possible for the transaction {id}: {}",
+            if order == "forget" {
+                "no operator has decided for one of its groups"
+            } else {
+                "no group on this node waits for its decision"
+            }
+        );
+        return Err(Error::new(Code::OrderRefused, message));
+    }
+    let mut groups = Vec::new();
+    for Found { group, .. } in concerned {
+        node.transactions.send_to_group(GroupId::named(group), &command, None).await?;
+        tracing::warn!(transaction = %id, %group, %order, ?decision, ?reason, "an operator decided");
+        groups.push(group);
+    }
+    Ok(HttpResponse::Ok().json(json!({ "done": order, "groups": groups })))
+}

@@ -1,0 +1,485 @@
+//! Conversion of arguments from JSON and URL texts, as tools write them, to the serde enums of
+//! state machines, whose variants are tagged by name.
+
+use consensus_core::{Outcome, msgpack::read_value};
+use serde::{
+    Deserializer,
+    de::{
+        DeserializeOwned, DeserializeSeed, EnumAccess, IntoDeserializer, SeqAccess, VariantAccess,
+        Visitor,
+        value::{Error as Reason, MapDeserializer, SeqDeserializer},
+    },
+    forward_to_deserialize_any,
+};
+use serde_json::Value;
+
+use crate::base::{
+    duration::IntoDuration,
+    error::{Code, Error, Result},
+    json::Json,
+};
+
+/// The name of an operation, and the key of the state that it is for, if the state is keyed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OperationName<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) key: Option<&'a str>,
+}
+
+/// Builds the variant `name` from a JSON object of arguments.
+pub(crate) fn from_json<T: DeserializeOwned>(
+    name: OperationName<'_>,
+    arguments: serde_json::Map<String, Value>,
+) -> Result<T, String> {
+    build_variant(name, arguments.into_iter().map(|(name, value)| (name, RawValue::Json(value))))
+}
+
+/// Builds the variant `name` from texts. Each text is parsed as the type of its field.
+pub(crate) fn from_text<T: DeserializeOwned>(
+    name: OperationName<'_>,
+    arguments: Vec<(String, String)>,
+) -> Result<T, String> {
+    check_names(arguments.iter().map(|(name, _)| name.as_str()).collect())?;
+    let arguments = arguments.into_iter();
+    build_variant(name, arguments.map(|(name, text)| (name, RawValue::Text(Text(text)))))
+}
+
+/// Refuses an argument that is named twice.
+pub(crate) fn check_names(mut names: Vec<&str>) -> Result<(), String> {
+    names.sort_unstable();
+    match names.windows(2).find(|pair| pair[0] == pair[1]) {
+        Some(pair) => Err(format!("`{}` is named twice; give each argument once", pair[0])),
+        None => Ok(()),
+    }
+}
+
+fn build_variant<T: DeserializeOwned>(
+    OperationName { name, key }: OperationName<'_>,
+    arguments: impl Iterator<Item = (String, RawValue)>,
+) -> Result<T, String> {
+    let arguments = arguments.map(|(name, value)| Argument { name, value }).collect();
+    let variant = Variant { name, arguments };
+    let built = match key {
+        None => T::deserialize(variant),
+        Some(key) => T::deserialize(ForKey { key, variant }),
+    };
+    built.map_err(|error| error.to_string())
+}
+
+/// An operation for the state of one key, as `consensus_core::ForKey` reads it.
+struct ForKey<'a> {
+    key: &'a str,
+    variant: Variant<'a>,
+}
+
+impl<'de> Deserializer<'de> for ForKey<'_> {
+    type Error = Reason;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
+        visitor.visit_seq(KeyThenVariant { key: Some(self.key), variant: Some(self.variant) })
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
+        unit unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier
+        ignored_any
+    }
+}
+
+struct KeyThenVariant<'a> {
+    key: Option<&'a str>,
+    variant: Option<Variant<'a>>,
+}
+
+impl<'de> SeqAccess<'de> for KeyThenVariant<'_> {
+    type Error = Reason;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Reason> {
+        match (self.key.take(), self.variant.take_if(|_| self.key.is_none())) {
+            (Some(key), variant) => {
+                self.variant = variant;
+                seed.deserialize(key.into_deserializer()).map(Some)
+            }
+            (None, Some(variant)) => seed.deserialize(variant).map(Some),
+            (None, None) => Ok(None),
+        }
+    }
+}
+
+/// Turns an encoded reply into JSON.
+pub(crate) fn to_json(reply: &[u8]) -> Result<Value> {
+    let shown = read_value(reply);
+    shown.map(|Json(value)| value).map_err(|error| {
+        let message = format!("the reply cannot be shown as JSON: {error}; use a typed client");
+        Error::new(Code::Undecodable, message).with_outcome(Outcome::Applied)
+    })
+}
+
+/// An enum's variant by name, with its fields.
+struct Variant<'a> {
+    name: &'a str,
+    arguments: Vec<Argument>,
+}
+
+impl<'de> Deserializer<'de> for Variant<'_> {
+    type Error = Reason;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
+        visitor.visit_enum(self)
+    }
+
+    forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf option
+        unit unit_struct newtype_struct seq tuple tuple_struct map struct enum identifier
+        ignored_any
+    }
+}
+
+impl<'de> EnumAccess<'de> for Variant<'_> {
+    type Error = Reason;
+    type Variant = Fields;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Fields), Reason> {
+        let variant = seed.deserialize(self.name.into_deserializer())?;
+        Ok((variant, Fields(self.arguments)))
+    }
+}
+
+/// The fields of a variant.
+struct Fields(Vec<Argument>);
+
+impl Fields {
+    fn map<'de>(self) -> MapDeserializer<'de, std::vec::IntoIter<(String, Argument)>, Reason> {
+        let fields = self.0.into_iter().map(|field| (field.name.clone(), field));
+        MapDeserializer::new(fields.collect::<Vec<_>>().into_iter())
+    }
+}
+
+impl<'de> VariantAccess<'de> for Fields {
+    type Error = Reason;
+
+    fn unit_variant(self) -> Result<(), Reason> {
+        match self.0.first() {
+            None => Ok(()),
+            Some(field) => Err(serde::de::Error::custom(format!("unknown field `{}`", field.name))),
+        }
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Reason> {
+        seed.deserialize(self.map())
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Reason> {
+        self.map().deserialize_any(visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Reason> {
+        self.map().deserialize_any(visitor)
+    }
+}
+
+/// An argument and its name. Error messages about the argument include the name.
+struct Argument {
+    name: String,
+    value: RawValue,
+}
+
+enum RawValue {
+    Json(Value),
+    Text(Text),
+}
+
+impl<'de> IntoDeserializer<'de, Reason> for Argument {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+/// Returns an error that names the argument.
+fn argument_error(name: &str, reason: &str) -> Reason {
+    serde::de::Error::custom(format!("argument `{name}`: {reason}"))
+}
+
+macro_rules! named {
+    ($($method:ident($($arg:ident: $kind:ty),*);)*) => {
+        $(fn $method<V: Visitor<'de>>(
+            self,
+            $($arg: $kind,)*
+            visitor: V,
+        ) -> Result<V::Value, Reason> {
+            let read = match self.value {
+                RawValue::Json(value) => {
+                    value.$method($($arg,)* visitor).map_err(|error| error.to_string())
+                }
+                RawValue::Text(text) => {
+                    text.$method($($arg,)* visitor).map_err(|error| error.to_string())
+                }
+            };
+            read.map_err(|reason| argument_error(&self.name, &reason))
+        })*
+    };
+}
+
+impl<'de> Deserializer<'de> for Argument {
+    type Error = Reason;
+
+    named! {
+        deserialize_any(); deserialize_bool();
+        deserialize_i8(); deserialize_i16(); deserialize_i32(); deserialize_i64();
+        deserialize_i128();
+        deserialize_u8(); deserialize_u16(); deserialize_u32(); deserialize_u64();
+        deserialize_u128();
+        deserialize_f32(); deserialize_f64(); deserialize_char();
+        deserialize_str(); deserialize_string(); deserialize_bytes(); deserialize_byte_buf();
+        deserialize_unit(); deserialize_unit_struct(name: &'static str);
+        deserialize_newtype_struct(name: &'static str); deserialize_seq();
+        deserialize_tuple(length: usize);
+        deserialize_tuple_struct(name: &'static str, length: usize);
+        deserialize_map();
+        deserialize_enum(name: &'static str, variants: &'static [&'static str]);
+        deserialize_identifier(); deserialize_ignored_any();
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
+        match &self.value {
+            RawValue::Json(Value::Null) => visitor.visit_none(),
+            RawValue::Text(Text(text)) if text == "null" => visitor.visit_none(),
+            RawValue::Json(_) | RawValue::Text(_) => visitor.visit_some(self),
+        }
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Reason> {
+        let text = match &self.value {
+            RawValue::Json(Value::String(text)) | RawValue::Text(Text(text)) => text.as_str(),
+            RawValue::Json(_) => "{",
+        };
+        let is_duration = (name, fields) == DURATION && !text.trim_start().starts_with(['{', '[']);
+        let read = match (is_duration.then(|| text.into_duration()), self.value) {
+            (Some(duration), _) => {
+                duration.map_err(|error| error.message().to_owned()).and_then(|duration| {
+                    let parts = [duration.as_secs(), duration.subsec_nanos().into()];
+                    let parts: SeqDeserializer<_, Reason> = SeqDeserializer::new(parts.into_iter());
+                    parts.deserialize_any(visitor).map_err(|error| error.to_string())
+                })
+            }
+            (None, RawValue::Json(value)) => {
+                value.deserialize_struct(name, fields, visitor).map_err(|error| error.to_string())
+            }
+            (None, RawValue::Text(text)) => {
+                text.deserialize_struct(name, fields, visitor).map_err(|error| error.to_string())
+            }
+        };
+        read.map_err(|reason| argument_error(&self.name, &reason))
+    }
+}
+
+/// The names that serde uses for a [`Duration`](std::time::Duration) and its fields. An argument of
+/// this type can also be written as in settings: `5s`.
+const DURATION: (&str, &[&str]) = ("Duration", &["secs", "nanos"]);
+
+/// A text that is parsed as the type of its field: as a number for a number, as JSON for a list or
+/// a map.
+struct Text(String);
+
+impl Text {
+    fn json(&self) -> Result<Value, Reason> {
+        crate::base::json::read(self.0.as_bytes()).map_err(serde::de::Error::custom)
+    }
+}
+
+macro_rules! parsed {
+    ($($method:ident => $visit:ident, $kind:ty;)*) => {
+        $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
+            match self.0.parse::<$kind>() {
+                Ok(value) => visitor.$visit(value),
+                Err(_) => visitor.visit_string(self.0),
+            }
+        })*
+    };
+}
+
+macro_rules! by_json {
+    ($($method:ident($($extra:ty),*);)*) => {
+        $(fn $method<V: Visitor<'de>>(self, $(_: $extra,)* visitor: V) -> Result<V::Value, Reason> {
+            self.json()?.deserialize_any(visitor).map_err(serde::de::Error::custom)
+        })*
+    };
+}
+
+impl<'de> Deserializer<'de> for Text {
+    type Error = Reason;
+
+    parsed! {
+        deserialize_bool => visit_bool, bool;
+        deserialize_i8 => visit_i8, i8;
+        deserialize_i16 => visit_i16, i16;
+        deserialize_i32 => visit_i32, i32;
+        deserialize_i64 => visit_i64, i64;
+        deserialize_i128 => visit_i128, i128;
+        deserialize_u8 => visit_u8, u8;
+        deserialize_u16 => visit_u16, u16;
+        deserialize_u32 => visit_u32, u32;
+        deserialize_u64 => visit_u64, u64;
+        deserialize_u128 => visit_u128, u128;
+        deserialize_f32 => visit_f32, f32;
+        deserialize_f64 => visit_f64, f64;
+    }
+
+    by_json! {
+        deserialize_unit();
+        deserialize_unit_struct(&'static str);
+        deserialize_seq();
+        deserialize_tuple(usize);
+        deserialize_tuple_struct(&'static str, usize);
+        deserialize_map();
+        deserialize_struct(&'static str, &'static [&'static str]);
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
+        if self.0 == "null" { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Reason> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Reason> {
+        if variants.contains(&self.0.as_str()) {
+            return visitor.visit_enum(self.0.into_deserializer());
+        }
+        let json = self.json()?;
+        json.deserialize_enum(name, variants, visitor).map_err(serde::de::Error::custom)
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
+        visitor.visit_string(self.0)
+    }
+
+    forward_to_deserialize_any! { char str string bytes byte_buf identifier ignored_any }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde::Deserialize;
+
+    use super::*;
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    enum Command {
+        Add { by: i64 },
+        Put { key: String, value: Option<String>, tags: Vec<u8> },
+        Clear,
+        Nested(Inner),
+        Wait { at_most: Duration, then: Option<Duration> },
+    }
+
+    #[derive(Debug, PartialEq, Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Inner {
+        flag: bool,
+    }
+
+    fn plain(name: &str) -> OperationName<'_> {
+        OperationName { name, key: None }
+    }
+
+    fn text(name: &str, pairs: &[(&str, &str)]) -> Result<Command, String> {
+        let pairs = pairs.iter().map(|(name, text)| ((*name).to_owned(), (*text).to_owned()));
+        from_text(plain(name), pairs.collect())
+    }
+
+    // Goal: a text is parsed as the type of its field; digits stay a string if the field is a
+    // string.
+    #[test]
+    fn text_is_parsed_as_the_type_of_its_field() {
+        assert_eq!(text("add", &[("by", "-7")]), Ok(Command::Add { by: -7 }));
+        let put = Command::Put { key: "1".into(), value: Some("2".into()), tags: vec![3, 4] };
+        assert_eq!(text("put", &[("key", "1"), ("value", "2"), ("tags", "[3,4]")]), Ok(put));
+        assert_eq!(text("clear", &[]), Ok(Command::Clear));
+        assert_eq!(text("nested", &[("flag", "true")]), Ok(Command::Nested(Inner { flag: true })));
+    }
+
+    // Goal: a text that does not match the type is refused with the reason.
+    #[test]
+    fn invalid_text_is_refused() {
+        assert!(text("add", &[("by", "seven")]).unwrap_err().contains("expected i64"));
+        assert!(text("add", &[("by", "1"), ("by", "2")]).unwrap_err().contains("named twice"));
+        assert!(text("add", &[]).unwrap_err().contains("missing field `by`"));
+        assert!(text("clear", &[("by", "1")]).unwrap_err().contains("unknown field `by`"));
+        assert!(text("nested", &[("flog", "true")]).unwrap_err().contains("unknown field `flog`"));
+    }
+
+    // Goal: JSON is converted to variants with fields and without.
+    #[test]
+    fn json_is_converted_to_variants() {
+        let json = |name, body: Value| {
+            from_json(plain(name), body.as_object().cloned().unwrap_or_default())
+        };
+        assert_eq!(json("add", serde_json::json!({"by": 1})), Ok(Command::Add { by: 1 }));
+        assert_eq!(json("clear", serde_json::json!({})), Ok(Command::Clear));
+        let wrong: Result<Command, String> = json("add", serde_json::json!({"by": "x"}));
+        assert!(wrong.unwrap_err().starts_with("argument `by`: invalid type"));
+    }
+
+    // Goal: an operation for a keyed state is read with its key, from texts and from JSON.
+    #[test]
+    fn operation_is_read_with_its_key() {
+        let name = OperationName { name: "add", key: Some("alice") };
+        let add = Ok(consensus_core::ForKey("alice".to_owned(), Command::Add { by: 1 }));
+        assert_eq!(from_text(name, vec![("by".to_owned(), "1".to_owned())]), add);
+        let body = serde_json::Map::from_iter([("by".to_owned(), 1.into())]);
+        assert_eq!(from_json(name, body), add);
+        let missing: Result<consensus_core::ForKey<Command>, _> = from_text(name, Vec::new());
+        assert!(missing.unwrap_err().contains("missing field `by`"));
+    }
+
+    // Goal: a duration can be written as in settings and as serde encodes it, in texts and in JSON.
+    #[test]
+    fn duration_is_written_as_in_settings() {
+        let wait = |ms, then: Option<u64>| {
+            let (at_most, then) = (Duration::from_millis(ms), then.map(Duration::from_secs));
+            Ok(Command::Wait { at_most, then })
+        };
+        let whole = r#"{"secs":5,"nanos":250000000}"#;
+        for (at_most, then, expected) in [
+            ("5s", "2m", wait(5_000, Some(120))),
+            ("250ms", "null", wait(250, None)),
+            (whole, "1s", wait(5_250, Some(1))),
+            ("[5,0]", "[1,0]", wait(5_000, Some(1))),
+        ] {
+            assert_eq!(text("wait", &[("at_most", at_most), ("then", then)]), expected);
+            let json = |text: &str| serde_json::from_str(text).unwrap_or_else(|_| text.into());
+            let body = [("at_most", json(at_most)), ("then", json(then))];
+            let body = body.map(|(name, value)| (name.to_owned(), value));
+            assert_eq!(from_json(plain("wait"), body.into_iter().collect()), expected);
+        }
+        let wrong = text("wait", &[("at_most", "5 parsecs")]).unwrap_err();
+        assert!(wrong.starts_with("argument `at_most`: \"5 parsecs\" is not"), "{wrong}");
+    }
+}

@@ -1,0 +1,1 @@
+../../../../consensus-macros/src/duration/text.rs

@@ -1,0 +1,67 @@
+//! What sagas and transactions share when a PostgreSQL database takes part in them.
+
+use std::{error::Error as StdError, fmt::Write, time::Duration};
+
+use tokio_postgres::{Transaction, types::Type};
+
+/// The advisory lock for creating tables. It makes programs that create them at the same time wait
+/// for each other, because `IF NOT EXISTS` alone does not. The number is arbitrary, but must not
+/// change.
+const CREATING: i64 = 0x5a6a_ba44_1e40;
+
+/// How long a transaction waits for locks, and how long it may be idle.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    pub(crate) lock_timeout: Duration,
+    pub(crate) idle: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { lock_timeout: Duration::from_secs(2), idle: Duration::from_secs(10) }
+    }
+}
+
+impl Limits {
+    /// Sets the limits for this transaction. Also makes sure that a commit is durable when the
+    /// server confirms it, if the session has turned that off.
+    pub(crate) async fn set(
+        self,
+        transaction: &Transaction<'_>,
+    ) -> Result<(), tokio_postgres::Error> {
+        // Zero would mean no limit.
+        let millis = |time: Duration| time.as_millis().clamp(1, i32::MAX as u128).to_string();
+        let statement = "SELECT set_config('lock_timeout', $1, true), \
+                         set_config('idle_in_transaction_session_timeout', $2, true), \
+                         CASE WHEN current_setting('synchronous_commit') = 'off' \
+                         THEN set_config('synchronous_commit', 'on', true) END";
+        let (lock_timeout, idle) = (millis(self.lock_timeout), millis(self.idle));
+        let values = [(&lock_timeout as _, Type::TEXT), (&idle as _, Type::TEXT)];
+        transaction.query_typed_one(statement, &values).await?;
+        Ok(())
+    }
+}
+
+/// Returns statements that create tables, for several programs at the same time. They are sent
+/// together, and so are one transaction.
+pub(crate) fn creating(ddl: &str) -> String {
+    format!("SELECT pg_advisory_xact_lock({CREATING});\n{ddl}")
+}
+
+/// Returns a name as it is written in a statement.
+pub(crate) fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Returns the message of an error with those of its causes. The message of the database itself is
+/// one of the causes.
+pub(crate) fn full_message(error: &tokio_postgres::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        // Writing to a string does not fail.
+        let _ = write!(text, ": {error}");
+        cause = error.source();
+    }
+    text
+}

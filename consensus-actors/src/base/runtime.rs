@@ -1,0 +1,65 @@
+//! Starting tasks, and whether an actor can start tasks and timers.
+
+use std::{future::poll_fn, io, pin::Pin, task::Poll};
+
+use consensus_core::msgpack::STATE_STACK_BYTES;
+use tokio::task::JoinHandle;
+
+use crate::base::abort::AbortOnPanic;
+
+/// Starts a task of the framework on this thread. If it panics, the process ends.
+pub(crate) fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    spawn_users(guarded(future))
+}
+
+/// Starts a task with a user's code on this thread. Its handle reports a panic.
+///
+/// The future is boxed, so that the runtime's code for a task is compiled once for each type of
+/// result, and not for each future.
+pub(crate) fn spawn_users<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    let future: Pin<Box<dyn Future<Output = T>>> = Box::pin(future);
+    actix_rt::spawn(future)
+}
+
+/// Returns a future that ends the process if `future` panics. The panic would otherwise end only
+/// its task, or its actor, and the node would still look healthy.
+pub(crate) fn guarded<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    let mut future = Box::pin(future);
+    poll_fn(move |cx| {
+        let _guard = AbortOnPanic("task");
+        future.as_mut().poll(cx)
+    })
+}
+
+/// Starts a thread that encodes or decodes a state. `spawn` gets the size of its stack.
+///
+/// The stack must suffice for the most deeply nested state that can be read back. A resource limit
+/// counts all of it, and may leave room only for a stack that suffices for usual states.
+pub(crate) fn with_state_stack<T>(spawn: impl Fn(usize) -> io::Result<T>) -> io::Result<T> {
+    spawn(STATE_STACK_BYTES).or_else(|_| spawn(STATE_STACK_BYTES / 16))
+}
+
+/// Tells whether this thread runs an async runtime.
+///
+/// actix starts an actor that was never polled when it drops the actor. This happens if a node
+/// fails to start: its runtime has ended then, and a new task or timer would panic.
+pub(crate) fn is_running() -> bool {
+    tokio::runtime::Handle::try_current().is_ok()
+}
+
+/// Runs futures at the same time, in the caller's task. Returns their results in order.
+pub(crate) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
+    let mut all: Vec<_> = futures.map(|future| (Box::pin(future), None)).collect();
+    poll_fn(|cx| {
+        let mut poll = Poll::Ready(());
+        for (future, result) in all.iter_mut().filter(|(_, result)| result.is_none()) {
+            match future.as_mut().poll(cx) {
+                Poll::Ready(value) => *result = Some(value),
+                Poll::Pending => poll = Poll::Pending,
+            }
+        }
+        poll
+    })
+    .await;
+    all.into_iter().filter_map(|(_, result)| result).collect()
+}

@@ -1,1 +1,0 @@
-../../../consensus-macros/src/duration/text.rs

@@ -1,0 +1,55 @@
+//! Eventual consistency: every node that is up takes commands, and replicas merge their states.
+//!
+//! ```
+//! use consensus_actors::{eventual::*, prelude::*};
+//!
+//! #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+//! #[replica(protocol = eventual, keyed = String)]
+//! struct Cart {
+//!     items: AddWinsSet<String>,
+//!     visits: Counter,
+//! }
+//!
+//! #[replicated]
+//! impl Cart {
+//!     #[command]
+//!     fn put(&mut self, item: String, cx: &mut Cx) {
+//!         self.items.insert(cx, item);
+//!     }
+//!
+//!     #[query]
+//!     fn items(&self) -> Vec<String> {
+//!         self.items.iter().cloned().collect()
+//!     }
+//! }
+//!
+//! # fn main() {}
+//! async fn shop(node: Node) -> consensus_actors::Result {
+//!     let carts = node.family::<Cart>("carts").await?;
+//!     let ((), token) = carts.at("alice").put("pen").write(Level::One).token().await?;
+//!     let items = carts.at("alice").items().read(Level::One).after(token).await?;
+//!     assert!(items.contains(&"pen".to_owned()));
+//!     carts.at("alice").delete().await
+//! }
+//! ```
+//!
+//! `docs/protocols/eventual.md` says what each level promises.
+
+pub use consensus_core::{
+    clocks::{HybridClock, HybridTime, LamportClock, TooFarAhead, VectorClock},
+    eventual::{
+        AddWinsMap, AddWinsSet, Counter, InvalidSessionToken, LastWrite, Level, Merge, Mergeable,
+        SessionToken, Siblings, VersionContext, Versions,
+    },
+};
+pub use consensus_macros::Mergeable;
+
+use crate::group::calls::call::Call;
+pub use crate::group::eventual::call::{LevelCall, WithSessionToken};
+
+/// Gives the typed client of a mergeable state the method `delete`.
+pub trait Delete {
+    /// Removes what the called node has seen of the state, counters included. A change that another
+    /// node makes at the same time survives.
+    fn delete(&self) -> Call<()>;
+}

@@ -1,0 +1,53 @@
+//! The public paths. They do not depend on the layout of the source.
+
+#[doc(hidden)]
+pub mod __private;
+pub mod eventual;
+pub mod prelude;
+pub mod transaction;
+
+pub use consensus_core::{
+    Argument, CommitToken, Cx, GroupId, Interface, InvalidCommitToken, Key, NodeId, Operation,
+    Outcome, ReadLevel, StateError, StateMachine, WallTime, divergence::StateDigest, is_default,
+    read_state,
+};
+pub use consensus_macros::{
+    Deterministic, Replicated, command, main, query, replicated, saga, simulate, step,
+};
+pub use metrics;
+#[cfg(feature = "opentelemetry")]
+pub use opentelemetry;
+
+pub use crate::{
+    api::builder::NodeBuilder,
+    base::{
+        duration::IntoDuration,
+        error::{Code, Error, Result},
+    },
+    config::{
+        choices::{DecisionProtocol, TlsMode},
+        constants::COMMAND_BYTES_MAX,
+        placement::Placement,
+        protocols::Protocol,
+    },
+    group::{
+        calls::call::{
+            Call, Calling, Changes, InTransaction, MayRefuse, Reads, Transacts, WithToken, Writes,
+        },
+        replica::Replica,
+    },
+    net::{
+        access::{Access, Role},
+        keys::files::generate_keys,
+    },
+    node::{Decided, Deciding, Hosting, Node, host_family::HostingFamily},
+    replicated::{
+        Answer, Apply, Command, Commands, KeyedState, Query, Replicated,
+        client::{Client, remote::Connecting},
+        family::Family,
+        simulate::{Checked, Generator, Sim, Whole},
+    },
+    schema::deterministic::Deterministic,
+    telemetry::recorder::install_metrics_recorder,
+    testing::memory_cluster::MemoryCluster,
+};

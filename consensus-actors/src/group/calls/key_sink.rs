@@ -1,0 +1,55 @@
+//! Calls to one state of a family.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consensus_core::client::Ask;
+
+use super::{
+    encoding::{check_size, operation},
+    pending_call::{CallSink, PendingCall},
+};
+use crate::group::calls::pending_call::HostedGroupInfo;
+
+/// Adds a key to the calls for one state.
+pub(crate) struct KeySink {
+    group: Arc<dyn CallSink>,
+    /// The encoding that precedes each command and query.
+    prefix: Vec<u8>,
+}
+
+impl KeySink {
+    pub(crate) fn new(group: Arc<dyn CallSink>, key: &str) -> Self {
+        // A list of two items: the key, and the operation.
+        let mut prefix = vec![0x92];
+        rmp_serde::encode::write(&mut prefix, key).expect("a text can be encoded");
+        Self { group, prefix }
+    }
+
+    fn with_key(&self, operation: &[u8]) -> Bytes {
+        [&self.prefix, operation].concat().into()
+    }
+}
+
+impl CallSink for KeySink {
+    fn accept(self: Arc<Self>, call: PendingCall) {
+        if let Err(error) = check_size(self.prefix.len() + operation(&call.ask).len()) {
+            return call.refuse(error);
+        }
+        let ask = self.address(call.ask);
+        Arc::clone(&self.group).accept(PendingCall { ask, ..call });
+    }
+
+    fn group(&self) -> Option<&HostedGroupInfo> {
+        self.group.group()
+    }
+
+    fn address(&self, ask: Ask) -> Ask {
+        match ask {
+            Ask::Command(command) => Ask::Command(self.with_key(&command)),
+            Ask::Keyed { key, command } => Ask::Keyed { key, command: self.with_key(&command) },
+            Ask::Query { query, level } => Ask::Query { query: self.with_key(&query), level },
+            Ask::Admin(admin) => Ask::Admin(admin),
+        }
+    }
+}

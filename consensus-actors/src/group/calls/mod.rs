@@ -1,0 +1,6 @@
+//! A call on its way to a group.
+
+pub(crate) mod call;
+pub(crate) mod encoding;
+pub(crate) mod key_sink;
+pub(crate) mod pending_call;

@@ -1,0 +1,109 @@
+//! Calls that wait for their answers, and the receivers of calls.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::{CommitToken, GroupId, Outcome, client::Ask};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+
+use crate::{
+    base::error::{Error, Result},
+    group::{calls::call::Answer, eventual::request::EventualOptions, status::GroupStatus},
+    telemetry::trace::Parent,
+};
+
+/// The maximum number of calls that wait to be handled. Calls in progress are not included.
+pub(crate) const WAITING_MAX: usize = 8_192;
+
+/// A call from outside the actor system.
+pub(crate) struct PendingCall {
+    pub(crate) ask: Ask,
+    /// The commit token for a query that must be answered after it.
+    pub(crate) after: Option<CommitToken>,
+    pub(crate) eventual: EventualOptions,
+    /// Whether the command may share an entry of the log with others.
+    pub(crate) may_batch: bool,
+    pub(crate) parent: Parent,
+    pub(crate) deadline: Option<Duration>,
+    pub(crate) answer: oneshot::Sender<Result<Answer>>,
+}
+
+impl PendingCall {
+    /// Creates a call without options.
+    pub(crate) fn new(ask: Ask, answer: oneshot::Sender<Result<Answer>>, parent: Parent) -> Self {
+        Self {
+            ask,
+            after: None,
+            eventual: EventualOptions::default(),
+            may_batch: false,
+            parent,
+            deadline: None,
+            answer,
+        }
+    }
+
+    pub(crate) fn refuse(self, error: Error) {
+        self.answer.send(Err(error)).ok();
+    }
+}
+
+/// A receiver of calls.
+pub(crate) trait CallSink: Send + Sync {
+    /// Accepts a call. The answer, or an error, is always sent to the channel in the call.
+    fn accept(self: Arc<Self>, call: PendingCall);
+
+    /// Returns the group that gets the calls, if this node hosts it.
+    fn group(&self) -> Option<&HostedGroupInfo> {
+        None
+    }
+
+    /// Returns a request as the group gets it.
+    fn address(&self, ask: Ask) -> Ask {
+        ask
+    }
+}
+
+/// Sends calls to the task of a remote client, from any thread.
+pub(crate) struct CallSender {
+    calls: mpsc::UnboundedSender<(PendingCall, OwnedSemaphorePermit)>,
+    /// One permit for each waiting call. The channel itself has no limit.
+    permits: Arc<Semaphore>,
+}
+
+/// The receiving end of a [`CallSender`]. Each call holds its permit until it is dropped.
+pub(crate) type CallReceiver = mpsc::UnboundedReceiver<(PendingCall, OwnedSemaphorePermit)>;
+
+impl CallSender {
+    /// Creates the sender and the receiver.
+    pub(crate) fn new() -> (Arc<Self>, CallReceiver) {
+        let (calls, receiver) = mpsc::unbounded_channel();
+        let permits = Arc::new(Semaphore::new(WAITING_MAX));
+        (Arc::new(Self { calls, permits }), receiver)
+    }
+}
+
+impl CallSink for CallSender {
+    fn accept(self: Arc<Self>, call: PendingCall) {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+            return call.refuse(Error::too_many_waiting(WAITING_MAX));
+        };
+        if let Err(mpsc::error::SendError((call, _))) = self.calls.send((call, permit)) {
+            call.refuse(Error::stopping(Outcome::NotApplied));
+        }
+    }
+}
+
+/// A hosted group, as the receiver of calls knows it.
+#[derive(Clone)]
+pub(crate) struct HostedGroupInfo {
+    /// The arbiter of the group's state.
+    pub(crate) arbiter: Option<actix::ArbiterHandle>,
+    pub(crate) id: GroupId,
+    pub(crate) name: Arc<str>,
+    /// Whether it has a state for each key.
+    pub(crate) has_keys: bool,
+    pub(crate) status: Arc<GroupStatus>,
+    /// The deadline of calls that have none of their own.
+    pub(crate) deadline: Duration,
+    /// The node's services for transactions, whose type only `transactions` knows.
+    pub(crate) services: Arc<dyn std::any::Any + Send + Sync>,
+}

@@ -1,0 +1,296 @@
+//! The actor of a replica of an eventual group. It steps the core, and carries out its effects.
+
+use std::{
+    collections::BTreeMap,
+    future::IntoFuture,
+    mem,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use actix::{Actor, ActorContext, Context, Handler, Message, MessageResult};
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, NodeId, Ticket, Time,
+    codec::Encode,
+    eventual::{Effect, Failure, Input, Level, Metadata, Replica, Request},
+};
+use tokio::sync::oneshot;
+
+use super::{
+    inbox::{Caller, Shared},
+    request::Addressee,
+};
+use crate::{
+    base::{abort::AbortOnPanic, clock::NodeClock, sync::lock},
+    group::calls::{call::Call, pending_call::CallSink},
+    net::transport::{
+        Feature, Features, Item, Kind, Links, PeerTable, Standing, fragments::push_message,
+    },
+    storage::journal::Records,
+};
+
+/// The interval at which the status is published.
+const STATUS_EVERY: Duration = Duration::from_millis(100);
+
+/// The maximum number of calls that wait until a new group has begun.
+const EARLY_CALLS_MAX: usize = 8_192;
+
+/// What the actor needs of its node.
+pub(crate) struct Services {
+    pub(crate) group: Addressee,
+    /// The id of the data in the journal and in frames.
+    pub(crate) data: GroupId,
+    pub(crate) clock: NodeClock,
+    pub(crate) records: Records,
+    pub(crate) links: Links,
+    pub(crate) features: Features,
+    pub(crate) peer_table: PeerTable,
+    /// The client of the group's log, which starts after this actor.
+    pub(crate) log: Arc<OnceLock<Arc<dyn CallSink>>>,
+}
+
+/// The replica of an eventual group.
+pub(crate) struct EventualReplica {
+    core: Replica,
+    services: Services,
+    shared: Arc<Shared>,
+    effects: Vec<Effect>,
+    callers: BTreeMap<Ticket, Caller>,
+    ticket: Ticket,
+    published_at: Time,
+    /// Whether the cluster refuses this node. Its writes would reach no other replica.
+    is_excluded: bool,
+    /// The calls that wait until the group has begun, with their deadlines; `None` once it has.
+    early: Option<Vec<(Time, Request, Caller)>>,
+    idle: Vec<oneshot::Sender<()>>,
+}
+
+impl EventualReplica {
+    /// Creates the actor, and the data that it shares.
+    pub(crate) fn new(core: Replica, services: Services) -> (Self, Arc<Shared>) {
+        let shared =
+            Arc::new(Shared { calls: Some(Vec::new()).into(), status: core.status().into() });
+        let actor = Self {
+            early: core.status().voters.is_empty().then(Vec::new),
+            core,
+            services,
+            shared: Arc::clone(&shared),
+            effects: Vec::new(),
+            callers: BTreeMap::new(),
+            ticket: Ticket(0),
+            published_at: Time::ZERO,
+            is_excluded: false,
+            idle: Vec::new(),
+        };
+        (actor, shared)
+    }
+
+    fn start_calls(&mut self, waiting: Vec<(Request, Caller)>) {
+        let mut calls = Vec::with_capacity(waiting.len());
+        for (request, caller) in waiting {
+            if self.is_excluded {
+                caller.answer(&self.services.group, Err(Failure::NoReplica));
+            } else if let Some(early) = self.early.as_mut().filter(|it| it.len() < EARLY_CALLS_MAX)
+                && self.services.peer_table.standing() == Standing::Member
+            {
+                early.push((self.services.clock.now() + request.timeout, request, caller));
+            } else {
+                self.ticket = Ticket(self.ticket.0 + 1);
+                self.callers.insert(self.ticket, caller);
+                calls.push((self.ticket, request));
+            }
+        }
+        // If peers must store the change too, this thread stays free to send it to them.
+        let is_awaited = calls.iter().all(|(_, request)| request.level == Level::One);
+        self.step(vec![Input::Calls(calls)], is_awaited);
+    }
+
+    /// Ends the early calls whose deadlines have passed. Starts the others if the group has begun.
+    fn review_early_calls(&mut self, has_begun: bool) {
+        let Some(early) = &mut self.early else { return };
+        let now = self.services.clock.now();
+        for (_, _, caller) in early.extract_if(.., |(deadline, ..)| *deadline <= now) {
+            caller.answer(&self.services.group, Err(Failure::NoReplica));
+        }
+        if let Some(early) = self.early.take_if(|_| has_begun) {
+            let calls = early.into_iter().map(|(deadline, mut request, caller)| {
+                request.timeout = deadline.since(now);
+                (request, caller)
+            });
+            self.start_calls(calls.collect());
+        }
+    }
+
+    /// Steps the core. `is_awaited` says whether only the disk delays an answer.
+    fn step(&mut self, inputs: Vec<Input>, is_awaited: bool) {
+        let clocks = (self.services.clock.now(), self.services.clock.wall());
+        inputs.into_iter().for_each(|input| self.core.step(clocks, input, &mut self.effects));
+        while !self.effects.is_empty() {
+            if let Some(durable) = self.carry_out(is_awaited) {
+                self.core.step(clocks, Input::Persisted(durable), &mut self.effects);
+            }
+        }
+        if clocks.0.since(self.published_at) >= STATUS_EVERY {
+            self.published_at = clocks.0;
+            *lock(&self.shared.status) = self.core.status();
+            self.is_excluded = match self.services.peer_table.standing() {
+                Standing::Member | Standing::Waiting | Standing::Refused(_) => false,
+                Standing::Removed | Standing::Copy(_) | Standing::OldDisk(_) => true,
+            };
+        }
+        if self.callers.is_empty() {
+            self.idle.drain(..).for_each(|waiter| _ = waiter.send(()));
+        }
+    }
+
+    /// Carries out the waiting effects. Returns the last record if all are durable already.
+    fn carry_out(&mut self, is_awaited: bool) -> Option<consensus_core::Token> {
+        let Services { group, data, records, links, features, log, .. } = &self.services;
+        let (mut written, mut compacted) = (Vec::new(), None);
+        let mut items = BTreeMap::<NodeId, Vec<Item>>::new();
+        for effect in self.effects.drain(..) {
+            match effect {
+                Effect::Persist { token, record } => written.push((token, record)),
+                Effect::Send(to, message) => {
+                    let bytes = message.encoded().into();
+                    let item = Item { group: *data, kind: Kind::Message, bytes };
+                    let knows_fragments = || features.has(to, Feature::Fragments) == Some(true);
+                    push_message(items.entry(to).or_default(), item, knows_fragments);
+                }
+                Effect::Answer(ticket, result) => {
+                    self.callers
+                        .remove(&ticket)
+                        .expect("a call is answered once")
+                        .answer(group, result);
+                }
+                Effect::Compact(before) => compacted = Some(before),
+                // The core proposes it again if it has no effect.
+                Effect::Propose(command) => {
+                    let call = |log| Call::<()>::of_command::<Metadata>(Arc::clone(log), &command);
+                    log.get().map(|log| crate::base::runtime::spawn(call(log).into_future()));
+                }
+                Effect::Ran(..) => {}
+            }
+        }
+        items.into_iter().for_each(|(peer, items)| links.send(peer, items));
+        let durable = records.append(*data, &written, is_awaited);
+        compacted.into_iter().for_each(|before| records.compact(*data, before));
+        durable
+    }
+}
+
+impl Actor for EventualReplica {
+    type Context = Context<Self>;
+}
+
+impl Drop for EventualReplica {
+    /// Ends the waiting calls. Their callers learn that the node stops.
+    fn drop(&mut self) {
+        let calls = lock(&self.shared.calls).take();
+        drop(calls);
+    }
+}
+
+/// Calls wait.
+pub(crate) struct Wake;
+
+impl Message for Wake {
+    type Result = ();
+}
+
+/// Inputs for the core.
+pub(crate) struct Step(pub(crate) Vec<Input>);
+
+impl Message for Step {
+    type Result = ();
+}
+
+/// The version of the framework that the group's log uses.
+pub(crate) struct Raise(pub(crate) u32);
+
+impl Message for Raise {
+    type Result = ();
+}
+
+/// Requests a notification when no caller waits.
+pub(crate) struct NotifyWhenIdle(pub(crate) oneshot::Sender<()>);
+
+impl Message for NotifyWhenIdle {
+    type Result = ();
+}
+
+/// Requests all keys with their records.
+pub(crate) struct CopyRecords;
+
+impl Message for CopyRecords {
+    type Result = Vec<(Bytes, Bytes)>;
+}
+
+/// Ends the actor.
+pub(crate) struct Stop;
+
+impl Message for Stop {
+    type Result = ();
+}
+
+impl Handler<Wake> for EventualReplica {
+    type Result = ();
+
+    fn handle(&mut self, _: Wake, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("eventual replica");
+        let waiting = lock(&self.shared.calls).as_mut().map(mem::take).unwrap_or_default();
+        self.start_calls(waiting);
+    }
+}
+
+impl Handler<Step> for EventualReplica {
+    type Result = ();
+
+    fn handle(&mut self, Step(inputs): Step, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("eventual replica");
+        let is_awaited = inputs.iter().any(|input| matches!(input, Input::Receive(..)));
+        let has_begun = inputs
+            .iter()
+            .any(|it| matches!(it, Input::Metadata(_, members) if !members.voters.is_empty()));
+        self.step(inputs, is_awaited);
+        self.review_early_calls(has_begun);
+    }
+}
+
+impl Handler<Raise> for EventualReplica {
+    type Result = ();
+
+    fn handle(&mut self, Raise(framework): Raise, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("eventual replica");
+        self.core.raise(framework, &mut self.effects);
+        self.step(Vec::new(), false);
+    }
+}
+
+impl Handler<NotifyWhenIdle> for EventualReplica {
+    type Result = ();
+
+    fn handle(&mut self, NotifyWhenIdle(waiter): NotifyWhenIdle, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("eventual replica");
+        self.idle.push(waiter);
+        self.step(Vec::new(), false);
+    }
+}
+
+impl Handler<CopyRecords> for EventualReplica {
+    type Result = MessageResult<CopyRecords>;
+
+    fn handle(&mut self, _: CopyRecords, _: &mut Self::Context) -> Self::Result {
+        let _guard = AbortOnPanic("eventual replica");
+        MessageResult(self.core.records())
+    }
+}
+
+impl Handler<Stop> for EventualReplica {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        ctx.stop();
+    }
+}

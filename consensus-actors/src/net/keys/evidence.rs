@@ -1,0 +1,90 @@
+//! The file with two contradicting messages of a faulty replica.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use consensus_core::{
+    GroupId,
+    codec::{Decode, Encode},
+    pbft::{Evidence, Keyring, Verifier},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    base::error::{Error, Result},
+    storage::durable_file::{create_durably, read_text, replace_file},
+};
+
+/// Evidence as `status` shows it and a file has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EvidenceFile {
+    pub(crate) cluster: String,
+    pub(crate) group: String,
+    epoch: u64,
+    replica: u64,
+    pub(crate) summary: String,
+    /// The two messages, for people.
+    pub(crate) messages: [String; 2],
+    /// The two messages with their signatures, in hexadecimal.
+    proof: String,
+}
+
+impl EvidenceFile {
+    pub(crate) fn new(cluster: &str, group: &str, epoch: u64, evidence: &Evidence) -> Self {
+        Self {
+            cluster: cluster.to_owned(),
+            group: group.to_owned(),
+            epoch,
+            replica: evidence.replica().number(),
+            summary: evidence.to_string(),
+            messages: evidence.messages(),
+            proof: hex::encode(evidence.encoded()),
+        }
+    }
+
+    pub(crate) fn read(path: &Path) -> Result<Self> {
+        let text =
+            read_text(path, "nodes write evidence into `evidence` in their data directories")?;
+        serde_json::from_str(&text).map_err(|error| {
+            Error::of_file(path, format!("{error}; this is not a file of evidence"))
+        })
+    }
+
+    /// Writes the file into a node's data directory.
+    pub(crate) fn write(&self, data: &Path) -> io::Result<PathBuf> {
+        let directory = data.join("evidence");
+        let name = format!("{}-node-{}.json", self.group, self.replica);
+        create_durably(&directory)?;
+        replace_file(&directory, &name, self).map(|()| directory.join(name))
+    }
+
+    /// Checks the signatures, and that all other fields say what the signed messages say.
+    pub(crate) fn verify(&self, keyring: Keyring) -> Result<(), String> {
+        if self.epoch != keyring.epoch() {
+            return Err(format!(
+                "it is of epoch {}, and the keys are of epoch {}",
+                self.epoch,
+                keyring.epoch()
+            ));
+        }
+        let evidence =
+            hex::decode(&self.proof).ok().and_then(|it| Evidence::decode_all(it.into()).ok());
+        let evidence = evidence.ok_or("the proof is damaged")?;
+        if !evidence.is_valid(&Verifier::new(
+            Arc::new(keyring),
+            &self.cluster,
+            GroupId::named(&self.group),
+        )) {
+            return Err(
+                "these are not two contradicting messages signed by one of these keys".to_owned()
+            );
+        }
+        match *self == Self::new(&self.cluster, &self.group, self.epoch, &evidence) {
+            true => Ok(()),
+            false => Err(format!("its description was changed; the proof says: {evidence}")),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The keys of nodes and clients under PBFT, and the evidence that their signatures leave.
+
+pub(crate) mod evidence;
+pub(crate) mod files;
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use consensus_core::{
+    GroupId, NodeId,
+    pbft::{Keyring, SecretKey, Signer, Verifier},
+};
+
+use self::files::{PUBLIC_FILE, node_file, read_keyring, read_secret};
+use crate::base::error::{Error, Result};
+
+/// The secret key of a node or a client, and the public keys of all.
+#[derive(Clone, Debug)]
+pub(crate) struct Keys {
+    pub(crate) keyring: Arc<Keyring>,
+    pub(crate) secret: SecretKey,
+}
+
+impl Keys {
+    /// Reads the keys of a node.
+    pub(crate) fn of_node(directory: &Path, node: NodeId) -> Result<Self> {
+        let file = node_file(directory, node.number());
+        let keys = Self::read(directory, &file)?;
+        if keys.keyring.replica(node) != Some(&keys.secret.public()) {
+            return Err(Error::of_file(
+                &file,
+                format!(
+                    "{PUBLIC_FILE} does not list this key for {node}; use the files of one cluster"
+                ),
+            ));
+        }
+        Ok(keys)
+    }
+
+    /// Reads the key of a client, and the public keys beside it.
+    pub(crate) fn of_client(file: &Path) -> Result<Self> {
+        let keys = Self::read(&file.parent().map(PathBuf::from).unwrap_or_default(), file)?;
+        let id = keys.secret.public().id();
+        if keys.keyring.client(id).is_none() || keys.keyring.is_replica(id) {
+            return Err(Error::of_file(
+                file,
+                format!(
+                    "{PUBLIC_FILE} does not list this key as a client's; run \
+                     `keys generate DIR --client NAME`"
+                ),
+            ));
+        }
+        Ok(keys)
+    }
+
+    fn read(directory: &Path, secret: &Path) -> Result<Self> {
+        Ok(Self { keyring: Arc::new(read_keyring(directory)?), secret: read_secret(secret)? })
+    }
+
+    /// Returns the keys of a node in a cluster within this process. They are not secret.
+    pub(crate) fn in_process(node: NodeId, nodes: &[NodeId]) -> Self {
+        let key = |node: NodeId| SecretKey::from_bytes(&[node.number() as u8; 32]);
+        let keyring =
+            Keyring::new(1, nodes.iter().map(|it| (*it, key(*it).public())).collect(), &[]);
+        Self {
+            keyring: Arc::new(keyring.expect("there are few nodes, with small ids")),
+            secret: key(node),
+        }
+    }
+
+    /// Returns the signer for a group.
+    pub(crate) fn signer(&self, cluster: &str, group: GroupId) -> Signer {
+        Signer::new(self.secret.clone(), Verifier::new(Arc::clone(&self.keyring), cluster, group))
+    }
+}

@@ -1,0 +1,154 @@
+//! Finds nodes by their addresses alone: nodes of a cluster to join, and peers that other nodes
+//! know.
+
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
+
+use tokio::time::{sleep, timeout};
+
+use super::{
+    handshake::{self, Identity, NodeInfo},
+    network::Network,
+    peer_rejection::{Cause, PeerRejection},
+    peer_table::Standing,
+};
+
+/// How long a node may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long after its start a node waits before it asks others.
+const START_DELAY: Duration = Duration::from_millis(200);
+
+/// How often a node that waits to be added asks again.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// How often a refused node asks again, if only an operator can remove the reason.
+const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long a node waits after the call of an unknown node before it asks others about unknown
+/// nodes again.
+const UNKNOWN_CALLER_PAUSE: Duration = Duration::from_secs(3);
+
+/// How long a member waits for peers that it cannot reach before it asks others for their
+/// addresses: the first time, and at most.
+const UNREACHABLE_PAUSE: (Duration, Duration) =
+    (Duration::from_millis(500), Duration::from_secs(30));
+
+/// Asks which node listens on `address`.
+///
+/// # Errors
+/// [`PeerRejection`] within the error if that node refuses to talk, and any error of the socket.
+pub(crate) async fn query_address(
+    network: &Arc<dyn Network>,
+    identity: &Identity,
+    address: &str,
+) -> io::Result<NodeInfo> {
+    let asked = async {
+        let mut stream = network.dial(address).await?;
+        handshake::query_node(&mut stream, identity).await
+    };
+    timeout(ANSWER_TIMEOUT, asked).await?
+}
+
+/// Looks for another process of this node at the address where the node listened before it was
+/// restarted, until there is none. If there is one, one of the two processes runs on a copy of the
+/// data directory.
+pub(crate) async fn check_previous_address(
+    network: Arc<dyn Network>,
+    identity: Identity,
+    previous_address: String,
+) {
+    let (peer_table, node) = (&identity.peer_table, identity.node);
+    loop {
+        let other = match query_address(&network, &identity, &previous_address).await {
+            Ok(info) => identity.check_not_a_copy(&info).err(),
+            Err(error) => PeerRejection::find(&error).filter(|it| it.cause == Cause::Copy).cloned(),
+        };
+        identity.disk_check.record_answer(node, other.as_ref(), peer_table);
+        let Some(other) = other else {
+            peer_table.record_connected(node, "");
+            return;
+        };
+        if peer_table.record_refusal(node, &other) {
+            tracing::error!(%node, address = %previous_address, reason = %other, "refused");
+        }
+        sleep(ASK_EVERY).await;
+    }
+}
+
+/// Waits until peers have been out of reach for `time_limit`. `time_limit` grows for as long as they
+/// are.
+async fn wait_for_unreachable_peers(identity: &Identity, time_limit: &mut Duration) {
+    let mut missed = Duration::ZERO;
+    while missed < *time_limit {
+        sleep(UNREACHABLE_PAUSE.0).await;
+        let mut known = identity.peer_table.reachable().into_keys();
+        if known.all(|peer| identity.failure_detector.has_link_to(peer)) {
+            (missed, *time_limit) = (Duration::ZERO, UNREACHABLE_PAUSE.0);
+        } else {
+            missed += UNREACHABLE_PAUSE.0;
+        }
+    }
+    *time_limit = (*time_limit * 2).min(UNREACHABLE_PAUSE.1);
+}
+
+/// Asks nodes which others they know. Until this node is a member, it asks the nodes at `addresses`
+/// and all nodes that it has learnt of. After that, it asks whenever an unknown node calls, and
+/// while peers are out of reach, since they may have moved.
+pub(crate) async fn discover_peers(
+    network: Arc<dyn Network>,
+    identity: Identity,
+    addresses: Vec<String>,
+) {
+    // A node with keys does not believe what one peer says about another.
+    if identity.auth.is_some() {
+        return;
+    }
+    let (peer_table, node) = (&identity.peer_table, identity.node);
+    let mut logged = BTreeSet::new();
+    // Groups are hosted shortly after the start. Their recovered state shows whether this node is a
+    // member.
+    sleep(START_DELAY).await;
+    if !addresses.is_empty() && peer_table.standing() == Standing::Waiting {
+        tracing::warn!(%node, "{}", identity.waiting_message());
+    }
+    let mut time_limit = UNREACHABLE_PAUSE.0;
+    loop {
+        let standing = peer_table.standing();
+        let waits = standing == Standing::Waiting;
+        let pause = match standing {
+            Standing::Waiting => ASK_EVERY,
+            Standing::Member => {
+                tokio::select! {
+                    biased;
+                    () = peer_table.unknown_caller() => UNKNOWN_CALLER_PAUSE,
+                    () = wait_for_unreachable_peers(&identity, &mut time_limit) => Duration::ZERO,
+                }
+            }
+            Standing::Removed | Standing::Refused(_) | Standing::Copy(_) => REFUSED_PAUSE,
+            Standing::OldDisk(_) => return,
+        };
+        let known = peer_table.reachable().into_values();
+        let asked: BTreeSet<String> = addresses.iter().cloned().chain(known).collect();
+        for address in &asked {
+            match query_address(&network, &identity, address).await {
+                Ok(info) => {
+                    peer_table.record_join_refusal(None);
+                    peer_table.add_possible_address(info.node, address.clone());
+                    peer_table.add_reported_peers(info.peers);
+                }
+                Err(error) => {
+                    let refusal = PeerRejection::find(&error);
+                    refusal.is_some().then(|| peer_table.record_join_refusal(refusal.cloned()));
+                    if !waits || !logged.insert((address.clone(), error.to_string())) {
+                        continue;
+                    }
+                    match refusal {
+                        Some(reason) => tracing::error!(%node, %address, %reason, "refused"),
+                        None => tracing::warn!(%node, %address, %error, "no node to join there"),
+                    }
+                }
+            }
+        }
+        sleep(pause).await;
+    }
+}

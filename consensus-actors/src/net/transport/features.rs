@@ -1,0 +1,92 @@
+//! The features beyond version 3 of the protocol that two nodes both have.
+//!
+//! Each node names its features when it greets and when it answers. A node of the first release
+//! names none, and is sent nothing new.
+
+use std::sync::{Arc, Mutex};
+
+use consensus_core::{NodeId, sorted::SortedMap};
+
+use crate::base::sync::lock;
+
+/// A feature, as it is written in a greeting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Feature {
+    /// The node accepts [`Kind::Report`](super::Kind) items.
+    Reports,
+    /// The node accepts [`Kind::Release`](super::Kind) items.
+    Releases,
+    /// The node accepts requests to its participants in transactions.
+    Participants,
+    /// The node pauses for a backup, and lists what it has.
+    Backups,
+    /// The node accepts [`Kind::Digest`](super::Kind) items.
+    Digests,
+    /// The node accepts [`Kind::Trace`](super::Kind) items.
+    Traces,
+    /// The node accepts [`Kind::Fragment`](super::Kind) items for eventual groups.
+    Fragments,
+    /// The node runs the directory, and answers questions about the cluster.
+    Directory,
+}
+
+impl Feature {
+    const ALL: [Self; 8] = [
+        Self::Reports,
+        Self::Releases,
+        Self::Participants,
+        Self::Backups,
+        Self::Digests,
+        Self::Traces,
+        Self::Fragments,
+        Self::Directory,
+    ];
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Reports => "reports",
+            Self::Releases => "releases",
+            Self::Participants => "participants",
+            Self::Backups => "backups",
+            Self::Digests => "digests",
+            Self::Traces => "traces",
+            Self::Fragments => "fragments",
+            Self::Directory => "directory",
+        }
+    }
+
+    /// Returns the features of this build.
+    pub(super) fn own() -> Vec<String> {
+        Self::ALL.iter().map(|feature| feature.name().to_owned()).collect()
+    }
+}
+
+/// The features that each peer named last. Clones share the same state.
+#[derive(Clone, Default)]
+pub(crate) struct Features(Arc<Mutex<SortedMap<NodeId, Vec<Feature>>>>);
+
+impl Features {
+    /// Returns the features of peers that are in this process, and so run this build.
+    pub(crate) fn of_this_build(peers: impl Iterator<Item = NodeId>) -> Self {
+        Self(Arc::new(Mutex::new(peers.map(|peer| (peer, Feature::ALL.to_vec())).collect())))
+    }
+
+    /// Records the features that a peer names, without those that are unknown here.
+    pub(super) fn record_features(&self, peer: NodeId, named: &[String]) {
+        let known =
+            Feature::ALL.into_iter().filter(|it| named.iter().any(|name| name == it.name()));
+        lock(&self.0).insert(peer, known.collect());
+    }
+
+    /// Returns the peers that have completed a handshake.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> + use<> {
+        let peers: Vec<NodeId> = lock(&self.0).keys().copied().collect();
+        peers.into_iter()
+    }
+
+    /// Tells whether a peer has named a feature. Returns `None` if it has not completed a
+    /// handshake.
+    pub(crate) fn has(&self, peer: NodeId, feature: Feature) -> Option<bool> {
+        lock(&self.0).get(&peer).map(|named| named.contains(&feature))
+    }
+}

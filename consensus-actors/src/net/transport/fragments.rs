@@ -1,0 +1,98 @@
+//! Splits a message that does not fit into a frame, and joins its fragments.
+//!
+//! Only the record of an eventual group can be so large: merges grow it beyond the limit of
+//! commands. If a fragment is lost, the message is, and its protocol sends it again.
+
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use consensus_core::{
+    NodeId,
+    codec::{DecodeError, put_u64, take_u64},
+    sorted::SortedMap,
+};
+use twox_hash::XxHash3_64;
+
+use super::{
+    Item, Kind,
+    queue::{ITEMS_BYTES_MAX, WAITING_BYTES_MAX},
+};
+use crate::base::sync::lock;
+
+const FRAGMENT_BYTES: usize = 1 << 20;
+
+/// All fragments of a message must fit into the queue for a peer.
+const MESSAGE_BYTES_MAX: usize = WAITING_BYTES_MAX - FRAGMENT_BYTES;
+
+/// Appends a message to `out`: as it is, or in fragments if it needs them and the peer knows them.
+pub(crate) fn push_message(out: &mut Vec<Item>, item: Item, is_known: impl FnOnce() -> bool) {
+    if item.size() <= ITEMS_BYTES_MAX || item.size() > MESSAGE_BYTES_MAX || !is_known() {
+        return out.push(item);
+    }
+    let (length, checksum) = (item.bytes.len(), XxHash3_64::oneshot(&item.bytes));
+    for (number, part) in item.bytes.chunks(FRAGMENT_BYTES).enumerate() {
+        let mut bytes = Vec::new();
+        for field in [(number * FRAGMENT_BYTES) as u64, length as u64, checksum] {
+            put_u64(&mut bytes, field);
+        }
+        bytes.extend_from_slice(part);
+        out.push(Item { group: item.group, kind: Kind::Fragment, bytes: bytes.into() });
+    }
+}
+
+/// The beginning of the message that each peer is sending.
+#[derive(Default)]
+pub(crate) struct Fragments(Mutex<SortedMap<NodeId, Vec<u8>>>);
+
+impl Fragments {
+    /// Returns any other item as it is, and a message when its last fragment has arrived.
+    pub(crate) fn join(&self, from: NodeId, mut item: Item) -> Result<Option<Item>, DecodeError> {
+        if item.kind != Kind::Fragment {
+            return Ok(Some(item));
+        }
+        let part = &mut item.bytes;
+        let (offset, length, checksum) = (take_u64(part)?, take_u64(part)?, take_u64(part)?);
+        if length > MESSAGE_BYTES_MAX as u64 {
+            return Err(DecodeError::Invalid("length of a message"));
+        }
+        let mut begun = lock(&self.0);
+        let mut message = begun.remove(&from).filter(|_| offset > 0).unwrap_or_default();
+        if message.len() as u64 != offset {
+            return Ok(None);
+        }
+        message.extend_from_slice(part);
+        if (message.len() as u64) < length {
+            begun.insert(from, message);
+            return Ok(None);
+        }
+        let is_whole = XxHash3_64::oneshot(&message) == checksum;
+        Ok(is_whole.then(|| Item { kind: Kind::Message, bytes: Bytes::from(message), ..item }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consensus_core::GroupId;
+
+    use super::*;
+
+    // Goal: a message arrives whole, or not at all if one of its fragments is lost.
+    #[test]
+    fn messages_arrive_whole_or_not_at_all() {
+        let messages = [1, 2].map(|byte| Bytes::from(vec![byte; (4 << 20) + 1]));
+        let mut sent = Vec::new();
+        for bytes in messages.clone() {
+            push_message(&mut sent, Item { group: GroupId(1), kind: Kind::Message, bytes }, || {
+                true
+            });
+        }
+        assert!(sent.len() == 10 && sent.iter().all(|it| it.size() <= ITEMS_BYTES_MAX));
+        for lost in [0..0, 0..1, 2..3, 4..5, 2..7, 5..6, 9..10] {
+            let (fragments, from) = (Fragments::default(), NodeId::new(1).unwrap());
+            let arrived = sent.iter().enumerate().filter(|(at, _)| !lost.contains(at));
+            let joined = arrived.filter_map(|(_, it)| fragments.join(from, it.clone()).unwrap());
+            let whole = (0..2).filter(|message| lost.clone().all(|at| at / 5 != *message));
+            assert!(joined.map(|it| it.bytes).eq(whole.map(|at| messages[at].clone())), "{lost:?}");
+        }
+    }
+}

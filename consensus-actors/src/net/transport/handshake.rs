@@ -1,0 +1,490 @@
+//! The handshake, by which two nodes check each other before they exchange messages.
+//!
+//! # Which nodes are accepted
+//!
+//! The *peer table* (`peer_table/mod.rs`) has the address and the incarnation of every other
+//! node, and whether the node was removed. Its entries come from `--peers`, from the memberships of
+//! hosted groups (a member's `contact` is its address), and from peers: a caller reports its own
+//! address, and a node that answers reports the other nodes that it knows. The table is stored in
+//! the data directory. If the configuration or a membership only repeats an address, it is ignored,
+//! since the node may have moved since. There is a link to each node in the peer table. A host name
+//! is resolved at each connection attempt.
+//!
+//! A node exchanges messages only with nodes of its peer table. It refuses a node that has another
+//! incarnation than before, since the promises of the former incarnation may be lost. It also
+//! refuses a node that was removed: a group may still rely on that node's former promises, and a
+//! new node with the same id would break them. A refused node is sent an error that says what to
+//! do, and remains idle.
+//!
+//! A node also reports which process it is, and how far its journal was when that process began
+//! (`transport/disks.rs`). If the journal then had less than the node had acknowledged, the node
+//! has an older copy of its disk, and is refused for good. A second process on a copy of the disk
+//! is refused for as long as the first one is in contact. `identity` in the core implements this
+//! rule. A node that starts sends nothing in its groups before its peers have checked it
+//! (`transport/disk_check.rs`).
+//!
+//! A node that is not in the peer table is refused, too, but remembered for a while, so that
+//! `members` can list the nodes that wait to be added. The refusing node also asks its peers
+//! whether they know the caller. In this way a node that missed a membership change finds the
+//! current members. A node that is to join a cluster asks the addresses of `--join` which nodes
+//! there are. It need not be known there.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use consensus_core::{GroupId, NodeId, identity::Impostor, msgpack::read_value};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
+    time::timeout,
+};
+
+use super::{
+    DiskCheck, client_handshake,
+    disk_check::IN_SERVICE,
+    failure_detector::FailureDetector,
+    features::{Feature, Features},
+    frame,
+    network::Stream,
+    peer_auth::PeerAuth,
+    peer_rejection::{Cause, PeerRejection},
+    peer_table::{Claim, PeerInfo, PeerTable, Standing, lost_disk_remedy},
+    reports::Reports,
+    seed_id::{SeedId, unqualified},
+};
+
+/// The version of the layout of frames, items and messages in this build.
+pub(super) const PROTOCOL_VERSION: u32 = 3;
+
+/// Marks a greeting of this protocol, so that other callers are recognized.
+const MAGIC: &str = "consensus-peer";
+
+/// The greatest length of a greeting or an answer. A peer's greeting takes less than a kilobyte.
+/// Its answer takes a little more for each node that it lists, and a client's greeting for each
+/// operation that it names.
+const HELLO_BYTES_MAX: usize = 32 << 10;
+
+/// How long a peer may take to send its greeting.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The caller's first frame.
+#[derive(Debug, Serialize, Deserialize)]
+struct Hello {
+    magic: String,
+    version: u32,
+    cluster: String,
+    from: NodeId,
+    incarnation: u128,
+    /// The node that the caller wants. A caller that only looks may not know its id.
+    to: Option<NodeId>,
+    /// The address at which other nodes reach the caller.
+    #[serde(default)]
+    address: Option<String>,
+    #[serde(default)]
+    wish: Wish,
+    /// The caller's features beyond this version.
+    features: Vec<String>,
+    /// The proof of the caller's id, if it has keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    proof: Option<Bytes>,
+}
+
+/// The purpose of a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Wish {
+    /// To send frames, as a member.
+    #[default]
+    Link,
+    /// To find out which node this is. Any node of the cluster may do so.
+    Look,
+}
+
+/// The answer to a greeting.
+#[derive(Debug, Serialize, Deserialize)]
+enum Welcome {
+    Accepted {
+        incarnation: u128,
+        /// The peers of the node that answers.
+        #[serde(default)]
+        peers: Vec<PeerInfo>,
+        /// The features beyond this version of the node that answers.
+        #[serde(default)]
+        features: Vec<String>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        proof: Option<Bytes>,
+    },
+    Shown(NodeInfo),
+    Refused {
+        reason: String,
+        #[serde(default)]
+        cause: Cause,
+        /// The id of the cluster's seed, for a node that wants to join.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        seed: Option<u64>,
+    },
+}
+
+/// What a node reports to a caller that only looks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct NodeInfo {
+    pub(crate) node: NodeId,
+    /// Whether the node is a member of a group.
+    pub(crate) is_member: bool,
+    /// The groups that it hosts.
+    pub(crate) groups: BTreeSet<GroupId>,
+    /// The protocols that replicate these groups on the node.
+    #[serde(default)]
+    pub(crate) protocols: BTreeMap<GroupId, String>,
+    /// Whether its program has asked for a decision before the node was added.
+    #[serde(default, skip_serializing_if = "consensus_core::is_default")]
+    pub(crate) awaits_decision: bool,
+    /// The nodes that it knows, including itself.
+    pub(crate) peers: Vec<PeerInfo>,
+    /// Its features beyond this version, and the description of its disk.
+    #[serde(default)]
+    features: Vec<String>,
+}
+
+impl NodeInfo {
+    /// Tells whether the node runs the first release, which names no features.
+    pub(crate) fn is_of_first_release(&self) -> bool {
+        self.features.is_empty()
+    }
+
+    /// Tells whether the node's release has a feature.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.iter().any(|name| name == feature.name())
+    }
+}
+
+/// The identity of this node, and what it knows about its peers.
+#[derive(Clone)]
+pub(crate) struct Identity {
+    pub(crate) cluster: Arc<str>,
+    pub(crate) seed_id: SeedId,
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: u128,
+    /// The address at which other nodes reach this one. `None` if it does not listen.
+    pub(crate) address: Option<Arc<str>>,
+    pub(crate) peer_table: PeerTable,
+    pub(crate) failure_detector: FailureDetector,
+    pub(crate) features: Features,
+    pub(crate) reports: Reports,
+    pub(crate) disk_check: DiskCheck,
+    /// `None` if the node has no keys, and trusts its peers.
+    pub(crate) auth: Option<Arc<PeerAuth>>,
+}
+
+impl Identity {
+    /// Returns whether `node` is this node, or a peer that is present.
+    pub(crate) fn is_up(&self, node: NodeId) -> bool {
+        node == self.node || self.failure_detector.is_present(node)
+    }
+
+    /// Returns the features that this node names: those of its build, the description of its disk,
+    /// and whether it is in service.
+    fn features(&self) -> Vec<String> {
+        let in_service = self.disk_check.is_given().then(|| IN_SERVICE.to_owned());
+        Feature::own().into_iter().chain(self.reports.disks().own()).chain(in_service).collect()
+    }
+
+    /// Checks that a peer is the only process of its node, and that its disk still has everything
+    /// that the node ever acknowledged.
+    fn check_disk(&self, peer: NodeId, named: &[String]) -> Result<(), PeerRejection> {
+        let failure_detector = &self.failure_detector;
+        let checked = self.reports.disks().check_greeting(
+            peer,
+            named,
+            failure_detector.is_connected(peer),
+            failure_detector.silence_max(),
+        );
+        checked.map_err(|impostor| match impostor {
+            Impostor::OldDisk { .. } => {
+                let successor = "a node with an empty one, a new --id";
+                let remedy = lost_disk_remedy(peer, self.auth.is_some(), successor);
+                let reason = format!(
+                    "{peer} runs on an older copy of its disk ({impostor}), without votes and \
+                     entries that it had acknowledged; restore its newest data directory, or \
+                     {remedy}"
+                );
+                PeerRejection::new(Cause::OldDisk, reason)
+            }
+            Impostor::Copy => PeerRejection::new(Cause::Copy, already_running_message(peer)),
+        })
+    }
+
+    fn greeting(&self, to: Option<NodeId>, wish: Wish) -> Hello {
+        Hello {
+            magic: MAGIC.to_owned(),
+            version: PROTOCOL_VERSION,
+            cluster: self.seed_id.qualify(&self.cluster),
+            from: self.node,
+            incarnation: self.incarnation,
+            to,
+            address: self.address.as_deref().map(str::to_owned),
+            wish,
+            features: self.features(),
+            proof: self.auth.as_ref().zip(to).map(|(auth, to)| auth.proof(to)),
+        }
+    }
+
+    /// Returns the message that this node waits to be added to its cluster.
+    pub(crate) fn waiting_message(&self) -> String {
+        if let Some(reason) = self.peer_table.join_refusal() {
+            return format!("this node cannot join its cluster: {reason}");
+        }
+        let (cluster, id) = (&self.cluster, self.node.number());
+        let address = self.address.as_deref().unwrap_or("ADDRESS");
+        format!(
+            "this node waits to be added to cluster {cluster:?}: run `add {id} {address}` against \
+             one of its members"
+        )
+    }
+
+    /// Returns the addresses of this node and of all others that were not removed.
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+        let mut addresses = self.peer_table.reachable();
+        if let Some(address) = self.address.as_deref() {
+            addresses.insert(self.node, address.to_owned());
+        }
+        addresses
+    }
+
+    /// Returns what any caller may know.
+    fn node_info(&self) -> NodeInfo {
+        let peer_info = |(node, address)| PeerInfo { node, address, incarnation: None };
+        let peers = self.addresses().into_iter().map(peer_info).collect();
+        let is_member = self.peer_table.standing() == Standing::Member;
+        let (groups, protocols) = (self.peer_table.groups(), self.peer_table.protocols());
+        NodeInfo {
+            node: self.node,
+            is_member,
+            groups,
+            protocols,
+            awaits_decision: self.peer_table.awaits_decision(),
+            peers,
+            features: self.features(),
+        }
+    }
+
+    /// Checks that the node that was found at an address is not another process of this node.
+    pub(super) fn check_not_a_copy(&self, info: &NodeInfo) -> Result<(), PeerRejection> {
+        let is_this = self.reports.disks().is_this(&info.features);
+        if info.node == self.node && is_this != Some(true) {
+            return Err(PeerRejection::by_peer(Cause::Copy, already_running_message(self.node)));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
+    rmp_serde::to_vec_named(message).map_err(io::Error::other)
+}
+
+pub(super) async fn send<W>(stream: &mut W, message: &impl Serialize) -> io::Result<()>
+where
+    W: AsyncWrite + Unpin,
+{
+    stream.write_all(&frame::of(&encode(message)?)).await?;
+    stream.flush().await
+}
+
+pub(super) async fn receive<R>(stream: &mut R, bytes_max: usize) -> io::Result<Bytes>
+where
+    R: AsyncRead + Unpin,
+{
+    let body = timeout(GREETING_TIMEOUT, frame::read(stream, bytes_max)).await??;
+    body.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
+}
+
+pub(super) fn parse<M: for<'de> Deserialize<'de>>(body: &[u8]) -> io::Result<M> {
+    let reason = "the first frame is not a greeting";
+    read_value(body).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, reason))
+}
+
+/// Greets `peer` as the caller.
+///
+/// # Errors
+/// [`PeerRejection`] within the error if one of the nodes refuses the other, and any error of the
+/// socket.
+pub(super) async fn call(stream: &mut Stream, identity: &Identity, peer: NodeId) -> io::Result<()> {
+    stream.check_node(peer).map_err(PeerRejection::into_io)?;
+    send(&mut stream.write, &identity.greeting(Some(peer), Wish::Link)).await?;
+    match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
+        Welcome::Accepted { incarnation, mut peers, features, proof } => {
+            if let Some(auth) = &identity.auth {
+                auth.check(peer, proof).map_err(PeerRejection::into_io)?;
+                auth.record_accepted(peer);
+                // The peer may lie about other nodes.
+                peers.clear();
+            }
+            let answering = Claim { node: peer, incarnation, address: None };
+            identity.peer_table.check_member(&answering).map_err(PeerRejection::into_io)?;
+            identity.check_disk(peer, &features).map_err(PeerRejection::into_io)?;
+            identity.peer_table.add_reported_peers(peers);
+            identity.features.record_features(peer, &features);
+            identity.disk_check.record_features(peer, &features);
+            Ok(())
+        }
+        Welcome::Refused { reason, cause, .. } => {
+            let cause =
+                identity.auth.as_ref().map_or(cause, |auth| auth.record_refusal(peer, cause));
+            Err(PeerRejection::by_peer(cause, reason).into_io())
+        }
+        Welcome::Shown(_) => Err(unexpected_answer()),
+    }
+}
+
+/// Asks a node for its id and for the nodes that it knows.
+///
+/// # Errors
+/// As [`call`].
+pub(super) async fn query_node(stream: &mut Stream, identity: &Identity) -> io::Result<NodeInfo> {
+    send(&mut stream.write, &identity.greeting(None, Wish::Look)).await?;
+    match parse(&receive(&mut stream.read, HELLO_BYTES_MAX).await?)? {
+        Welcome::Shown(info) => {
+            stream.check_node(info.node).map(|()| info).map_err(PeerRejection::into_io)
+        }
+        Welcome::Refused { reason, cause, seed } => {
+            if seed.is_some_and(|id| identity.seed_id.offer(id)) {
+                return Err(io::Error::other("it is of a restored cluster; this node asks again"));
+            }
+            Err(PeerRejection::by_peer(cause, reason).into_io())
+        }
+        Welcome::Accepted { .. } => Err(unexpected_answer()),
+    }
+}
+
+fn unexpected_answer() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the answer does not match the greeting")
+}
+
+/// The kinds of callers.
+pub(super) enum Caller {
+    /// A peer, which has been accepted.
+    Peer(NodeId),
+    /// A node that only wanted to look, and has been answered.
+    Query,
+    /// A client with this greeting, which has not been answered.
+    Client(Bytes),
+}
+
+/// Answers a caller if it is a node. Returns which kind of caller it is.
+///
+/// # Errors
+/// As [`call`].
+pub(super) async fn answer(stream: &mut Stream, identity: &Identity) -> io::Result<Caller> {
+    /// The field that every greeting has.
+    #[derive(Deserialize)]
+    struct Opening {
+        magic: String,
+    }
+    let body = receive(&mut stream.read, HELLO_BYTES_MAX).await?;
+    if parse::<Opening>(&body)?.magic == client_handshake::MAGIC {
+        return Ok(Caller::Client(body));
+    }
+    let hello: Hello = parse(&body)?;
+    let (peer, wish, named) = (hello.from, hello.wish, hello.features.clone());
+    let seed = identity.seed_id.get().filter(|_| *hello.cluster == *identity.cluster);
+    let incarnation = Some(hello.incarnation);
+    let checked = stream.check_node(peer).and_then(|()| check_hello(hello, identity));
+    // Waiting nodes and members that lost data are listed elsewhere. A removed node may call once more.
+    let is_unexpected = |refusal: &&PeerRejection| match refusal.cause {
+        Cause::Unknown | Cause::Wiped | Cause::OldDisk => false,
+        Cause::Removed => {
+            let known = identity.peer_table.peers().get(&peer).and_then(|it| it.incarnation);
+            known.is_some() && known != incarnation
+        }
+        Cause::Mistaken | Cause::Copy => true,
+    };
+    let reason = checked.as_ref().err().filter(is_unexpected).map(|it| it.reason.clone());
+    identity.peer_table.record_greeting(Some(peer), reason);
+    if let Err(rejection) = checked {
+        let PeerRejection { cause, reason, .. } = rejection.clone();
+        send(&mut stream.write, &Welcome::Refused { reason, cause, seed }).await?;
+        return Err(rejection.into_io());
+    }
+    match wish {
+        Wish::Link => {
+            identity.features.record_features(peer, &named);
+            let accepted = Welcome::Accepted {
+                incarnation: identity.incarnation,
+                peers: identity.peer_table.peers_to_report(),
+                features: identity.features(),
+                proof: identity.auth.as_ref().map(|auth| auth.proof(peer)),
+            };
+            send(&mut stream.write, &accepted).await?;
+            Ok(Caller::Peer(peer))
+        }
+        Wish::Look => {
+            send(&mut stream.write, &Welcome::Shown(identity.node_info())).await?;
+            Ok(Caller::Query)
+        }
+    }
+}
+
+/// Returns the message that two processes run as the same node.
+fn already_running_message(node: NodeId) -> String {
+    format!(
+        "{node} is running already: two processes with copies of one data directory would both \
+         vote; stop one of them"
+    )
+}
+
+fn check_hello(hello: Hello, identity: &Identity) -> Result<(), PeerRejection> {
+    let node = identity.node;
+    let reject = |reason: String| Err(PeerRejection::new(Cause::Mistaken, reason));
+    if hello.magic != MAGIC {
+        return reject("the caller speaks another protocol".to_owned());
+    }
+    if hello.version != PROTOCOL_VERSION {
+        return reject(format!(
+            "{} speaks version {} of the protocol and {node} speaks {PROTOCOL_VERSION}; run the \
+             same release on both",
+            hello.from, hello.version
+        ));
+    }
+    if hello.cluster != identity.seed_id.qualify(&identity.cluster) {
+        if unqualified(&hello.cluster) == &*identity.cluster {
+            return reject(format!(
+                "{} and {node} are not of the same restore or recovery of {:?}; stop the nodes of \
+                 the old cluster, and start all founders on copies of one new directory",
+                hello.from, identity.cluster
+            ));
+        }
+        return reject(format!(
+            "{} belongs to cluster {:?} and {node} to {:?}; check --cluster and --peers",
+            hello.from, hello.cluster, identity.cluster
+        ));
+    }
+    if let Some(wanted) = hello.to.filter(|wanted| *wanted != node) {
+        return reject(format!(
+            "{} called {wanted}, but this is {node}; check --peers",
+            hello.from
+        ));
+    }
+    if hello.from == node && identity.reports.disks().is_this(&hello.features) == Some(false) {
+        return Err(PeerRejection::new(Cause::Copy, already_running_message(node)));
+    }
+    if let Some(auth) = &identity.auth {
+        auth.check(hello.from, hello.proof)?;
+    }
+    let claim = Claim { node: hello.from, incarnation: hello.incarnation, address: hello.address };
+    match hello.wish {
+        Wish::Link => {
+            if let Standing::OldDisk(reason) = identity.peer_table.standing() {
+                return reject(reason);
+            }
+            identity.peer_table.check_member(&claim)?;
+            identity.check_disk(claim.node, &hello.features)?;
+            identity.peer_table.update_address(&claim);
+            Ok(())
+        }
+        Wish::Look => identity.peer_table.check_applicant(&claim),
+    }
+}

@@ -1,0 +1,390 @@
+//! The link to one peer: connects, reconnects, and writes all waiting items as one frame.
+
+use std::{io, sync::Arc, time::Duration};
+
+use actix::{
+    Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture,
+};
+use consensus_core::NodeId;
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    time::{sleep, timeout},
+};
+
+use super::{
+    disk_check::SENT_BEFORE_DISK_CHECK,
+    features::Feature,
+    frame, handshake,
+    handshake::Identity,
+    network::{Network, Stream},
+    outage::Outage,
+    peer_rejection::{Cause, PeerRejection},
+    peer_table::Standing,
+    queue::Queue,
+    tls_stream,
+};
+use crate::base::{abort::AbortOnPanic, runtime};
+
+/// Items wait for the peer.
+pub(crate) struct ItemsWaiting;
+
+impl Message for ItemsWaiting {
+    type Result = ();
+}
+
+/// The peer has a new address.
+pub(super) struct ChangeAddress(pub(super) String);
+
+impl Message for ChangeAddress {
+    type Result = ();
+}
+
+/// The link is no longer needed.
+pub(super) struct Close;
+
+impl Message for Close {
+    type Result = ();
+}
+
+/// Time to send an empty frame, if nothing else was sent.
+struct KeepAlive;
+
+impl Message for KeepAlive {
+    type Result = ();
+}
+
+/// The pause before an attempt to reconnect: the first, and the longest.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+
+/// The pause after a refusal that only an operator can change.
+const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long writing a frame may take. If a peer reads nothing for so long, its connection is
+/// closed, and the waiting items are dropped.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a connection attempt may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The actor of the connection to one peer.
+pub(crate) struct Link {
+    network: Arc<dyn Network>,
+    identity: Identity,
+    peer: NodeId,
+    address: String,
+    /// How many attempts to connect have failed since the last connection.
+    attempts: usize,
+    outage: Outage,
+    queue: Arc<Queue>,
+    connection: Connection,
+    /// Whether anything was written since the last [`KeepAlive`].
+    has_written: bool,
+    backoff: Duration,
+    /// The number of the current connection. Events of a former connection are ignored.
+    generation: u64,
+}
+
+enum Connection {
+    Down,
+    /// Nothing is being written. Has the stream, and the buffer of the last frame.
+    Idle(Box<dyn AsyncWrite + Send + Unpin>, Vec<u8>),
+    Writing,
+}
+
+impl Link {
+    /// Starts the link to `peer`, which listens on `address`. Items for the peer wait in `queue`.
+    pub(crate) fn launch(
+        network: Arc<dyn Network>,
+        identity: Identity,
+        (peer, address): (NodeId, String),
+        queue: Arc<Queue>,
+    ) -> Addr<Self> {
+        Self {
+            network,
+            identity,
+            peer,
+            address,
+            attempts: 0,
+            outage: Outage::begin(),
+            queue,
+            connection: Connection::Down,
+            has_written: false,
+            backoff: BACKOFF.0,
+            generation: 0,
+        }
+        .start()
+    }
+
+    fn connect(&mut self, ctx: &mut Context<Self>) {
+        self.generation += 1;
+        let (identity, peer) = (self.identity.clone(), self.peer);
+        // If the peer does not answer at its last address, its other possible addresses are tried
+        // in turn.
+        let mut addresses = identity.peer_table.addresses(peer);
+        let address = match addresses.len() {
+            0 => self.address.clone(),
+            known => addresses.swap_remove(self.attempts % known),
+        };
+        let dialing = timeout(CONNECT_TIMEOUT, self.network.dial(&address));
+        let connect = async move {
+            let mut stream = dialing.await??;
+            handshake::call(&mut stream, &identity, peer).await?;
+            io::Result::Ok(stream)
+        };
+        let generation = self.generation;
+        ctx.spawn(connect.into_actor(self).map(move |connected, link, ctx| {
+            if link.generation != generation {
+                return;
+            }
+            match connected {
+                Ok(stream) => link.on_connected(stream, &address, ctx),
+                Err(error) => {
+                    link.attempts += 1;
+                    link.on_unreachable(&address, &error);
+                    link.on_lost(&error, ctx);
+                }
+            }
+        }));
+    }
+
+    /// Records that the peer cannot be reached, and logs each reason once. Does nothing if the peer
+    /// was reached and one of the nodes refused the other.
+    fn on_unreachable(&mut self, address: &str, error: &io::Error) {
+        if PeerRejection::find(error).is_some() {
+            return;
+        }
+        self.identity.disk_check.record_unreachable(self.peer);
+        self.identity.peer_table.record_unreachable(self.peer);
+        if self.outage.should_log(format!("{address}: {error}")) {
+            tracing::warn!(
+                node = %self.identity.node, peer = %self.peer, %address, %error,
+                "the peer cannot be reached; this node tries again until it answers"
+            );
+        }
+    }
+
+    fn on_connected(&mut self, stream: Stream, address: &str, ctx: &mut Context<Self>) {
+        let _guard = AbortOnPanic("link");
+        let Identity { node, peer_table, .. } = &self.identity;
+        if self.outage.has_logged() {
+            tracing::info!(%node, peer = %self.peer, %address, "the peer can be reached again");
+        } else {
+            tracing::debug!(%node, peer = %self.peer, "connected");
+        }
+        (self.backoff, self.attempts) = (BACKOFF.0, 0);
+        peer_table.record_connected(self.peer, address);
+        self.identity.disk_check.record_answer(self.peer, None, peer_table);
+        self.identity.failure_detector.record_link(self.peer, true);
+        self.queue.open();
+        let distrusted = tls_stream::distrusted(&stream);
+        let Stream { read, write, .. } = stream;
+        self.connection = Connection::Idle(write, Vec::new());
+        self.watch_for_end(read, distrusted, ctx);
+        // This first frame shows the peer that the node is running.
+        self.write(ctx);
+    }
+
+    /// Waits for the end of the connection. The peer sends nothing on it.
+    fn watch_for_end(
+        &self,
+        mut read: impl AsyncRead + Unpin + 'static,
+        distrusted: impl Future<Output = io::Error> + 'static,
+        ctx: &mut Context<Self>,
+    ) {
+        let generation = self.generation;
+        let end = async move {
+            match read.read(&mut [0]).await {
+                Ok(_) => io::Error::new(io::ErrorKind::ConnectionReset, "the peer closed"),
+                Err(error) => error,
+            }
+        };
+        let end = async {
+            tokio::select! {
+                biased;
+                error = end => error,
+                error = distrusted => error,
+            }
+        };
+        ctx.spawn(end.into_actor(self).map(move |end, link, ctx| {
+            if link.generation == generation {
+                link.on_lost(&end, ctx);
+            }
+        }));
+    }
+
+    fn on_lost(&mut self, error: &io::Error, ctx: &mut Context<Self>) {
+        let _guard = AbortOnPanic("link");
+        let (node, peer) = (self.identity.node, self.peer);
+        let refusal = PeerRejection::find(error);
+        // A refusal that repeats at every attempt is logged once. A node that waits to be added
+        // does not log it, since it has already logged what it waits for.
+        let peer_table = &self.identity.peer_table;
+        let waits = refusal.is_some_and(|refusal| refusal.cause == Cause::Unknown)
+            && peer_table.standing() == Standing::Waiting;
+        if refusal.is_some_and(|refusal| peer_table.record_refusal(peer, refusal)) && !waits {
+            tracing::error!(%node, %peer, reason = %error, "refused");
+        } else {
+            tracing::debug!(%node, %peer, %error, "not connected");
+        }
+        if let Some(refusal) = refusal {
+            self.identity.disk_check.record_answer(peer, Some(refusal), peer_table);
+            if refusal.is_by_peer && refusal.cause == Cause::OldDisk {
+                peer_table.retire(&refusal.reason);
+            }
+        }
+        if !matches!(self.connection, Connection::Down) {
+            self.outage = Outage::begin();
+        }
+        self.connection = Connection::Down;
+        self.generation += 1;
+        self.queue.close();
+        self.identity.failure_detector.record_link(peer, false);
+        let is_final = refusal.is_some_and(|refusal| match refusal.cause {
+            Cause::Wiped | Cause::Removed | Cause::OldDisk => true,
+            Cause::Mistaken | Cause::Unknown | Cause::Copy => false,
+        });
+        let pause = if is_final { REFUSED_PAUSE } else { self.backoff };
+        self.backoff = (self.backoff * 2).min(BACKOFF.1);
+        let generation = self.generation;
+        ctx.spawn(sleep(pause).into_actor(self).map(move |(), link, ctx| {
+            // If the peer has moved, a newer attempt was made without this pause.
+            if link.generation == generation {
+                link.connect(ctx);
+            }
+        }));
+    }
+
+    /// Writes the waiting items, unless a frame is being written. In that case they go into the
+    /// next frame.
+    fn write_waiting(&mut self, ctx: &mut Context<Self>) {
+        // Until the peers have checked this node's disk, only items of this kind are sent.
+        let kind = (!self.identity.disk_check.is_given()).then_some(SENT_BEFORE_DISK_CHECK);
+        if matches!(self.connection, Connection::Idle(..)) && self.queue.has_waiting(kind) {
+            self.write(ctx);
+        }
+    }
+
+    /// Writes one frame with as many waiting items as fit. An empty frame shows that this node is
+    /// running.
+    fn write(&mut self, ctx: &mut Context<Self>) {
+        let _guard = AbortOnPanic("link");
+        let Connection::Idle(mut stream, mut frame) =
+            std::mem::replace(&mut self.connection, Connection::Writing)
+        else {
+            unreachable!("only an idle connection is written to");
+        };
+        self.has_written = true;
+        frame.clear();
+        frame::begin(&mut frame);
+        match self.identity.disk_check.is_given() {
+            true => self.queue.fill(&mut frame),
+            false => self.queue.fill_with(SENT_BEFORE_DISK_CHECK, &mut frame),
+        }
+        if self.identity.failure_detector.is_cut(self.peer) {
+            self.connection = Connection::Idle(stream, frame);
+            return self.write_waiting(ctx);
+        }
+        // The report comes last, so that its count of durable batches includes all that the items
+        // before it depend on.
+        if self.identity.features.has(self.peer, Feature::Reports) == Some(true) {
+            self.identity.reports.append_to(&mut frame);
+        }
+        frame::finish(&mut frame);
+
+        let generation = self.generation;
+        let write = async move {
+            let written = async {
+                stream.write_all(&frame).await?;
+                stream.flush().await
+            };
+            timeout(WRITE_TIMEOUT, written).await??;
+            io::Result::Ok((stream, frame))
+        };
+        ctx.spawn(write.into_actor(self).map(move |written, link, ctx| {
+            if link.generation != generation {
+                return;
+            }
+            match written {
+                Ok((stream, frame)) => {
+                    link.connection = Connection::Idle(stream, frame);
+                    link.write_waiting(ctx);
+                }
+                Err(error) => link.on_lost(&error, ctx),
+            }
+        }));
+    }
+}
+
+impl Actor for Link {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        if !runtime::is_running() {
+            return;
+        }
+        self.connect(ctx);
+        let (link, disk_check) = (ctx.address().downgrade(), self.identity.disk_check.clone());
+        runtime::spawn(async move {
+            disk_check.given().await;
+            if let Some(link) = link.upgrade() {
+                link.do_send(ItemsWaiting);
+            }
+        });
+        // This is a task of its own, since an actor's timers wait until its mailbox is empty.
+        let (link, pause) =
+            (ctx.address().downgrade(), self.identity.failure_detector.keep_alive_interval());
+        runtime::spawn(async move {
+            loop {
+                sleep(pause).await;
+                let Some(link) = link.upgrade() else { return };
+                link.do_send(KeepAlive);
+            }
+        });
+    }
+}
+
+impl Handler<ItemsWaiting> for Link {
+    type Result = ();
+
+    fn handle(&mut self, _: ItemsWaiting, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("link");
+        self.write_waiting(ctx);
+    }
+}
+
+impl Handler<KeepAlive> for Link {
+    type Result = ();
+
+    fn handle(&mut self, _: KeepAlive, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("link");
+        if !std::mem::take(&mut self.has_written) && matches!(self.connection, Connection::Idle(..))
+        {
+            self.write(ctx);
+            self.has_written = false;
+        }
+    }
+}
+
+impl Handler<ChangeAddress> for Link {
+    type Result = ();
+
+    fn handle(&mut self, ChangeAddress(address): ChangeAddress, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("link");
+        (self.address, self.backoff, self.attempts) = (address, BACKOFF.0, 0);
+        // An existing connection remains valid: it leads to the peer, whatever its address is now.
+        if matches!(self.connection, Connection::Down) {
+            self.connect(ctx);
+        }
+    }
+}
+
+impl Handler<Close> for Link {
+    type Result = ();
+
+    fn handle(&mut self, _: Close, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("link");
+        self.queue.close();
+        self.identity.failure_detector.record_link(self.peer, false);
+        ctx.stop();
+    }
+}

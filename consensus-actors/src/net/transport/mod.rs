@@ -1,0 +1,276 @@
+//! The transport between nodes: one TCP connection for each pair and direction, with limited
+//! frames, and a handshake at its start.
+//!
+//! ```text
+//! frame   length u32 | checksum u64 of the body | body
+//! body    item, item, ..            one frame carries all that waited when it was written
+//! item    group u64 | kind u8 | length u32 | bytes
+//! ```
+//!
+//! The handshake binds a connection to a protocol version, a cluster, a node and its incarnation,
+//! so that frames need not repeat them. If something cannot be decoded, the connection is closed
+//! and the reason is logged. This has no other effect.
+//!
+//! External clients connect to the same port with a greeting of their own ([`client_handshake`]).
+//! Their requests and the answers use this one connection ([`external_client`]). With an empty
+//! frame, a client asks where the leader is, and so whether the node is running.
+//!
+//! TLS wraps the stream before the handshake ([`tls_stream`]). Plain TCP is for loopback only.
+//!
+//! If a peer connects again, it has lost its former connection, and the node closes that one. A
+//! machine that lost power could not close it, and it would stay open for good.
+
+mod arena;
+pub(crate) mod client_handshake;
+mod discovery;
+mod disk_check;
+mod disks;
+pub(crate) mod external_client;
+mod failure_detector;
+mod features;
+pub(crate) mod fragments;
+mod frame;
+pub(crate) mod framed_connection;
+mod handshake;
+mod link;
+mod links;
+mod listener;
+pub(crate) mod network;
+mod outage;
+mod peer_auth;
+mod peer_rejection;
+mod peer_table;
+mod probe;
+mod queue;
+mod reports;
+mod requests;
+mod seed_id;
+pub(crate) mod tls_stream;
+
+use std::{
+    any::Any,
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+pub(crate) use arena::Arena;
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, NodeId,
+    codec::{Decode, DecodeError, Encode, put_bytes, put_u64, take_bytes, take_u8, take_u64},
+    sorted::SortedMap,
+};
+pub(crate) use discovery::{check_previous_address, discover_peers, query_address};
+pub(crate) use disk_check::DiskCheck;
+pub(crate) use disks::Disks;
+pub(crate) use failure_detector::FailureDetector;
+pub(crate) use features::{Feature, Features};
+pub(crate) use handshake::{Identity, NodeInfo};
+#[cfg(test)]
+pub(crate) use link::{ItemsWaiting, Link};
+pub(crate) use links::Links;
+pub(crate) use listener::listen;
+pub(crate) use network::{Incoming, Network, NoNetwork};
+pub(crate) use peer_auth::PeerAuth;
+pub(crate) use peer_rejection::PeerRejection;
+pub(crate) use peer_table::{Peer, PeerTable, REMOVED, Standing, Store};
+pub(crate) use probe::known_commands;
+#[cfg(test)]
+pub(crate) use queue::Queue;
+pub(crate) use reports::{PeerHealth, Reports};
+pub(crate) use requests::{ReplyTo, Requests};
+pub(crate) use seed_id::SeedId;
+
+use crate::base::sync::lock;
+
+/// The kind of an item.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A message between the roles of a group.
+    Message,
+    /// A client's request to the leader's replica.
+    Request,
+    /// The answer to a request.
+    Response,
+    /// The leader and the addresses of the members, for an external client.
+    ClusterInfo,
+    /// The versions of a group that a node's program knows, for peers with [`Feature::Releases`].
+    /// For an external client that asks for it, the version of the framework that the group uses.
+    Release,
+    /// A node's report about itself, for peers with [`Feature::Reports`].
+    Report,
+    /// The digest of a state, for peers with [`Feature::Digests`].
+    Digest,
+    /// The trace context of a command, for peers with [`Feature::Traces`].
+    Trace,
+    /// A part of a large message, for peers with [`Feature::Fragments`].
+    Fragment,
+}
+
+impl Kind {
+    fn tag(self) -> u8 {
+        match self {
+            Self::Message => 0,
+            Self::Request => 1,
+            Self::Response => 2,
+            Self::ClusterInfo => 3,
+            Self::Release => 4,
+            Self::Report => 5,
+            Self::Digest => 6,
+            Self::Trace => 7,
+            Self::Fragment => 8,
+        }
+    }
+}
+
+/// A part of a frame: a message that belongs to a group.
+#[derive(Clone, Debug)]
+pub(crate) struct Item {
+    pub(crate) group: GroupId,
+    pub(crate) kind: Kind,
+    pub(crate) bytes: Bytes,
+}
+
+impl Item {
+    /// Returns how many bytes the item takes in a frame.
+    fn size(&self) -> usize {
+        8 + 1 + 4 + self.bytes.len()
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.group.0);
+        out.push(self.kind.tag());
+        put_bytes(out, &self.bytes);
+    }
+
+    /// Decodes a message between roles. An item of another kind is an error.
+    pub(crate) fn into_message<M: Decode>(self) -> Result<M, DecodeError> {
+        if self.kind != Kind::Message {
+            return Err(DecodeError::Invalid("item of a peer"));
+        }
+        M::decode_all(self.bytes)
+    }
+
+    /// Reads one item from the front of `input`.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if the bytes are not a valid item.
+    pub(crate) fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        let group = GroupId(take_u64(input)?);
+        let kind = match take_u8(input)? {
+            0 => Kind::Message,
+            1 => Kind::Request,
+            2 => Kind::Response,
+            3 => Kind::ClusterInfo,
+            4 => Kind::Release,
+            5 => Kind::Report,
+            6 => Kind::Digest,
+            7 => Kind::Trace,
+            8 => Kind::Fragment,
+            tag => return Err(DecodeError::UnknownTag { what: "item", tag }),
+        };
+        Ok(Self { group, kind, bytes: take_bytes(input)? })
+    }
+}
+
+/// Appends an item, and encodes its message in place.
+pub(crate) fn put_item(out: &mut Vec<u8>, group: GroupId, kind: Kind, message: &impl Encode) {
+    put_u64(out, group.0);
+    out.push(kind.tag());
+    let length = out.len();
+    put_bytes(out, &[]);
+    let start = out.len();
+    message.encode(out);
+    let bytes = (out.len() - start) as u32;
+    out[length..start].copy_from_slice(&bytes.to_le_bytes());
+}
+
+/// Sends messages of a group to peers, in order. Each peer gets one batch.
+pub(crate) fn send_all(
+    links: &Links,
+    arena: &mut Arena,
+    group: GroupId,
+    messages: impl IntoIterator<Item = (consensus_core::Address, impl Encode + 'static)>,
+) {
+    let mut by_peer = BTreeMap::<NodeId, Vec<Item>>::new();
+    for (to, message) in messages {
+        let Some(message) = links.try_send_decoded(to.node, group, message) else { continue };
+        let item = Item { group, kind: Kind::Message, bytes: arena.encode(&message) };
+        by_peer.entry(to.node).or_default().push(item);
+    }
+    while let Some((peer, items)) = by_peer.pop_first() {
+        links.send(peer, items);
+    }
+}
+
+/// Receives the items of a group.
+pub(crate) trait GroupReceiver: Send + Sync {
+    /// Takes the items that a peer sent in one frame, in order.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if an item is not of the kind that it claims.
+    fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError>;
+
+    /// Takes a message of a peer in this process, without its encoding. `message` is an `Option`.
+    /// If it is left there, it is encoded and delivered as an item.
+    fn take_decoded(&self, _from: NodeId, _message: &mut dyn Any) {}
+
+    /// Records whether a peer is present or silent.
+    fn set_presence(&self, peer: NodeId, present: bool);
+}
+
+/// The groups of a node, by their ids in frames.
+#[derive(Clone, Default)]
+pub(crate) struct Dispatch(Arc<Mutex<SortedMap<GroupId, Arc<dyn GroupReceiver>>>>);
+
+impl Dispatch {
+    /// Adds a group, which receives its items from then on.
+    pub(crate) fn add(&self, group: GroupId, receiver: Arc<dyn GroupReceiver>) {
+        lock(&self.0).insert(group, receiver);
+    }
+
+    pub(crate) fn remove(&self, group: GroupId) {
+        lock(&self.0).remove(&group);
+    }
+
+    /// Informs all groups whether a peer is present.
+    fn set_presence(&self, peer: NodeId, present: bool) {
+        lock(&self.0).values().for_each(|receiver| receiver.set_presence(peer, present));
+    }
+
+    /// Delivers the items of a frame. Items of a group that is not hosted here are dropped, as a
+    /// network may drop them.
+    fn deliver(&self, from: NodeId, mut body: Bytes, reports: &Reports) -> Result<(), DecodeError> {
+        let mut items = Vec::new();
+        while !body.is_empty() {
+            let item = Item::decode(&mut body)?;
+            match item.kind {
+                Kind::Report => reports.record(from, item.bytes)?,
+                _ => items.push(item),
+            }
+        }
+        self.deliver_items(from, items)
+    }
+
+    fn offer_decoded(&self, from: NodeId, group: GroupId, message: &mut dyn Any) {
+        if let Some(receiver) = lock(&self.0).get(&group) {
+            receiver.take_decoded(from, message);
+        }
+    }
+
+    /// Delivers items to their groups. The items of each group stay in order.
+    fn deliver_items(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
+        let mut by_group: SortedMap<GroupId, Vec<Item>> = SortedMap::new();
+        for item in items {
+            by_group.entry(item.group).or_default().push(item);
+        }
+        for (group, items) in by_group {
+            let receiver = lock(&self.0).get(&group).cloned();
+            match receiver {
+                Some(receiver) => receiver.deliver(from, items)?,
+                None => tracing::debug!(%from, ?group, "a peer sent items of an unhosted group"),
+            }
+        }
+        Ok(())
+    }
+}

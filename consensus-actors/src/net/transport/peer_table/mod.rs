@@ -1,0 +1,562 @@
+//! The peer table: the other nodes, each with its address and its incarnation.
+//!
+//! Its entries come from the configuration, from the memberships of hosted groups, and from the
+//! greetings of peers. The table is durable, so that a node finds its peers after a restart, even
+//! if they have moved. A node that is not in the table is refused.
+
+mod addresses;
+mod standing;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use consensus_core::{GroupId, Membership, NodeId, sorted::SortedMap};
+use serde::{Deserialize, Serialize};
+pub(crate) use standing::Standing;
+use tokio::{sync::Notify, time::Instant};
+
+use super::peer_rejection::{Cause, PeerRejection};
+use crate::{base::sync::lock, config::constants::directory_id};
+
+/// The greatest number of nodes in a peer table. Further nodes that a peer lists are ignored.
+const PEERS_MAX: usize = 256;
+
+/// The greatest number of remembered nodes that wait to be added.
+const WAITING_MAX: usize = 16;
+
+/// How long after its last call a node that waits to be added is remembered.
+const WAITING_FOR: Duration = Duration::from_secs(10);
+
+/// How long a refused caller is remembered. A refused node calls again within this time.
+const REFUSED_FOR: Duration = Duration::from_secs(12);
+
+/// Another node, as this node knows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Peer {
+    /// The address at which it listens, as HOST:PORT. Empty as long as it is unknown.
+    pub(crate) address: String,
+    /// The address that the configuration had last. Only a new address there counts, since the node
+    /// may have reported another one later.
+    pub(crate) configured: String,
+    /// The address that a membership had last.
+    pub(crate) contact: String,
+    /// The incarnation that the node had at the first contact.
+    pub(crate) incarnation: Option<u128>,
+    /// Whether it was removed from every group. Its id is never used again.
+    pub(crate) removed: bool,
+}
+
+/// Stores the peer table, so that it survives restarts.
+pub(crate) trait Store: Send {
+    /// Makes the table of all peers durable.
+    fn store(&mut self, peers: &SortedMap<NodeId, Peer>) -> io::Result<()>;
+
+    /// Makes durable that this node must never take part again with this data directory, and why.
+    fn retire(&mut self, reason: &str) -> io::Result<()>;
+
+    /// Makes durable that the first release must not use this data directory any more.
+    fn require_newer_release(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// The store of a node that has ended.
+struct Closed;
+
+impl Store for Closed {
+    fn store(&mut self, _: &SortedMap<NodeId, Peer>) -> io::Result<()> {
+        Err(io::Error::other("the node has ended"))
+    }
+
+    fn retire(&mut self, _: &str) -> io::Result<()> {
+        Err(io::Error::other("the node has ended"))
+    }
+}
+
+/// What one node reports about another to a third.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PeerInfo {
+    pub(crate) node: NodeId,
+    pub(crate) address: String,
+    /// Only sent to members, since a node that knows an incarnation could claim to be that node.
+    #[serde(default)]
+    pub(crate) incarnation: Option<u128>,
+}
+
+/// The identity that a caller claims to have.
+#[derive(Clone, Debug)]
+pub(crate) struct Claim {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: u128,
+    /// The address at which it listens, if it does.
+    pub(crate) address: Option<String>,
+}
+
+/// A caller that is not a member.
+#[derive(Clone, Debug)]
+struct Applicant {
+    address: String,
+    at: Instant,
+}
+
+/// The peer table of a node. Clones share the same table.
+#[derive(Clone)]
+pub(crate) struct PeerTable(Arc<Shared>);
+
+struct Shared {
+    node: NodeId,
+    inner: Mutex<Inner>,
+    /// Notifies that a node was added or removed, or has another address.
+    changed: Notify,
+    /// Notifies that an unknown node called. Other nodes may know it.
+    unknown_caller: Notify,
+}
+
+struct Inner {
+    peers: SortedMap<NodeId, Peer>,
+    store: Box<dyn Store>,
+    memberships: SortedMap<GroupId, Membership>,
+    /// The protocols that replicate the hosted groups.
+    protocols: BTreeMap<GroupId, String>,
+    /// Whether the node counts as a member as long as its groups have no membership yet.
+    was_member: bool,
+    /// Whether the members are fixed, because the cluster has keys.
+    has_keys: bool,
+    awaits_decision: bool,
+    /// The nodes whose greetings this node has refused lately, with the reason.
+    refused_callers: SortedMap<Option<NodeId>, (String, Instant)>,
+    /// The reasons for which there is no connection to a peer, because one of the nodes refuses the
+    /// other.
+    refusals: SortedMap<NodeId, PeerRejection>,
+    /// Why a node at an address to join refuses this one.
+    join_refusal: Option<PeerRejection>,
+    /// Why this node must never take part again.
+    retired: Option<String>,
+    /// Other possible addresses of peers, as other nodes report them.
+    other_addresses: SortedMap<NodeId, BTreeSet<String>>,
+    waiting: SortedMap<NodeId, Applicant>,
+}
+
+impl PeerTable {
+    /// Releases the store. The node has ended, and another one may use its data directory.
+    pub(crate) fn close(&self) {
+        lock(&self.0.inner).store = Box::new(Closed);
+    }
+
+    /// Creates the peer table of `node`. `was_member` is false if the node was started to join a
+    /// cluster, and has not been added yet.
+    pub(crate) fn new(
+        node: NodeId,
+        was_member: bool,
+        peers: SortedMap<NodeId, Peer>,
+        store: Box<dyn Store>,
+    ) -> Self {
+        let inner = Inner {
+            peers,
+            store,
+            memberships: SortedMap::new(),
+            protocols: BTreeMap::new(),
+            was_member,
+            has_keys: false,
+            awaits_decision: false,
+            refused_callers: SortedMap::new(),
+            refusals: SortedMap::new(),
+            join_refusal: None,
+            retired: None,
+            other_addresses: SortedMap::new(),
+            waiting: SortedMap::new(),
+        };
+        let (changed, unknown_caller) = (Notify::new(), Notify::new());
+        // The first notification makes the waiting task read the initial content.
+        changed.notify_one();
+        Self(Arc::new(Shared { node, inner: Mutex::new(inner), changed, unknown_caller }))
+    }
+
+    /// Returns all peers, including those that were removed.
+    pub(crate) fn peers(&self) -> SortedMap<NodeId, Peer> {
+        lock(&self.0.inner).peers.clone()
+    }
+
+    /// Waits until [`PeerTable::reachable`] may have changed. Only one task may wait.
+    pub(super) async fn changed(&self) {
+        self.0.changed.notified().await;
+    }
+
+    /// Waits until an unknown node has called. Only one task may wait.
+    pub(super) async fn unknown_caller(&self) {
+        self.0.unknown_caller.notified().await;
+    }
+
+    /// Returns this node's standing in its cluster.
+    pub(crate) fn standing(&self) -> Standing {
+        lock(&self.0.inner).standing(self.0.node)
+    }
+
+    /// Returns the reasons for which peers refuse this node, or this node refuses them.
+    pub(crate) fn refusals(&self) -> SortedMap<NodeId, PeerRejection> {
+        lock(&self.0.inner).refusals.clone()
+    }
+
+    /// Returns the nodes that wait to be added, with their addresses.
+    pub(crate) fn waiting(&self) -> BTreeMap<NodeId, String> {
+        let mut inner = lock(&self.0.inner);
+        inner.waiting.retain(|_, applicant| applicant.at.elapsed() < WAITING_FOR);
+        let waiting = inner.waiting.iter();
+        waiting.map(|(node, applicant)| (*node, applicant.address.clone())).collect()
+    }
+
+    /// Checks whether a caller is accepted as a member.
+    pub(super) fn check_member(&self, caller: &Claim) -> Result<(), PeerRejection> {
+        let mut inner = lock(&self.0.inner);
+        let checked = inner.check_incarnation(self.0.node, caller.node, caller.incarnation);
+        if checked.as_ref().is_err_and(|refusal| refusal.cause == Cause::Unknown) {
+            inner.remember_applicant(self.0.node, caller);
+            self.0.unknown_caller.notify_one();
+        }
+        checked
+    }
+
+    /// Excludes this node from its cluster for good, because a peer reports that the node's disk
+    /// has lost something.
+    pub(super) fn retire(&self, reason: &str) {
+        let mut inner = lock(&self.0.inner);
+        if inner.retired.is_some() {
+            return;
+        }
+        inner.retired = Some(reason.to_owned());
+        let stored = inner.store.retire(reason);
+        drop(inner);
+        tracing::error!(node = %self.0.node, %reason, "{RETIRED}");
+        if let Err(error) = stored {
+            tracing::error!(
+                node = %self.0.node, %error,
+                "this cannot be stored: do not start a node with this data directory again"
+            );
+        }
+    }
+
+    /// Records that a group of this node uses rules that the first release does not know.
+    pub(crate) fn require_newer_release(&self) {
+        if let Err(error) = lock(&self.0.inner).store.require_newer_release() {
+            tracing::error!(node = %self.0.node, %error, "cannot store which release is required");
+        }
+    }
+
+    /// Records that this node was excluded from its cluster before it was restarted.
+    pub(crate) fn restore_retired(&self, reason: String) {
+        tracing::error!(node = %self.0.node, %reason, "{RETIRED}");
+        lock(&self.0.inner).retired = Some(reason);
+    }
+
+    /// Records a caller that is not a member. Returns an error if it must not become one.
+    pub(super) fn check_applicant(&self, caller: &Claim) -> Result<(), PeerRejection> {
+        let mut inner = lock(&self.0.inner);
+        match inner.check_incarnation(self.0.node, caller.node, caller.incarnation) {
+            Err(refusal) if refusal.cause == Cause::Unknown => {}
+            checked => return checked,
+        }
+        inner.remember_applicant(self.0.node, caller);
+        Ok(())
+    }
+
+    /// Adds the nodes that another node reports. Existing information is not overwritten: the first
+    /// report is kept.
+    pub(super) fn add_reported_peers(&self, reported: Vec<PeerInfo>) {
+        let mut inner = lock(&self.0.inner);
+        let before = inner.peers.clone();
+        let mut other_addresses = Vec::new();
+        for PeerInfo { node, address, incarnation } in reported {
+            let is_known = inner.peers.contains_key(&node);
+            if node == self.0.node || !is_known && inner.peers.len() >= PEERS_MAX {
+                continue;
+            }
+            let peer = inner.peers.entry(node).or_default();
+            if peer.address.is_empty() {
+                peer.address = address;
+            } else if peer.address != address {
+                other_addresses.push((node, address));
+            }
+            if peer.incarnation.is_some()
+                && incarnation.is_some_and(|it| peer.incarnation != Some(it))
+            {
+                tracing::error!(
+                    node = %self.0.node, peer = %node,
+                    "other nodes have recorded another incarnation of this peer"
+                );
+            }
+            peer.incarnation = peer.incarnation.or(incarnation);
+        }
+        if inner.peers != before {
+            inner.store_peers(self.0.node);
+            self.0.changed.notify_one();
+        }
+        drop(inner);
+        for (node, address) in other_addresses {
+            self.add_possible_address(node, address);
+        }
+    }
+
+    /// Returns what this node reports to a member about the other nodes.
+    pub(super) fn peers_to_report(&self) -> Vec<PeerInfo> {
+        let inner = lock(&self.0.inner);
+        let known = inner.peers.iter().filter(|(_, peer)| !peer.removed);
+        let reported = known.map(|(node, peer)| PeerInfo {
+            node: *node,
+            address: peer.address.clone(),
+            incarnation: peer.incarnation,
+        });
+        reported.collect()
+    }
+
+    /// Records the protocol of a group that is hosted from now on.
+    pub(crate) fn record_protocol(&self, group: GroupId, protocol: &str) {
+        lock(&self.0.inner).protocols.insert(group, protocol.to_owned());
+    }
+
+    /// Records the membership of a hosted group.
+    pub(crate) fn update_membership(&self, group: GroupId, membership: &Membership) {
+        let mut inner = lock(&self.0.inner);
+        let standing = inner.standing(self.0.node);
+        inner.memberships.insert(group, membership.clone());
+        let before = inner.peers.clone();
+        for node in membership.members().filter(|node| *node != self.0.node) {
+            let contact = membership.contact(node).unwrap_or_default();
+            inner.waiting.remove(&node);
+            let peer = inner.peers.entry(node).or_default();
+            if peer.contact != contact && !contact.is_empty() {
+                (peer.contact, peer.address) = (contact.to_owned(), contact.to_owned());
+            }
+        }
+        inner.update_removed();
+        let now = inner.standing(self.0.node);
+        if inner.peers != before {
+            inner.store_peers(self.0.node);
+        }
+        if inner.peers != before || now != standing {
+            self.0.changed.notify_one();
+        }
+        drop(inner);
+        if now != standing {
+            match now {
+                Standing::Member => tracing::info!(node = %self.0.node, "is a member now"),
+                Standing::Removed => tracing::warn!(node = %self.0.node, "{}", REMOVED),
+                Standing::Waiting
+                | Standing::Refused(_)
+                | Standing::Copy(_)
+                | Standing::OldDisk(_) => {}
+            }
+        }
+    }
+
+    /// Records whether a node that was called by its address alone refuses this one.
+    pub(super) fn record_join_refusal(&self, refusal: Option<PeerRejection>) {
+        lock(&self.0.inner).join_refusal = refusal;
+    }
+
+    /// Returns the protocols that replicate the groups of this node.
+    pub(crate) fn protocols(&self) -> BTreeMap<GroupId, String> {
+        lock(&self.0.inner).protocols.clone()
+    }
+
+    /// Returns the groups that this node hosts.
+    pub(crate) fn groups(&self) -> BTreeSet<GroupId> {
+        lock(&self.0.inner).memberships.keys().copied().filter(|id| *id != directory_id()).collect()
+    }
+
+    /// Returns the memberships of the hosted groups that have one.
+    pub(crate) fn memberships(&self) -> Vec<Membership> {
+        let (inner, directory) = (lock(&self.0.inner), directory_id());
+        let known = inner.memberships.iter().filter(|(id, it)| **id != directory && !it.is_empty());
+        known.map(|(_, membership)| membership.clone()).collect()
+    }
+
+    /// Records that the program has asked for a decision before this node was added.
+    pub(crate) fn set_awaits_decision(&self) {
+        lock(&self.0.inner).awaits_decision = true;
+    }
+
+    pub(super) fn awaits_decision(&self) -> bool {
+        lock(&self.0.inner).awaits_decision
+    }
+
+    /// Records that the members are fixed, because the cluster has keys.
+    pub(crate) fn set_has_keys(&self) {
+        lock(&self.0.inner).has_keys = true;
+    }
+
+    /// Records why the greeting of a node was refused, or that it was accepted. The caller is
+    /// unknown if TLS has failed, and may then be any node that greets later.
+    pub(super) fn record_greeting(&self, caller: Option<NodeId>, refusal: Option<String>) {
+        let refused = &mut lock(&self.0.inner).refused_callers;
+        refused.retain(|node, (_, at)| {
+            node.is_some() && *node != caller && at.elapsed() < REFUSED_FOR
+        });
+        if let Some(refusal) = refusal.filter(|_| refused.len() < WAITING_MAX) {
+            refused.insert(caller, (refusal, Instant::now()));
+        }
+    }
+
+    /// Returns the reasons for which this node has refused callers lately.
+    pub(crate) fn refused_callers(&self) -> Vec<String> {
+        let refused = &lock(&self.0.inner).refused_callers;
+        let recent = refused.iter().filter(|(_, (_, at))| at.elapsed() < REFUSED_FOR);
+        recent.map(|(_, (reason, _))| reason.clone()).collect()
+    }
+
+    /// Returns why the node at an address to join refuses this one.
+    pub(crate) fn join_refusal(&self) -> Option<String> {
+        Some(lock(&self.0.inner).join_refusal.as_ref()?.reason.clone())
+    }
+
+    /// Records that a peer refuses this node, or this node the peer. Returns whether the refusal is
+    /// new.
+    pub(super) fn record_refusal(&self, peer: NodeId, refusal: &PeerRejection) -> bool {
+        let former = lock(&self.0.inner).refusals.insert(peer, refusal.clone());
+        former.as_ref() != Some(refusal)
+    }
+}
+
+/// The log message of a node that is no longer a member.
+pub(crate) const REMOVED: &str = concat!(
+    "this node was removed from its cluster, and its id is never used again; stop it, or start it ",
+    "with an empty data directory, a new --id and --join, and add that id"
+);
+
+/// The log message of a node whose disk has lost something, as a peer reports.
+const RETIRED: &str =
+    "this node is excluded from its cluster: its disk has lost data that it had acknowledged";
+
+/// Says what to do about a node whose data is lost. `successor` describes the node to start.
+pub(super) fn lost_disk_remedy(node: NodeId, has_keys: bool, successor: &str) -> String {
+    if has_keys {
+        return "it counts as faulty: see docs/protocols/pbft.md#a-node-has-lost-its-disk"
+            .to_owned();
+    }
+    format!("start {successor} and --join, and run `replace {} NEW ADDRESS`", node.number())
+}
+
+impl Inner {
+    fn check_incarnation(
+        &mut self,
+        here: NodeId,
+        node: NodeId,
+        incarnation: u128,
+    ) -> Result<(), PeerRejection> {
+        let Some(peer) = self.peers.get(&node).filter(|_| node != here) else {
+            let reason = format!(
+                "{node} is not among the peers of {here}; check --peers, or start it with --join \
+                 and then run `add {} ADDRESS`",
+                node.number()
+            );
+            return Err(PeerRejection::new(Cause::Unknown, reason));
+        };
+        if peer.removed {
+            let reason = format!(
+                "{node} was removed from the cluster, and its id is never used again; start it \
+                 with an empty data directory, a new --id and --join, and then run `add ID ADDRESS`"
+            );
+            return Err(PeerRejection::new(Cause::Removed, reason));
+        }
+        match peer.incarnation {
+            Some(seen) if seen == incarnation => Ok(()),
+            Some(seen) => {
+                // The incarnation is logged and not sent to the caller, which could otherwise claim
+                // to be that node.
+                tracing::error!(
+                    "{node} has incarnation {incarnation:032x}, but {here} has recorded {seen:032x}"
+                );
+                let remedy = lost_disk_remedy(node, self.has_keys, "it with a new --id");
+                let reason = format!(
+                    "{node} has another data directory than before, and may have lost votes and \
+                     entries that it had acknowledged; restore its previous data directory, or \
+                     {remedy}"
+                );
+                Err(PeerRejection::new(Cause::Wiped, reason))
+            }
+            None => {
+                let mut peers = self.peers.clone();
+                peers.entry(node).or_default().incarnation = Some(incarnation);
+                let stored = self.store.store(&peers);
+                stored.map_err(|error| {
+                    let reason = format!("cannot store the incarnation of {node}: {error}");
+                    PeerRejection::new(Cause::Mistaken, reason)
+                })?;
+                self.peers = peers;
+                Ok(())
+            }
+        }
+    }
+
+    /// Remembers for a while that an unknown node waits to be added.
+    fn remember_applicant(&mut self, here: NodeId, caller: &Claim) {
+        let has_room = self.waiting.contains_key(&caller.node) || self.waiting.len() < WAITING_MAX;
+        if let Some(address) = &caller.address
+            && has_room
+            && caller.node != here
+            && self.standing(here) == Standing::Member
+        {
+            let applicant = Applicant { address: address.clone(), at: Instant::now() };
+            self.waiting.insert(caller.node, applicant);
+        }
+    }
+
+    /// Marks the peers that were removed from some group and are members of none.
+    fn update_removed(&mut self) {
+        let groups = || self.memberships.values();
+        let members: BTreeSet<NodeId> = groups().flat_map(Membership::members).collect();
+        let retired: BTreeSet<NodeId> = groups().flat_map(Membership::retired).collect();
+        for node in &retired {
+            self.peers.entry(*node).or_default();
+        }
+        for (node, peer) in &mut self.peers {
+            // A removal that was recorded before a restart stays valid until some group has the
+            // node as a member.
+            peer.removed = !members.contains(node) && (peer.removed || retired.contains(node));
+        }
+    }
+
+    fn standing(&self, here: NodeId) -> Standing {
+        if let Some(reason) = &self.retired {
+            return Standing::OldDisk(reason.clone());
+        }
+        let takes_part = self.memberships.values().any(|group| group.is_member(here));
+        let retired = self.memberships.values().any(|group| group.is_retired(here));
+        let refusals = || {
+            // Only refusals by other nodes count. Refusals by this node do not change its own
+            // standing.
+            let refusals = self.refusals.values().chain(&self.join_refusal);
+            refusals.filter(|refusal| refusal.is_by_peer)
+        };
+        let removed = refusals().any(|refusal| refusal.cause == Cause::Removed);
+        if retired && !takes_part || removed {
+            return Standing::Removed;
+        }
+        if let Some(refusal) = refusals().find(|refusal| refusal.cause == Cause::Copy) {
+            return Standing::Copy(refusal.reason.clone());
+        }
+        if let Some(refusal) = refusals().find(|refusal| refusal.cause == Cause::Wiped) {
+            return Standing::Refused(refusal.reason.clone());
+        }
+        let is_unknown = self.memberships.values().all(Membership::is_empty);
+        if takes_part || is_unknown && self.was_member {
+            Standing::Member
+        } else {
+            Standing::Waiting
+        }
+    }
+
+    /// Makes the table durable. A failure breaks no promise, since what is lost will be learnt
+    /// again.
+    fn store_peers(&mut self, here: NodeId) {
+        if let Err(error) = self.store.store(&self.peers) {
+            tracing::warn!(node = %here, %error, "cannot store the peer table");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

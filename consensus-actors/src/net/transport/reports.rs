@@ -1,0 +1,140 @@
+//! What nodes report about themselves, whatever groups they share: their clocks, and how far their
+//! journals are.
+//!
+//! Each frame to a peer that knows reports has one.
+
+use std::sync::{
+    Arc, Mutex, OnceLock,
+    atomic::{AtomicU64, Ordering},
+};
+
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, NodeId, Time, WallTime,
+    codec::{Decode, DecodeError, Encode, put_u64, take_u64},
+    replica::ClockReading,
+    sorted::SortedMap,
+};
+
+use super::{Disks, Kind, put_item};
+use crate::{
+    base::{clock::NodeClock, sync::lock},
+    storage::journal::Records,
+};
+
+/// A node's report about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Report {
+    /// The readings of its clocks.
+    pub(crate) clocks: ClockReading,
+    /// How many batches of its journal are durable.
+    pub(crate) journal: u64,
+    is_disk_full: bool,
+}
+
+/// What the last report of a peer says about its health.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerHealth {
+    /// How far its wall clock is ahead of this node's.
+    pub(crate) clock_offset_ms: i64,
+    pub(crate) is_disk_full: bool,
+}
+
+impl Encode for Report {
+    fn encode(&self, out: &mut Vec<u8>) {
+        put_u64(out, self.clocks.wall.0);
+        put_u64(out, self.clocks.steady.0);
+        put_u64(out, self.journal);
+        out.extend(self.is_disk_full.then_some(1));
+    }
+}
+
+impl Decode for Report {
+    /// Reads a report. Fields that a later build adds at the end are ignored.
+    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        let (wall, steady) = (WallTime(take_u64(input)?), WallTime(take_u64(input)?));
+        let journal = take_u64(input)?;
+        // The report ends here unless the disk is full.
+        let is_disk_full = input.first() == Some(&1);
+        Ok(Self { clocks: ClockReading { wall, steady }, journal, is_disk_full })
+    }
+}
+
+/// The reports of this node and of its peers. Clones share the same state.
+#[derive(Clone)]
+pub(crate) struct Reports(Arc<Inner>);
+
+struct Inner {
+    clock: NodeClock,
+    journal: Arc<AtomicU64>,
+    disks: Disks,
+    records: OnceLock<Records>,
+    peers: Mutex<SortedMap<NodeId, (Report, Time)>>,
+}
+
+impl Reports {
+    /// Starts with this node's clocks, the count of its journal's durable batches, and the stored
+    /// records of its peers' journals.
+    pub(crate) fn new(clock: NodeClock, journal: Arc<AtomicU64>, disks: Disks) -> Self {
+        Self(Arc::new(Inner {
+            clock,
+            journal,
+            disks,
+            records: OnceLock::new(),
+            peers: Mutex::default(),
+        }))
+    }
+
+    /// Returns what is known of the disks of this node and its peers.
+    pub(crate) fn disks(&self) -> &Disks {
+        &self.0.disks
+    }
+
+    /// Reports from now on whether the disk of this journal is full.
+    pub(crate) fn watch_journal(&self, records: Records) {
+        self.0.records.set(records).ok();
+    }
+
+    /// Returns the health of each peer that has reported.
+    pub(crate) fn health(&self) -> SortedMap<NodeId, PeerHealth> {
+        let (now, wall) = (self.0.clock.now(), self.0.clock.wall());
+        let health = |(peer, (report, at)): (NodeId, (Report, Time))| {
+            let own = wall.0.saturating_sub(now.since(at).as_millis() as u64);
+            let clock_offset_ms = report.clocks.wall.0.wrapping_sub(own).cast_signed();
+            (peer, PeerHealth { clock_offset_ms, is_disk_full: report.is_disk_full })
+        };
+        self.peers().into_iter().map(health).collect()
+    }
+
+    /// Returns the current report of this node.
+    pub(crate) fn own(&self) -> Report {
+        // Items that are already in a frame depend only on batches that are durable by now.
+        let journal = self.0.journal.load(Ordering::Acquire);
+        let is_disk_full = self.0.records.get().is_some_and(Records::is_disk_full);
+        Report { clocks: self.0.clock.reading(self.0.clock.now()), journal, is_disk_full }
+    }
+
+    /// Appends this node's report to a frame.
+    pub(super) fn append_to(&self, frame: &mut Vec<u8>) {
+        put_item(frame, NO_GROUP, Kind::Report, &self.own());
+    }
+
+    /// Records the report of a peer.
+    ///
+    /// # Errors
+    /// [`DecodeError`] if the bytes are not a valid report.
+    pub(super) fn record(&self, peer: NodeId, mut report: Bytes) -> Result<(), DecodeError> {
+        let report = Report::decode(&mut report)?;
+        self.0.disks.record_report(peer, report.journal);
+        lock(&self.0.peers).insert(peer, (report, self.0.clock.now()));
+        Ok(())
+    }
+
+    /// Returns the last report of each peer, and when it came.
+    pub(crate) fn peers(&self) -> SortedMap<NodeId, (Report, Time)> {
+        lock(&self.0.peers).clone()
+    }
+}
+
+/// The group id in the item of a report, which belongs to no group.
+const NO_GROUP: GroupId = GroupId(0);

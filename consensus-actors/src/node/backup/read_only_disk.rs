@@ -1,0 +1,56 @@
+//! A directory that is only read. Opening a journal or a snapshot store removes what a crash has
+//! left unfinished; here these changes are dropped.
+
+use std::{
+    fs::{self, File},
+    os::unix::fs::FileExt,
+    path::PathBuf,
+};
+
+use bytes::Bytes;
+use consensus_core::journal::{Disk, DiskError, Operation};
+
+use crate::storage::journal::{disk_error, list_files};
+
+pub(super) struct ReadOnlyDisk(pub(super) PathBuf);
+
+impl Disk for ReadOnlyDisk {
+    fn list(&mut self) -> Result<Vec<String>, DiskError> {
+        list_files(&self.0).map_err(disk_error(Operation::List, "."))
+    }
+
+    fn read(&mut self, file: &str) -> Result<Bytes, DiskError> {
+        fs::read(self.0.join(file)).map(Bytes::from).map_err(disk_error(Operation::Read, file))
+    }
+
+    fn read_at(&mut self, file: &str, offset: u64, length: usize) -> Result<Bytes, DiskError> {
+        let mut bytes = vec![0; length];
+        let read =
+            File::open(self.0.join(file)).and_then(|it| it.read_exact_at(&mut bytes, offset));
+        read.map(|()| bytes.into()).map_err(disk_error(Operation::Read, file))
+    }
+
+    fn create(&mut self, _: &str, _: u64) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn write(&mut self, _: &str, _: u64, _: &[u8]) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn append(&mut self, _: &str, _: &[u8]) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn sync(&mut self, _: &str) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn rename(&mut self, _: &str, _: &str) -> Result<(), DiskError> {
+        Ok(())
+    }
+
+    fn remove(&mut self, _: &str) -> Result<(), DiskError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,324 @@
+//! Reads the data directories that are left, and makes a seed from the newest copy of each group.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File, TryLockError},
+    io,
+    path::{Path, PathBuf},
+};
+
+use bytes::Bytes;
+use consensus_core::{
+    Decided, GroupId, Index, LogConfig, LogProtocol, StoredLog, Token, WallTime,
+    codec::{Decode, Encode},
+    colocated_roles::Entry,
+    decisions::Named,
+    directory::{DecisionVote, Directory, pick_values, without_witnesses},
+    eventual::JournalRecord,
+    fast_paxos,
+    journal::{self, Journal, JournalId, Recovered},
+    paxos,
+    pbft::ByzantineConfig,
+    replica::{Body, Envelope, Replica},
+    snapshot::{self, Manifest, Store},
+    sorted::SortedMap,
+};
+
+use super::{
+    format::{Header, Part},
+    read_only_disk::ReadOnlyDisk,
+    seed::{FileWriter, Seed, read_parts},
+};
+use crate::{
+    config::{
+        constants::directory_id,
+        protocols::{Protocol, with_protocol},
+    },
+    group::eventual::{data_id, seed_commands},
+    net::keys::Keys,
+    node::{IdentityFile, decisions::DecisionRole, first_membership, id_in_set, read_families},
+    storage::group_files,
+};
+
+/// The data directory of a node that is stopped.
+pub(crate) struct Survivor {
+    pub(crate) path: PathBuf,
+    pub(crate) identity: IdentityFile,
+    pub(crate) groups: SortedMap<GroupId, io::Result<GroupCopy>>,
+    journal: Recovered,
+    seed: Option<Seed>,
+    keys: Option<Keys>,
+    /// Keeps the node from starting.
+    _lock: Option<File>,
+}
+
+/// What a disk has of a group.
+pub(crate) struct GroupCopy {
+    pub(crate) log: StoredLog,
+    pub(crate) has_diverged: bool,
+    base: Base,
+}
+
+/// The state before a log's first entry.
+enum Base {
+    Empty,
+    Snapshot(PathBuf, Manifest),
+    Seed(PathBuf),
+}
+
+impl Survivor {
+    pub(crate) fn open(path: &Path, keys: Option<&Path>) -> io::Result<Self> {
+        let identity = IdentityFile::read(path).map_err(io::Error::other)?;
+        let identity = identity
+            .ok_or_else(|| io::Error::other("it has no identity.json; name a data directory"))?;
+        let lock = File::open(path.join("lock")).ok();
+        if let Some(Err(TryLockError::WouldBlock)) = lock.as_ref().map(File::try_lock_shared) {
+            return Err(io::Error::other("its node is running; stop it first"));
+        }
+        let opened = Journal::open(
+            ReadOnlyDisk(path.join("journal")),
+            JournalId(identity.incarnation),
+            journal::Config::default(),
+        );
+        let (_, journal) = opened.map_err(io::Error::other)?;
+        let keys = keys
+            .map(|keys| Keys::of_node(keys, identity.node))
+            .transpose()
+            .map_err(io::Error::other)?;
+        let seed = Seed::open(path).map_err(io::Error::other)?;
+        if journal.records.is_empty() {
+            return Err(io::Error::other("its journal is empty; leave this directory out"));
+        }
+
+        let mut groups: BTreeSet<GroupId> = seed.iter().flat_map(|it| it.groups.clone()).collect();
+        groups.extend(group_files::read_names(path).into_keys());
+        for entry in fs::read_dir(path.join("snapshots"))? {
+            groups.extend(
+                u64::from_str_radix(&entry?.file_name().to_string_lossy(), 16).map(GroupId),
+            );
+        }
+        // The new cluster founds a directory of its own.
+        groups.remove(&directory_id());
+        let mut survivor = Self {
+            path: path.to_owned(),
+            identity,
+            groups: SortedMap::new(),
+            journal,
+            seed,
+            keys,
+            _lock: lock,
+        };
+        survivor.groups = groups.into_iter().map(|id| (id, survivor.read_group(id))).collect();
+        Ok(survivor)
+    }
+
+    fn records(&self, group: GroupId) -> &[(Token, Bytes)] {
+        self.journal.records.get(&group).map_or(&[], Vec::as_slice)
+    }
+
+    fn read_group(&self, group: GroupId) -> io::Result<GroupCopy> {
+        let first = self.records(group).first();
+        let protocol = Protocol::SUPPORTED.iter().find(|protocol| {
+            first.is_none_or(|(_, record)| with_protocol!(protocol, P => P::has_written(record)))
+        });
+        let protocol = protocol.ok_or_else(|| io::Error::other("its protocol is unknown"))?;
+        let seed = self.seed.as_ref().filter(|seed| seed.groups.contains(&group));
+        let log = with_protocol!(protocol, P => self.read_log::<P>(group, seed))?;
+        if log.is_witness {
+            return Err(io::Error::other("the node is a witness"));
+        }
+        let base = match seed {
+            Some(seed) if log.after.0 == seed.first_index => Base::Seed(seed.file_of(group)),
+            _ if log.after == Index::ZERO => Base::Empty,
+            _ => self.find_snapshot(group, &log)?,
+        };
+        let has_diverged = group_files::divergence_marker(&self.path, group).exists();
+        Ok(GroupCopy { log, has_diverged, base })
+    }
+
+    fn read_log<P: LogProtocol>(
+        &self,
+        group: GroupId,
+        seed: Option<&Seed>,
+    ) -> io::Result<StoredLog> {
+        let IdentityFile { node, founders, cluster, first_members, .. } = &self.identity;
+        let first = match first_members.iter().find(|(id, it)| *id == group && it.is_member(*node))
+        {
+            Some((_, first)) if group == directory_id() => without_witnesses(first),
+            Some((_, first)) => first.clone(),
+            None => first_membership(founders),
+        };
+        let mut config = LogConfig::new(*node, group, first);
+        let mut records = self.records(group).to_vec();
+        if let Some(seed) = seed {
+            seed.prepend_records::<P>(config.membership.clone(), &mut records);
+            config.restored_index = Index(seed.first_index);
+        }
+        if P::BYZANTINE {
+            let keys = self
+                .keys
+                .as_ref()
+                .ok_or_else(|| io::Error::other("it uses pbft; add --keys DIR"))?;
+            config.byzantine = Some(ByzantineConfig::accepting_all(keys.signer(cluster, group)));
+        }
+        P::stored_log(P::configure(&config).map_err(io::Error::other)?, decode(&records)?)
+            .map_err(io::Error::other)
+    }
+
+    fn find_snapshot(&self, group: GroupId, log: &StoredLog) -> io::Result<Base> {
+        let directory = group_files::snapshot_directory(&self.path, group);
+        let (store, _) =
+            Store::open(ReadOnlyDisk(directory.clone()), group).map_err(io::Error::other)?;
+        let intact = store.manifests().find(|it| {
+            let mut body = snapshot::Reader::new(ReadOnlyDisk(directory.clone()), (*it).clone());
+            (it.cut.index, it.cut.term) == (log.after, log.snapshot_term)
+                && it.has_body()
+                && io::copy(&mut body, &mut io::sink()).is_ok()
+        });
+        let intact =
+            intact.ok_or_else(|| io::Error::other("its snapshot is damaged or missing"))?;
+        Ok(Base::Snapshot(directory, intact.clone()))
+    }
+}
+
+fn decode<R: Decode>(records: &[(Token, Bytes)]) -> io::Result<Vec<(Token, R)>> {
+    records
+        .iter()
+        .map(|(token, bytes)| Ok((*token, R::decode_all(bytes.clone()).map_err(io::Error::other)?)))
+        .collect()
+}
+
+impl GroupCopy {
+    /// Returns the time of the last command.
+    pub(crate) fn time(&self) -> Option<WallTime> {
+        let mut commands = self.log.entries.iter().rev().flatten();
+        commands.find_map(|it| Some(Envelope::decode_all(it.clone()).ok()?.at)).or(
+            match &self.base {
+                Base::Snapshot(_, manifest) => Some(manifest.at),
+                Base::Empty | Base::Seed(_) => None,
+            },
+        )
+    }
+
+    /// Builds the state of a copy of the directory.
+    fn directory(&self) -> io::Result<Directory> {
+        let mut replica: Replica<Directory> = match &self.base {
+            Base::Snapshot(path, manifest) => {
+                let body = snapshot::Reader::new(ReadOnlyDisk(path.clone()), manifest.clone());
+                Replica::restore(directory_id(), &mut io::BufReader::new(body))
+                    .map_err(io::Error::other)?
+            }
+            Base::Empty | Base::Seed(_) => Replica::new(directory_id()),
+        };
+        for command in self.log.entries.iter().cloned() {
+            replica.apply(&Decided { index: replica.applied().next(), command, ticket: None });
+        }
+        Ok(replica.machine().clone())
+    }
+
+    /// Writes the copy into the seed with the id `seed`.
+    fn write(&self, seed: u64, additions: &[Bytes], out: &mut FileWriter<'_>) -> io::Result<()> {
+        match &self.base {
+            Base::Empty => {}
+            Base::Snapshot(directory, manifest) => {
+                out.put_state(snapshot::Reader::new(
+                    ReadOnlyDisk(directory.clone()),
+                    manifest.clone(),
+                ))?;
+            }
+            Base::Seed(file) => {
+                let mut parts = read_parts(file)?;
+                while let Some(part) = parts.next_part()? {
+                    out.put(&part)?;
+                }
+            }
+        }
+        self.log.entries.iter().try_for_each(|entry| out.put(&Part::Entry(entry.clone())))?;
+        let at = self.time().unwrap_or_default();
+        additions.iter().try_for_each(|command| {
+            let digest = twox_hash::XxHash3_128::oneshot(command);
+            // The copy may still have the keys of an earlier recovery.
+            let key = format!("recovered {digest:x} into {seed:x}").into();
+            let body = Body::Keyed { key, digest, command: command.clone() };
+            out.put(&Part::Entry(Some(Envelope { at, body }.encoded().into())))
+        })
+    }
+}
+
+/// Returns the best copy of each group, or `None` for a group without a usable one.
+pub(crate) fn choose(survivors: &[Survivor]) -> SortedMap<GroupId, Option<&GroupCopy>> {
+    let best = |group| {
+        let copies = survivors.iter().filter_map(|it| it.groups.get(group)?.as_ref().ok());
+        copies.max_by_key(|copy| (!copy.has_diverged, copy.log.term, copy.log.last()))
+    };
+    survivors.iter().flat_map(|it| it.groups.keys()).map(|group| (*group, best(group))).collect()
+}
+
+/// Writes the seed of the new cluster into `data`.
+pub(crate) fn recover(survivors: &[Survivor], data: &Path) -> io::Result<()> {
+    let chosen = choose(survivors);
+    let additions = chosen.keys().map(|group| Ok((*group, eventual_data(survivors, *group)?)));
+    let additions = additions.collect::<io::Result<BTreeMap<_, _>>>()?;
+    let last = |(group, copy): (&GroupId, &Option<&GroupCopy>)| {
+        Some((*copy)?.log.last().0 + additions[group].len() as u64)
+    };
+    let index_max = chosen.iter().filter_map(last).max().unwrap_or_default();
+    let mut header = Header { index_max, ..Header::default() };
+    for survivor in survivors {
+        header.cluster.clone_from(&survivor.identity.cluster);
+        header.families.extend(read_families(&survivor.path)?);
+        header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
+    }
+    Seed::create(data, &header, |seed| {
+        seed.decisions = decisions(survivors)?;
+        let mut usable = chosen.iter().filter_map(|(group, copy)| Some((*group, (*copy)?)));
+        usable.try_for_each(|(group, copy)| {
+            let id = seed.id;
+            seed.add_group(group, |out| copy.write(id, &additions[&group], out))
+        })
+    })
+}
+
+/// Returns the commands that carry the data of an eventual group from all disks into the new
+/// cluster, which merges them. Returns none for another group.
+fn eventual_data(survivors: &[Survivor], group: GroupId) -> io::Result<Vec<Bytes>> {
+    let mut records = BTreeSet::new();
+    for survivor in survivors {
+        let journal = decode::<JournalRecord>(survivor.records(data_id(group)))?;
+        records.extend(JournalRecord::latest(journal.into_iter().map(|(_, record)| record)));
+    }
+    Ok(seed_commands(&Vec::from_iter(records)))
+}
+
+/// Returns each value that may be decided, as far as the disks show it.
+fn decisions(survivors: &[Survivor]) -> io::Result<BTreeMap<String, Bytes>> {
+    let copies = survivors.iter().filter_map(|it| it.read_group(directory_id()).ok());
+    let newest = copies.max_by_key(|copy| (copy.log.term, copy.log.last()));
+    let directory = newest.map(|copy| copy.directory()).transpose()?.unwrap_or_default();
+    let (acceptors, mut values) = (directory.acceptors(), BTreeMap::new());
+    let last_set = survivors.iter().map(|it| it.identity.first_open_set).max().unwrap_or_default();
+    for set in acceptors.number()..=last_set {
+        values.extend(pick_values(votes::<paxos::Role>(survivors, set)?));
+        values.extend(pick_values(votes::<fast_paxos::Role>(survivors, set)?));
+    }
+    values.extend(acceptors.values().clone());
+    values.extend(survivors.iter().flat_map(|it| &it.seed).flat_map(|old| old.decisions.clone()));
+    Ok(values)
+}
+
+fn votes<R: DecisionRole>(survivors: &[Survivor], set: u64) -> io::Result<Vec<DecisionVote>> {
+    let mut all = Vec::new();
+    for survivor in survivors {
+        let records = survivor.records(id_in_set(R::PROTOCOL.group(), set));
+        let records = decode::<Named<Entry<R::Record>>>(records)?.into_iter();
+        let mut votes = Vec::from_iter(records.filter_map(|(_, Named { name, what })| {
+            let (rank, value) = R::vote_in(&what.record)?;
+            Some(DecisionVote { name: name.to_string(), rank, value })
+        }));
+        // A journal may have a record twice.
+        votes.sort_unstable();
+        votes.dedup();
+        all.extend(votes);
+    }
+    Ok(all)
+}

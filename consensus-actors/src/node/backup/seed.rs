@@ -1,0 +1,211 @@
+//! `seed/` in a data directory: the first state of a cluster that was restored or recovered.
+//!
+//! It has `seed.json`, `decisions`, and a file for each group. A group's file has a state, then log
+//! entries, then the index after which the new cluster continues.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, BufReader, BufWriter, Seek},
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use bytes::Bytes;
+use consensus_core::{
+    Decided, GroupId, Index, LogProtocol, Membership, Token,
+    codec::Encode,
+    replica::{AnyReplica, StateType},
+    snapshot::Cut,
+};
+use serde::{Deserialize, Serialize};
+
+use super::format::{Header, Part, Reader, Writer, damaged};
+use crate::{
+    base::error::{Code, Error, Result},
+    storage::durable_file::{SECRET, create_durably, replace_file, write_atomically},
+};
+
+const DIRECTORY: &str = "seed";
+const MANIFEST: &str = "seed.json";
+const DECISIONS: &str = "decisions";
+const FORMAT: u32 = 1;
+
+pub(crate) type FileWriter<'a> = Writer<BufWriter<&'a mut File>>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Seed {
+    format: u32,
+    pub(crate) cluster: String,
+    /// Nodes with another id, or without one, are refused.
+    pub(crate) id: u64,
+    /// All logs begin after this index, and so do the epochs and places of sagas.
+    pub(crate) first_index: u64,
+    pub(crate) key_epoch: Option<u64>,
+    pub(crate) groups: BTreeSet<GroupId>,
+    #[serde(skip)]
+    pub(crate) decisions: BTreeMap<String, Bytes>,
+    #[serde(skip)]
+    directory: PathBuf,
+}
+
+impl Seed {
+    /// Writes a seed into an empty data directory. After an error the directory is empty again.
+    pub(crate) fn create(
+        data: &Path,
+        header: &Header,
+        fill: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> io::Result<()> {
+        check_empty(data)?;
+        // No group has ever averaged an entry each microsecond. So this number is above those of
+        // the old cluster, and of clusters that were restored from the same backup before.
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+        if now <= header.index_max {
+            return Err(io::Error::other("this machine's clock is behind the data; correct it"));
+        }
+        let mut seed = Self {
+            format: FORMAT,
+            cluster: header.cluster.clone(),
+            id: getrandom::u64()?,
+            first_index: now,
+            key_epoch: header.key_epoch,
+            groups: BTreeSet::new(),
+            decisions: BTreeMap::new(),
+            directory: data.join(DIRECTORY),
+        };
+        create_durably(&seed.directory)?;
+        let written = fill(&mut seed).and_then(|()| {
+            write_parts(&seed.directory.join(DECISIONS), |out| {
+                seed.decisions.iter().try_for_each(|(name, value)| {
+                    out.put(&Part::Decision(name.clone(), value.clone()))
+                })
+            })?;
+            replace_file(data, crate::node::FAMILIES_FILE, &header.families)?;
+            replace_file(&seed.directory, MANIFEST, &seed)?;
+            Self::open(data).map(drop).map_err(io::Error::other)
+        });
+        written.inspect_err(|_| drop(fs::remove_dir_all(&seed.directory)))
+    }
+
+    pub(crate) fn add_group(
+        &mut self,
+        group: GroupId,
+        write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.groups.insert(group);
+        write_parts(&self.file_of(group), |out| {
+            write(out).and_then(|()| out.put(&Part::NewCluster(self.first_index)))
+        })
+    }
+
+    /// Reads the seed of a data directory, if it has one.
+    pub(crate) fn open(data: &Path) -> Result<Option<Self>> {
+        let directory = data.join(DIRECTORY);
+        let read = || -> io::Result<Self> {
+            let mut seed: Self = serde_json::from_slice(&fs::read(directory.join(MANIFEST))?)?;
+            if seed.format != FORMAT {
+                return Err(io::Error::other("a later release has written it"));
+            }
+            let mut decisions = read_parts(&directory.join(DECISIONS))?;
+            while let Some(Part::Decision(name, value)) = decisions.next_part()? {
+                seed.decisions.insert(name, value);
+            }
+            Ok(Self { directory: directory.clone(), ..seed })
+        };
+        directory.exists().then(read).transpose().map_err(|error| {
+            Error::new(
+                Code::Disk,
+                format!("{} cannot be read: {error}; copy it again", directory.display()),
+            )
+        })
+    }
+
+    pub(crate) fn file_of(&self, group: GroupId) -> PathBuf {
+        self.directory.join(format!("{:016x}", group.0))
+    }
+
+    pub(crate) fn cut(&self, membership: Membership) -> Cut {
+        Cut { index: Index(self.first_index), term: 1, membership }
+    }
+
+    /// Puts a group's first records before those from the journal, which never stores them. Does
+    /// nothing once the journal has dropped the records that follow them.
+    pub(crate) fn prepend_records<P: LogProtocol>(
+        &self,
+        founders: Membership,
+        records: &mut Vec<(Token, Bytes)>,
+    ) {
+        let first = P::first_records(&self.cut(founders));
+        if records.first().is_none_or(|(token, record)| {
+            token.0 == first.len() as u64 + 1 && P::has_written(record)
+        }) {
+            records.splice(..0, (1..).map(Token).zip(first.iter().map(|it| it.encoded().into())));
+        }
+    }
+
+    /// Builds the first state of a group. All founders get the same one.
+    pub(crate) fn build(
+        &self,
+        state: &'static StateType,
+        group: GroupId,
+    ) -> io::Result<Box<AnyReplica>> {
+        let mut parts = read_parts(&self.file_of(group))?;
+        let mut replica = state.replica(group);
+        if let Part::State(_) = parts.peek()? {
+            replica.load(&mut BufReader::new(&mut parts)).map_err(io::Error::other)?;
+        }
+        let mut entries = Vec::new();
+        while let Some(part) = parts.next_part()? {
+            match part {
+                Part::Entry(command) => {
+                    let index = Index(replica.applied().0 + entries.len() as u64 + 1);
+                    let entry = Decided { index, command, ticket: None };
+                    replica.look_ahead(&entry);
+                    entries.push(entry);
+                }
+                Part::NewCluster(index) => {
+                    entries.drain(..).for_each(|entry| drop(replica.apply(&entry)));
+                    if let Some(stopped) = replica.stopped() {
+                        return Err(io::Error::other(stopped.clone()));
+                    }
+                    replica.begin_new_cluster(Index(index));
+                }
+                _ => return Err(damaged("a part is out of place")),
+            }
+        }
+        if replica.applied().0 != self.first_index {
+            return Err(damaged("it belongs to another seed"));
+        }
+        Ok(replica)
+    }
+}
+
+pub(crate) fn check_empty(data: &Path) -> io::Result<()> {
+    if data.exists() && !crate::node::is_empty_directory(data)? {
+        return Err(io::Error::other(format!(
+            "{} is not empty; name a new directory",
+            data.display()
+        )));
+    }
+    Ok(())
+}
+
+pub(crate) fn read_parts(path: &Path) -> io::Result<Reader<BufReader<File>>> {
+    Reader::new(BufReader::new(File::open(path)?))
+}
+
+/// Replaces a file, once all parts are durable and were read back.
+pub(crate) fn write_parts<T>(
+    path: &Path,
+    write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<T>,
+) -> io::Result<T> {
+    write_atomically(path, SECRET, |file| {
+        let mut out = Writer::new(BufWriter::new(&mut *file))?;
+        let value = write(&mut out)?;
+        out.finish()?;
+        file.rewind()?;
+        let mut parts = Reader::new(BufReader::new(file))?;
+        while parts.next_part()?.is_some() {}
+        Ok(value)
+    })
+}

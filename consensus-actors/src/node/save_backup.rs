@@ -1,0 +1,323 @@
+//! Copies all groups of a running cluster as they were at one moment.
+//!
+//! The node reads the index of each group linearizably, and then does so again. If no index has
+//! changed, all groups were at these indexes between the two rounds. This check alone makes the cut
+//! correct. The pause of all nodes only lets it succeed under load.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    io::{self, Write},
+    path::PathBuf,
+    sync::{Arc, mpsc},
+    time::{Duration, SystemTime},
+};
+
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, Index, Outcome, decisions::Name, snapshot, sorted::SortedMap, transaction::WaitsFor,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Shared, launch::run_on_new_thread, read_families};
+use crate::{
+    base::error::{Code, Error, Result},
+    group::{
+        eventual::seed_commands,
+        hosted::Group,
+        replica::{Memory, StateCopy},
+        write_pause::INTERVAL_FACTOR,
+    },
+    node::backup::{
+        format::{Header, Part, Writer},
+        peers::BackupPeers,
+    },
+    storage::journal::FileDisk,
+};
+
+/// The directory in which states are encoded and read back before they are sent.
+pub(super) const SCRATCH: &str = "backup.tmp";
+
+/// A transaction that is in doubt for so long will not end within a pause.
+const IN_DOUBT_MAX: Duration = Duration::from_secs(5);
+
+/// How long an eventual group may take to pull what this node lacks.
+const PULL_TIME_LIMIT: Duration = Duration::from_secs(30);
+
+/// How many decisions are read at once.
+const DECISIONS_AT_ONCE: usize = 256;
+
+/// The backup of an eventual group needs up to this many times the size of its records in memory.
+const RECORD_COPIES: usize = 2;
+
+/// Returns a state as a snapshot in a directory of its own. It blocks until that is written.
+type PendingState = Box<dyn FnOnce() -> io::Result<(Scratch, snapshot::Manifest)> + Send>;
+
+/// A directory that is removed when this is dropped.
+struct Scratch(PathBuf);
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        fs::remove_dir_all(&self.0).ok();
+    }
+}
+
+type Groups = SortedMap<String, Arc<Group>>;
+
+/// The states of all groups.
+pub(crate) struct Backup {
+    header: Header,
+    states: Vec<(String, Index, PendingState)>,
+    decisions: BTreeMap<String, Bytes>,
+}
+
+/// Ends the pause, also if the caller of the backup goes away.
+struct ResumeOnDrop<'a>(&'a BackupPeers);
+
+impl Drop for ResumeOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.resume_all();
+    }
+}
+
+fn refusal(message: impl Into<String>) -> Error {
+    Error::new(Code::Backup, message)
+}
+
+impl Shared {
+    pub(crate) async fn backup(self: Arc<Self>, pause_max: Duration) -> Result<Backup> {
+        let limit = self.backup_peers.pause_max();
+        if pause_max > limit {
+            return Err(Error::new(
+                Code::InvalidArgument,
+                format!("a pause may take {limit:?} at most"),
+            ));
+        }
+        self.check_membership()?;
+        if self.is_starting() {
+            return Err(Error::new(
+                Code::Starting,
+                "the node may host more groups soon; try again",
+            ));
+        }
+        let _turn = self.backup_peers.turn.lock().await;
+        let groups = self.groups.all();
+        groups.iter().try_for_each(|(name, group)| self.check_group(name, group))?;
+        pull_eventual_data(&groups).await?;
+        check_room_for_records(&groups).await?;
+        let (data, mut states) = (self.settings().data, Vec::new());
+        for (name, index, state) in self.find_cut(&groups, pause_max).await? {
+            let number = getrandom::u64().map_err(Error::application)?;
+            states.push((name, index, prepare(state, data.join(SCRATCH).join(number.to_string()))));
+        }
+        let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+
+        // Decisions never change. They are read after the cut, so no state knows a missing one.
+        let inventory = self.backup_peers.inventory().await;
+        if !inventory.groups.is_subset(&groups.keys().map(|name| GroupId::named(name)).collect()) {
+            return Err(refusal("a peer hosts more groups; ask a node that hosts all of them"));
+        }
+        let silent = inventory
+            .silent
+            .iter()
+            .map(|peer| format!("{peer} has not listed its groups and decisions"));
+        let mut warnings: Vec<String> = silent.collect();
+        let mut decisions = self.seed.as_ref().map(|it| it.decisions.clone()).unwrap_or_default();
+        if let Err(error) =
+            self.read_decisions(&Vec::from_iter(inventory.decisions), &mut decisions).await
+        {
+            warnings.push(format!("decisions are missing: {error}"));
+        }
+        let header = Header {
+            cluster: self.cluster.to_string(),
+            time,
+            groups: states.len(),
+            index_max: states.iter().map(|(_, index, _)| index.0).max().unwrap_or_default(),
+            families: read_families(&data)?,
+            key_epoch: self.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
+            warnings,
+        };
+        Ok(Backup { header, states, decisions })
+    }
+
+    fn check_group(&self, name: &str, group: &Group) -> Result {
+        if group.log.status.release().stopped.is_some()
+            || group.status().1.membership.is_witness(self.id)
+        {
+            return Err(refusal(format!(
+                "this node has no current state of {name:?}; ask another"
+            )));
+        }
+        if group.transaction_status().1.is_some_and(|age| age > IN_DOUBT_MAX) {
+            return Err(refusal(format!("a transaction is in doubt in {name:?}; see `tx list`")));
+        }
+        Ok(())
+    }
+
+    async fn find_cut(
+        &self,
+        groups: &Groups,
+        pause_max: Duration,
+    ) -> Result<Vec<(String, Index, StateCopy)>> {
+        // Nodes that have just paused refuse to do so again. By the second attempt all accept.
+        for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
+            sleep(delay).await;
+            // If a group has no leader, this fails before any write is delayed.
+            let mut before = read_indexes(groups).await?;
+            let (_resume, end) = (ResumeOnDrop(&self.backup_peers), Instant::now() + pause_max);
+            self.backup_peers.pause_all(pause_max);
+            loop {
+                let after = read_indexes(groups).await?;
+                if before == after
+                    && let Some(states) = copy_states(groups, &after).await
+                {
+                    return Ok(states);
+                }
+                if Instant::now() >= end {
+                    break;
+                }
+                before = after;
+                sleep(Duration::from_millis(5)).await;
+            }
+        }
+        Err(refusal(
+            "groups kept changing, or a transaction stayed in doubt; see `tx list`, update all \
+             nodes, or raise --pause-max",
+        ))
+    }
+
+    async fn read_decisions(
+        self: &Arc<Self>,
+        names: &[Name],
+        decided: &mut BTreeMap<String, Bytes>,
+    ) -> Result {
+        for names in names.chunks(DECISIONS_AT_ONCE) {
+            let values = join_all(names.iter().cloned().map(|name| {
+                let node = Arc::clone(self);
+                async move { node.decide(name, None, None).await }
+            }));
+            decided.extend(
+                names
+                    .iter()
+                    .zip(values.await?)
+                    .filter_map(|(name, value)| Some((name.to_string(), value?))),
+            );
+        }
+        Ok(())
+    }
+}
+
+async fn join_all<T>(
+    futures: impl Iterator<Item = impl Future<Output = Result<T>>>,
+) -> Result<Vec<T>> {
+    crate::base::runtime::join_all(futures).await.into_iter().collect()
+}
+
+async fn read_indexes(groups: &Groups) -> Result<Vec<Index>> {
+    join_all(groups.values().map(|group| group.read_index()))
+        .await
+        .map_err(|it| it.with_outcome(Outcome::NotApplied))
+}
+
+/// Waits until the eventual groups have all writes that were acknowledged at a quorum before.
+async fn pull_eventual_data(groups: &Groups) -> Result {
+    let eventual = groups.iter().filter_map(|(name, group)| Some((name, group.eventual()?)));
+    let pulls: Vec<_> = eventual.map(|(name, data)| (name, data.complete())).collect();
+    if !pulls.is_empty() {
+        // Without a majority, this fails sooner.
+        read_indexes(groups).await?;
+    }
+    for (name, pull) in pulls {
+        timeout(PULL_TIME_LIMIT, pull).await.map_err(|_| {
+            refusal(format!(
+                "this node has not pulled the data of {name:?} from a majority of its replicas; \
+                 start the missing nodes, try again, or ask another node"
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+/// Refuses the backup if the records of the eventual groups cannot be copied.
+async fn check_room_for_records(groups: &Groups) -> Result {
+    let mut bytes = 0;
+    for data in groups.values().filter_map(|group| group.eventual()) {
+        let records = data.records().await.unwrap_or_default();
+        bytes += records.iter().map(|(key, record)| key.len() + record.len()).sum::<usize>();
+    }
+    let missing = ((bytes * RECORD_COPIES) as u64).saturating_sub(Memory::read().free());
+    if missing > 0 {
+        return Err(refusal(format!(
+            "this node lacks {} MiB of memory to copy its eventual groups; raise its memory \
+             limit, or ask another node",
+            missing.div_ceil(1 << 20)
+        )));
+    }
+    Ok(())
+}
+
+/// A lent state is written at once, so that its group does not wait for the caller of the backup.
+/// A copy is written when its turn comes, so that the disk needs room for only one.
+fn prepare(StateCopy { is_lent, save }: StateCopy, directory: PathBuf) -> PendingState {
+    let write = move || {
+        let scratch = Scratch(directory);
+        fs::create_dir_all(&scratch.0)?;
+        let manifest = save(&mut FileDisk::new(scratch.0.clone())).map_err(io::Error::other)?;
+        Ok((scratch, manifest))
+    };
+    if !is_lent {
+        return Box::new(write);
+    }
+    let (sender, written) = mpsc::channel();
+    run_on_new_thread(Box::new(move || drop(sender.send(write()))));
+    Box::new(move || written.recv().map_err(io::Error::other)?)
+}
+
+/// Returns `None` if a transaction is in doubt, or a group has gone on.
+async fn copy_states(
+    groups: &Groups,
+    indexes: &[Index],
+) -> Option<Vec<(String, Index, StateCopy)>> {
+    for group in groups.values() {
+        let unfinished = group.transactions().await.ok()?.unfinished;
+        if unfinished.iter().any(|it| matches!(it.waits_for, WaitsFor::Decision { .. })) {
+            return None;
+        }
+    }
+    let mut states = Vec::new();
+    for ((name, group), index) in groups.iter().zip(indexes) {
+        let additions = match group.eventual() {
+            Some(data) => seed_commands(&data.records().await?),
+            None => Vec::new(),
+        };
+        states.push((
+            name.clone(),
+            *index,
+            group.log.replica().copy_at(*index, additions).await.ok()?,
+        ));
+    }
+    Some(states)
+}
+
+impl Backup {
+    /// Encodes the backup. It blocks, and needs the stack of a snapshot's thread.
+    pub(crate) fn write(self, out: impl Write) -> io::Result<()> {
+        let mut out = Writer::new(out)?;
+        out.put(&Part::Header(self.header))?;
+        for (name, Index(index), save) in self.states {
+            let written = save().and_then(|(scratch, manifest)| {
+                let disk = FileDisk::new(scratch.0.clone());
+                out.put(&Part::Group { name: name.clone(), index, bytes: manifest.length })?;
+                out.put_state(snapshot::Reader::new(disk, manifest))
+            });
+            if let Err(error) = written {
+                out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}")))?;
+                return out.finish().and(Err(error));
+            }
+        }
+        self.decisions
+            .into_iter()
+            .try_for_each(|(name, value)| out.put(&Part::Decision(name, value)))?;
+        out.finish()
+    }
+}

@@ -1,0 +1,4 @@
+//! Databases as participants of transactions.
+
+#[cfg(feature = "postgres")]
+pub mod postgres;

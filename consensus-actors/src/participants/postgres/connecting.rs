@@ -1,0 +1,213 @@
+//! Connecting a database to a node.
+
+use std::{future::IntoFuture, pin::Pin, sync::Arc, time::Duration};
+
+use tokio_postgres::{
+    Client, Config, IsolationLevel, NoTls, Socket,
+    tls::{MakeTlsConnect, TlsConnect},
+};
+
+use super::{
+    Participant, Shared, connection_string,
+    error::Error,
+    names::Names,
+    outcomes::{self, Outcomes, create_table},
+    pool::{Connector, Opener, Pool},
+    tls::TlsOptions,
+    within_time_limit,
+};
+use crate::{
+    base::{
+        error::{Code, Error as NodeError, Result as NodeResult},
+        postgres::Limits,
+    },
+    node::Node,
+    transactions::service::Service,
+};
+
+/// The maximum number of connections for statements, unless the program sets another one.
+const CONNECTIONS: usize = 8;
+
+type WithTls = Box<dyn FnOnce(Config) -> Arc<dyn Connector> + Send>;
+
+/// A database about to take part in the transactions of a node: `.await` connects to it.
+#[must_use = "a database takes part once this is awaited"]
+pub struct Connecting {
+    node: Node,
+    name: String,
+    config: Result<(Config, Option<TlsOptions>), String>,
+    /// The encryption that the program has chosen.
+    tls: Option<WithTls>,
+    connections: usize,
+    limits: Limits,
+    isolation_level: IsolationLevel,
+    outcomes_kept: Duration,
+}
+
+impl Node {
+    /// Lets a PostgreSQL database take part in the transactions of this node: see
+    /// [`transaction::postgres`](crate::transaction::postgres).
+    ///
+    /// `config` is a connection string of [`tokio_postgres`]: `host=localhost user=bank`, or a URL.
+    /// It may also have libpq's options `sslmode`, `sslrootcert`, `sslcert` and `sslkey`.
+    /// The node creates the table `transaction_outcome` if it does not exist.
+    ///
+    /// All nodes of the cluster must connect to the database under the same name and as the same
+    /// user, so that each can finish the transactions of a failed one. Clusters that share a
+    /// database must differ in their own names or in this one.
+    ///
+    /// # Errors
+    /// [`Code::Config`] if the connection string is invalid, or if the server allows no prepared
+    /// transactions. [`Code::GroupExists`] if the node has a participant of this name.
+    /// [`Code::Application`] if the database cannot be reached, or refuses.
+    pub fn postgres(&self, name: impl Into<String>, config: impl AsRef<str>) -> Connecting {
+        Connecting {
+            node: self.clone(),
+            name: name.into(),
+            config: connection_string::parse(config.as_ref()),
+            tls: None,
+            connections: CONNECTIONS,
+            limits: Limits::default(),
+            isolation_level: IsolationLevel::ReadCommitted,
+            outcomes_kept: outcomes::KEPT,
+        }
+    }
+}
+
+impl Connecting {
+    /// Encrypts the connections with another library, such as `postgres-native-tls`. It then checks
+    /// the certificates, whatever the connection string says.
+    pub fn tls<T>(mut self, tls: T) -> Self
+    where
+        T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
+        T::Stream: Send,
+        T::TlsConnect: Send,
+        <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
+    {
+        self.tls = Some(Box::new(|config| Arc::new((config, tls))));
+        self
+    }
+
+    /// Changes the configuration, for example to set a password that the connection string lacks:
+    /// `.configure(|config| { config.password(password); })`.
+    pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
+        if let Ok((config, _)) = &mut self.config {
+            change(config);
+        }
+        self
+    }
+
+    /// Sets how many connections this node may open for the statements of transactions, 8 by
+    /// default. It may open as many again to commit them and to roll them back.
+    pub fn connections(mut self, connections: usize) -> Self {
+        self.connections = connections;
+        self
+    }
+
+    /// Sets the isolation level of transactions in this database, `READ COMMITTED` by default.
+    ///
+    /// With `READ COMMITTED`, lock the rows that you read before you change others:
+    /// `SELECT .. FOR UPDATE`. With a higher level, transactions are repeated more often.
+    pub fn isolation_level(mut self, level: IsolationLevel) -> Self {
+        self.isolation_level = level;
+        self
+    }
+
+    /// Sets how long a statement waits for a lock, 2 s by default. Then the whole transaction is
+    /// repeated, until its timeout.
+    pub fn lock_timeout(mut self, lock_timeout: Duration) -> Self {
+        self.limits.lock_timeout = lock_timeout;
+        self
+    }
+
+    /// The former name of [`Self::lock_timeout`].
+    #[deprecated(note = "renamed to `lock_timeout`")]
+    pub fn patience(self, timeout: Duration) -> Self {
+        self.lock_timeout(timeout)
+    }
+
+    /// Sets how long a transaction may be idle before the server ends its session, 10 s by default.
+    /// Without this limit, a node that was suspended, or whose machine has failed, would keep its
+    /// locks. The limit does not apply to prepared transactions.
+    pub fn idle(mut self, idle: Duration) -> Self {
+        self.limits.idle = idle;
+        self
+    }
+
+    /// Sets for how long the database remembers that a transaction was committed, 7 days by
+    /// default. Choose more than the longest time for which the groups may have no leaders.
+    pub fn outcomes_kept(mut self, time: Duration) -> Self {
+        self.outcomes_kept = time;
+        self
+    }
+
+    async fn connect(self) -> NodeResult<Service<Participant>> {
+        let Self { node, name, connections, .. } = self;
+        let invalid = |reason| {
+            let message = format!(
+                "the connection string of {name:?} is invalid: {reason}; write \"host=localhost \
+                 user=bank\", or a URL, postgres://.."
+            );
+            NodeError::new(Code::Config, message)
+        };
+        let connector: Arc<dyn Connector> = match (self.config.map_err(invalid)?, self.tls) {
+            ((config, _), Some(with_tls)) => with_tls(config),
+            ((config, Some(tls)), None) => Arc::new((config, tls.connector().map_err(invalid)?)),
+            ((config, None), None) => Arc::new((config, NoTls)),
+        };
+        let mut opener = Opener { connector, arbiter: node.arbiter(), note_timeline: None };
+        let schema = within_time_limit(async {
+            let pool = Pool::new(opener.clone(), 1);
+            let connection = pool.connection().await?;
+            let schema = prepare_database(&connection).await?;
+            connection.keep();
+            Ok(schema)
+        });
+        let schema = schema.await.map_err(|error| {
+            NodeError::from(error).with_prefix(&format!("the database {name:?} cannot be used: "))
+        })?;
+        let names = Names::new(&node.shared.cluster, &name, &schema);
+        let outcomes = Outcomes::new(&schema, names, self.outcomes_kept);
+        opener.note_timeline = Some(outcomes.note_timeline());
+        let [branches, endings] = [(); 2].map(|()| Pool::new(opener.clone(), connections));
+        let participant = Participant {
+            shared: Arc::new(Shared {
+                name: name.clone(),
+                names,
+                outcomes,
+                limits: self.limits,
+                isolation_level: self.isolation_level,
+                branches,
+                endings,
+                prepared: Default::default(),
+                unreadable: Default::default(),
+            }),
+        };
+        node.participant(name, participant)
+    }
+}
+
+/// Checks that the server allows prepared transactions, and creates the table of the participant.
+/// Returns the table's schema.
+async fn prepare_database(client: &Client) -> Result<String, Error> {
+    let limit = client.query_typed_one("SHOW max_prepared_transactions", &[]).await?;
+    if limit.try_get::<_, &str>(0)? == "0" {
+        return Err(Error::Disabled);
+    }
+    create_table(client).await
+}
+
+impl std::fmt::Debug for Connecting {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connecting").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl IntoFuture for Connecting {
+    type Output = NodeResult<Service<Participant>>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.connect())
+    }
+}

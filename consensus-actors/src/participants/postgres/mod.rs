@@ -1,0 +1,274 @@
+//! A PostgreSQL database that takes part in transactions: its rows and the states of replicated
+//! groups change together, or not at all.
+//!
+//! This module requires the feature `postgres`. Statements use [`tokio_postgres`], in the version
+//! that this module re-exports. The server must allow prepared transactions:
+//! `max_prepared_transactions = 100` in its `postgresql.conf`.
+//!
+//! ```no_run
+//! use consensus_actors::{
+//!     Family,
+//!     prelude::*,
+//!     transaction::postgres::{Abort, tokio_postgres::Transaction},
+//! };
+//!
+//! # #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+//! # #[replica(keyed = String)]
+//! # struct Account { cents: u64 }
+//! # #[replicated]
+//! # impl Account {
+//! #     #[command(tx)] fn withdraw(&mut self, cents: u64) -> Result<u64, String> {
+//! #         self.cents = self.cents.checked_sub(cents).ok_or("too little")?; Ok(self.cents)
+//! #     }
+//! # }
+//! # fn main() {}
+//! # async fn example(node: Node, bank: Family<Account>) -> consensus_actors::Result {
+//! let ledger = node.postgres("ledger", "host=localhost user=bank").await?;
+//! let (left, total) = bank
+//!     .transaction()
+//!     .call(bank.at("alice").withdraw(30))
+//!     .branch(ledger.transaction(async |db: &mut Transaction<'_>| {
+//!         let add = "UPDATE account SET cents = cents + 30 WHERE name = 'bob' RETURNING cents";
+//!         let row = db.query_opt(add, &[]).await?;
+//!         let row = row.ok_or_else(|| Abort::rejected("bob has no account"))?;
+//!         Ok(row.get::<_, i64>(0))
+//!     }))
+//!     .commit()
+//!     .await?;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # What holds
+//!
+//! * Transactions are atomic, whichever process fails. The server prepares the branch
+//!   (`PREPARE TRANSACTION`), the home group decides, and then the server commits it or rolls it
+//!   back. A row that is part of the branch tells later whether it was committed.
+//! * In the database, transactions are as isolated as the level says that you
+//!   [choose](Connecting::isolation_level), `READ COMMITTED` by default. They are not strictly
+//!   serializable, as transactions of groups are.
+//! * A transaction returns when its decision is stored. A moment later the database commits.
+//!   Until then, a plain `SELECT` returns the old rows, and `SELECT .. FOR SHARE` waits.
+//! * A prepared branch keeps its locks until the decision is known. If the home group has no
+//!   leader, that may take long. The locks survive a restart of the server.
+//!
+//! # What does not
+//!
+//! The changes are only as durable as the setup of the database. If a lagging replica becomes the
+//! primary, it may lack prepared branches of committed transactions. A node reports them as errors.
+//! It may also have a branch prepared again that was committed, and whose decision is forgotten.
+//! A node rolls that back, and logs an error.
+
+mod branch;
+mod connecting;
+mod connection_string;
+mod error;
+mod names;
+mod outcomes;
+mod pool;
+mod tls;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use consensus_core::transaction::{Decision, TransactionId};
+use tokio::time::timeout;
+pub use tokio_postgres;
+use tokio_postgres::{Client, IsolationLevel, error::SqlState, types::Type};
+
+use self::{branch::into_vote, names::Names, outcomes::Outcomes, pool::Pool};
+pub use self::{connecting::Connecting, error::Error};
+pub use crate::saga::postgres::Abort;
+use crate::{
+    base::{
+        error::{Code, Error as NodeError, Result as NodeResult},
+        postgres::Limits,
+        sync::lock,
+    },
+    group::calls::encoding::decode,
+    transactions::{
+        participant,
+        participant::{BranchInfo, ParticipantFuture, Vote},
+    },
+};
+
+/// How long the server may take to commit a branch, to roll it back, or to list branches. Then the
+/// connection is closed, and the request is repeated later.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// A PostgreSQL database that takes part in transactions. [`Node::postgres`](crate::Node::postgres)
+/// connects it to a node.
+///
+/// A request of [`Service::call`](crate::transactions::Service::call) is a text of SQL statements without values.
+/// For all others, use [`Service::transaction`](crate::transactions::Service::transaction).
+#[derive(Clone)]
+pub struct Participant {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    name: String,
+    names: Names,
+    outcomes: Outcomes,
+    limits: Limits,
+    isolation_level: IsolationLevel,
+    /// The connections for the statements of branches.
+    branches: Pool,
+    /// The connections that end branches. They are separate, because statements may wait for locks
+    /// that only the end of another branch releases.
+    endings: Pool,
+    /// The names of the branches that this process has prepared and not ended.
+    prepared: Mutex<BTreeMap<TransactionId, String>>,
+    /// The names that cannot be read, and were reported.
+    unreadable: Mutex<BTreeSet<String>>,
+}
+
+impl std::fmt::Debug for Participant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Participant").field("name", &self.shared.name).finish_non_exhaustive()
+    }
+}
+
+impl Participant {
+    /// The statements that create the participant's table, for programs with their own migrations.
+    /// The node runs them if the table does not exist.
+    pub const DDL: &'static str = outcomes::DDL;
+
+    /// Commits the prepared branch of a transaction. Does nothing if it was committed before. The
+    /// node does this when the transaction is committed.
+    ///
+    /// # Errors
+    /// [`Error::RolledBack`] if the branch was rolled back. After other errors, repeat it.
+    pub async fn commit_prepared(&self, id: TransactionId) -> Result<(), Error> {
+        within_time_limit(self.end(id, Decision::Commit)).await
+    }
+
+    /// Rolls back the prepared branch of a transaction. Does nothing if there is none. The node
+    /// does this when the transaction is aborted.
+    ///
+    /// # Errors
+    /// If the branch may still be there. Then repeat it.
+    pub async fn rollback_prepared(&self, id: TransactionId) -> Result<(), Error> {
+        within_time_limit(self.end(id, Decision::Abort)).await
+    }
+
+    async fn end(&self, id: TransactionId, decision: Decision) -> Result<(), Error> {
+        let shared = &*self.shared;
+        let connection = shared.endings.connection().await?;
+        let client = &*connection;
+        let known = lock(&shared.prepared).remove(&id);
+        let name = match known {
+            Some(name) => Some(name),
+            None => list(client, &shared.names.prefix_of(id)).await?.pop(),
+        };
+        let is_ended = match name {
+            Some(name) => {
+                // The log comes first: the answer to the rollback may be lost.
+                if decision == Decision::Abort
+                    && shared.outcomes.precedes_failover(client, &name).await?
+                {
+                    tracing::error!(
+                        participant = %shared.name, transaction = %id,
+                        "a branch without a decision is rolled back after a failover of the \
+                         database; if the old primary had committed it, its changes are lost: \
+                         compare the database with the groups"
+                    );
+                }
+                end_prepared(client, &name, decision).await?
+            }
+            None => false,
+        };
+        // An aborted branch may never have been prepared.
+        if !is_ended
+            && decision == Decision::Commit
+            && !shared.outcomes.is_committed(client, id).await?
+        {
+            let confirmation = shared.outcomes.confirmation(id);
+            let error = Error::RolledBack { id, confirmation };
+            tracing::error!(participant = %shared.name, transaction = %id, "{error}");
+            return Err(error);
+        }
+        connection.keep();
+        Ok(())
+    }
+
+    async fn list_in_doubt(&self) -> Result<Vec<BranchInfo>, Error> {
+        let shared = &*self.shared;
+        let connection = shared.endings.connection().await?;
+        let names = list(&connection, &shared.names.prefix()).await?;
+        let (mut in_doubt, mut unreadable) = (Vec::new(), BTreeSet::new());
+        for name in names {
+            match shared.names.parse(&name) {
+                Some(branch) => in_doubt.push(branch),
+                None => drop(unreadable.insert(name)),
+            }
+        }
+        let reported = std::mem::replace(&mut *lock(&shared.unreadable), unreadable.clone());
+        for name in unreadable.difference(&reported) {
+            tracing::error!(
+                participant = %shared.name,
+                "the prepared transaction {name:?} has a name that this program cannot read, so it \
+                 keeps its locks; end it with COMMIT PREPARED or ROLLBACK PREPARED"
+            );
+        }
+        match shared.outcomes.delete_old(&connection).await {
+            Ok(()) => connection.keep(),
+            Err(error) => {
+                let error = Error::Database(error);
+                tracing::debug!(participant = %shared.name, "cannot delete old outcomes: {error}");
+            }
+        }
+        Ok(in_doubt)
+    }
+}
+
+/// Commits a prepared branch or rolls it back. Returns `false` if there is none.
+async fn end_prepared(client: &Client, name: &str, decision: Decision) -> Result<bool, Error> {
+    let statement = match decision {
+        Decision::Commit => format!("COMMIT PREPARED '{name}'"),
+        Decision::Abort => format!("ROLLBACK PREPARED '{name}'"),
+    };
+    match client.batch_execute(&statement).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.code() == Some(&SqlState::UNDEFINED_OBJECT) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Returns the names of the database's prepared branches that begin with `prefix`.
+async fn list(client: &Client, prefix: &str) -> Result<Vec<String>, Error> {
+    let statement = "SELECT gid FROM pg_prepared_xacts \
+                     WHERE database = current_database() AND left(gid, length($1)) = $1";
+    let rows = client.query_typed(statement, &[(&prefix as _, Type::TEXT)]).await?;
+    Ok(rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?)
+}
+
+async fn within_time_limit<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout(TIME_LIMIT, work).await.unwrap_or(Err(Error::Late(TIME_LIMIT)))
+}
+
+impl participant::Participant for Participant {
+    fn prepare(&self, info: BranchInfo, request: Bytes) -> ParticipantFuture<'_, NodeResult<Vote>> {
+        Box::pin(async move {
+            let statements: String = decode(&request)
+                .map_err(|error| NodeError::new(Code::InvalidArgument, error.message()))?;
+            into_vote(self.run_text(info, &statements).await)
+        })
+    }
+
+    fn commit(&self, id: TransactionId) -> ParticipantFuture<'_, NodeResult> {
+        Box::pin(async move { Ok(self.commit_prepared(id).await?) })
+    }
+
+    fn abort(&self, id: TransactionId) -> ParticipantFuture<'_, NodeResult> {
+        Box::pin(async move { Ok(self.rollback_prepared(id).await?) })
+    }
+
+    fn in_doubt(&self) -> ParticipantFuture<'_, NodeResult<Vec<BranchInfo>>> {
+        Box::pin(async move { Ok(within_time_limit(self.list_in_doubt()).await?) })
+    }
+}

@@ -1,0 +1,108 @@
+//! The settings of a remote client, and what its two kinds of task have in common.
+
+use std::{iter, sync::Arc, time::Duration};
+
+use consensus_core::{
+    GroupId, Time, WallTime,
+    client::{Ask, Client, RetryTimes},
+    sorted::SortedMap,
+};
+use tokio::sync::oneshot;
+
+use super::connection::ConnectError;
+use crate::{
+    base::{
+        clock::NodeClock,
+        error::{Code, Error, Result},
+    },
+    group::calls::{
+        call::Answer,
+        pending_call::{CallReceiver, PendingCall},
+    },
+    net::transport::{Network, client_handshake::Greeting},
+};
+
+/// The channel for the answer to a call.
+pub(super) type Caller = oneshot::Sender<Result<Answer>>;
+
+/// When requests are sent again. The times are those of a node with an election timeout of 1 s.
+pub(super) const TIME_LIMIT: RetryTimes =
+    RetryTimes { retry_after: Duration::from_secs(1), pause: Duration::from_millis(100) };
+
+/// The deadline of calls for which none is set.
+pub(super) const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// The parts that the task is created from.
+pub(crate) struct ClientConfig {
+    pub(crate) name: Arc<str>,
+    pub(crate) group: GroupId,
+    /// The addresses that the program gave to the client.
+    pub(crate) seeds: Vec<String>,
+    /// The seed for the random pauses between attempts to connect.
+    pub(crate) seed: u64,
+    pub(crate) greeting: Greeting,
+    pub(crate) network: Arc<dyn Network>,
+    pub(crate) clock: NodeClock,
+    /// The interval between ticks while there are calls.
+    pub(crate) tick: Duration,
+}
+
+impl ClientConfig {
+    /// Starts the call `first`, and those that wait in `others`.
+    pub(super) fn start_calls(
+        &self,
+        client: &mut Client<Caller>,
+        first: PendingCall,
+        others: &mut CallReceiver,
+        sends_batches: bool,
+    ) {
+        // Calls that come meanwhile get a later reading of the clocks.
+        let waiting = others.len();
+        let others = iter::from_fn(|| others.try_recv().ok()).take(waiting);
+        let clocks = (self.clock.now(), self.clock.wall());
+        for mut call in iter::once(first).chain(others.map(|(call, _permit)| call)) {
+            call.may_batch &= sends_batches;
+            self.start_call(client, call, clocks);
+        }
+    }
+
+    fn start_call(
+        &self,
+        client: &mut Client<Caller>,
+        PendingCall { mut ask, after, eventual, may_batch, deadline, answer, .. }: PendingCall,
+        (now, wall): (Time, WallTime),
+    ) {
+        if let Err(error) = eventual.apply_to_log(&mut ask, after, self.group, &self.name) {
+            answer.send(Err(error)).ok();
+            return;
+        }
+        let deadline = now + deadline.unwrap_or(DEFAULT_DEADLINE);
+        let started = match ask {
+            Ask::Command(command) if may_batch => {
+                client.call_in_batch(command, answer, wall, deadline)
+            }
+            ask => client.call(ask, answer, wall, deadline).map(drop),
+        };
+        if let Err((error, answer)) = started {
+            answer.send(Err(Error::of_call(&error, &self.name))).ok();
+        }
+    }
+
+    /// Returns the error for a group that was not found, with the reason for each address.
+    pub(super) fn not_found(&self, failed: &SortedMap<String, ConnectError>) -> Error {
+        let name = &self.name;
+        let errors = || self.seeds.iter().filter_map(|seed| failed.get(seed));
+        let worst = errors().max_by_key(|it| (it.is_permanent, it.code != Code::Unreachable));
+        let code = worst.map_or(Code::Unreachable, |error| error.code);
+        let reasons = self.seeds.iter().map(|seed| {
+            let reason = failed.get(seed).map_or("no answer yet", |it| &it.reason);
+            format!("{seed}: {reason}")
+        });
+        let reasons = reasons.collect::<Vec<_>>().join("; ");
+        let help = match code {
+            Code::Unreachable => "; start the nodes, or check that these are their peer ports",
+            _ => "",
+        };
+        Error::new(code, format!("cannot connect to group {name:?}: {reasons}{help}"))
+    }
+}

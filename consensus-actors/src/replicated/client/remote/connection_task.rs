@@ -1,0 +1,340 @@
+//! The task of a remote client. It accepts calls, sends requests to the leader and returns the
+//! answers. It finishes each call by its deadline, whatever happens to the nodes.
+
+use std::{collections::VecDeque, io, mem, pin::pin, time::Duration};
+
+use bytes::Bytes;
+use consensus_core::{
+    NodeId, SubmitError, Time,
+    client::{
+        Attempted, Client, ClientEffect, ClusterInfo, Failure, LeaderDiscovery, Move, Response,
+    },
+    codec::{Decode, DecodeError, take_u32},
+    replica::BATCHES_FROM,
+    sorted::SortedMap,
+};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep_until},
+};
+
+use super::{
+    config::{Caller, ClientConfig, TIME_LIMIT},
+    connection::{self, ConnectError, Connection, Event},
+};
+use crate::{
+    base::error::Result,
+    group::calls::{
+        call::{Answer, lacks_leader},
+        pending_call::CallReceiver,
+    },
+    net::transport::{
+        Item, Kind,
+        client_handshake::Host,
+        external_client::{BATCH_BYTES, REQUESTS_MAX},
+        framed_connection,
+        framed_connection::FramedConnection,
+        put_item,
+    },
+};
+
+/// The interval between ticks while there are no calls.
+const IDLE_TICK: Duration = Duration::from_secs(1);
+
+/// How long the node may be silent before the client sends it an empty frame, which it must answer:
+/// while there are calls, and while there are none.
+const PROBE_AFTER: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
+
+/// How long the node may take to answer an empty frame before the connection is closed.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The channel that reports whether the group was found, and the deadline for finding it.
+type GroupSearch = (oneshot::Sender<Result>, Instant);
+
+/// The task of one client.
+pub(crate) struct ConnectionTask {
+    config: ClientConfig,
+    client: Client<Caller>,
+    discovery: LeaderDiscovery,
+    connection: Connection,
+    /// The node that receives queries while the client is not connected to a leader.
+    query_target: Option<NodeId>,
+    /// The address of the last connection attempt.
+    address: String,
+    /// The result of the last failed attempt for each address.
+    errors: SortedMap<String, ConnectError>,
+    /// Requests to the leader that did not fit into the last frame.
+    waiting: VecDeque<Attempted>,
+    /// Whether to send the node an empty frame as soon as possible. The node answers with its
+    /// [`ClusterInfo`].
+    needs_cluster_info: bool,
+    /// Since when an answer to an empty frame is missing.
+    probe_sent_at: Option<Instant>,
+    search: Option<GroupSearch>,
+    /// Whether the connected node has reported that the group knows batches.
+    sends_batches: bool,
+    moves: Vec<Move>,
+    effects: Vec<ClientEffect<Caller>>,
+}
+
+impl ConnectionTask {
+    /// Creates the task without a connection.
+    pub(crate) fn new(mut config: ClientConfig) -> Self {
+        config.greeting = config.greeting.knowing_versions();
+        Self {
+            client: Client::new(TIME_LIMIT),
+            discovery: LeaderDiscovery::new(config.seeds.clone(), config.seed),
+            config,
+            connection: Connection::Down,
+            query_target: None,
+            address: String::new(),
+            errors: SortedMap::new(),
+            waiting: VecDeque::new(),
+            needs_cluster_info: false,
+            probe_sent_at: None,
+            search: None,
+            sends_batches: false,
+            moves: Vec::new(),
+            effects: Vec::new(),
+        }
+    }
+
+    /// Handles calls until all clones of the client are dropped and all calls are answered, or
+    /// until the group was not found in time.
+    pub(crate) async fn run(
+        mut self,
+        mut calls: CallReceiver,
+        (found, deadline): (oneshot::Sender<Result>, Duration),
+    ) {
+        self.search = Some((found, Instant::now() + crate::base::duration::bounded(deadline)));
+        let mut alarm = pin!(sleep_until(Instant::now()));
+        let mut open = true;
+        while open || !self.client.is_quiet() {
+            tokio::select! {
+                biased;
+                () = &mut alarm => self.tick(),
+                event = self.connection.next() => self.on_event(event),
+                call = calls.recv(), if open => match call {
+                    Some((call, _permit)) => {
+                        let Self { config, client, sends_batches, .. } = &mut self;
+                        config.start_calls(client,call, &mut calls, *sends_batches);
+                    }
+                    None => open = false,
+                },
+            }
+            self.flush();
+            if self.fail_search_if_over() {
+                return;
+            }
+            let next_tick = self.next_tick();
+            if alarm.is_elapsed() || next_tick < alarm.deadline() {
+                alarm.as_mut().reset(next_tick);
+            }
+        }
+    }
+
+    fn now(&self) -> Time {
+        self.config.clock.now()
+    }
+
+    /// Returns the time of the next tick.
+    fn next_tick(&self) -> Instant {
+        let now = Instant::now();
+        if !self.client.is_quiet() {
+            return now + self.config.tick;
+        }
+        let later = now + IDLE_TICK;
+        let discovery = self.discovery.due().map(|due| now + due.since(self.now()));
+        let search = self.search.as_ref().map(|(_, deadline)| *deadline);
+        [discovery, search].into_iter().flatten().fold(later, Instant::min)
+    }
+
+    fn tick(&mut self) {
+        let now = self.now();
+        self.client.tick(now, &mut self.effects);
+        self.discovery.tick(now, &mut self.moves);
+        let Connection::Up(framed, _) = &self.connection else { return };
+        let silence_max = if self.client.is_quiet() { PROBE_AFTER.1 } else { PROBE_AFTER.0 };
+        match self.probe_sent_at {
+            Some(since) if since.elapsed() > PROBE_TIMEOUT => {
+                self.on_connection_lost(&io::ErrorKind::TimedOut.into());
+            }
+            None if framed.last_received().elapsed() > silence_max => {
+                (self.probe_sent_at, self.needs_cluster_info) = (Some(Instant::now()), true);
+            }
+            Some(_) | None => {}
+        }
+    }
+
+    fn on_event(&mut self, event: Event) {
+        match event {
+            Event::ConnectFinished(Ok((framed, host))) => self.on_admitted(framed, host),
+            Event::ConnectFinished(Err(error)) => self.on_connect_error(error),
+            Event::Io(Ok(framed_connection::Event::Received(frame))) => {
+                self.probe_sent_at = None;
+                if let Err(error) = self.on_frame(frame) {
+                    self.on_connection_lost(&io::Error::new(io::ErrorKind::InvalidData, error));
+                }
+            }
+            Event::Io(Ok(framed_connection::Event::Written)) => {}
+            Event::Io(Ok(framed_connection::Event::Ended)) => {
+                self.on_connection_lost(&io::ErrorKind::ConnectionReset.into());
+            }
+            Event::Io(Err(error)) => self.on_connection_lost(&error),
+        }
+    }
+
+    fn on_admitted(&mut self, framed: FramedConnection, host: Host) {
+        tracing::debug!(group = %self.config.name, node = %host.node, "connected");
+        self.config.greeting = self.config.greeting.clone().for_cluster(Some(host.cluster.clone()));
+        self.errors.clear();
+        self.sends_batches = false;
+        self.connection = Connection::Up(framed, host);
+        if let Some((found, _)) = self.search.take() {
+            found.send(Ok(())).ok();
+        }
+    }
+
+    fn on_connect_error(&mut self, error: ConnectError) {
+        let (group, address) = (&self.config.name, &self.address);
+        tracing::debug!(%group, %address, reason = %error.reason, "not connected");
+        self.errors.insert(address.clone(), error);
+        self.connection = Connection::Down;
+        self.discovery.lost(self.now(), &mut self.moves);
+    }
+
+    fn on_connection_lost(&mut self, error: &io::Error) {
+        self.on_connect_error(ConnectError::unreachable(error));
+    }
+
+    fn on_frame(&mut self, mut frame: Bytes) -> Result<(), DecodeError> {
+        let now = self.now();
+        while !frame.is_empty() {
+            let mut item = Item::decode(&mut frame)?;
+            if item.group != self.config.group {
+                return Err(DecodeError::Invalid("group"));
+            }
+            match item.kind {
+                Kind::Response => {
+                    let Response { attempt, result } = Response::decode_all(item.bytes)?;
+                    let is_lost = |error: &SubmitError| {
+                        matches!(error, SubmitError::NotLeader { .. } | SubmitError::NoState { .. })
+                    };
+                    if matches!(&result, Err(Failure::Refused(error)) if is_lost(error)) {
+                        self.needs_cluster_info = true;
+                    }
+                    self.client.answered(now, attempt, result, &mut self.effects);
+                }
+                Kind::ClusterInfo => {
+                    let cluster_info = ClusterInfo::decode_all(item.bytes)?;
+                    if let Connection::Up(_, host) = &self.connection {
+                        self.discovery.told(now, host.node, cluster_info, &mut self.moves);
+                    }
+                }
+                Kind::Release => {
+                    self.sends_batches = take_u32(&mut item.bytes)? >= BATCHES_FROM;
+                }
+                Kind::Message
+                | Kind::Request
+                | Kind::Report
+                | Kind::Digest
+                | Kind::Trace
+                | Kind::Fragment => {
+                    return Err(DecodeError::Invalid("item"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Carries out the decisions of the core, and writes the waiting requests as one frame.
+    fn flush(&mut self) {
+        for action in mem::take(&mut self.moves) {
+            match action {
+                Move::Call(address) => {
+                    let ClientConfig { network, greeting, .. } = &self.config;
+                    let attempt = connection::connect(network, address.clone(), greeting);
+                    self.connection = Connection::Connecting(attempt);
+                    self.address = address;
+                }
+                Move::Route(leader) => {
+                    // Requests to the former leader are removed here. The client sends them again
+                    // to the new one.
+                    self.waiting.clear();
+                    self.client.route(leader);
+                }
+            }
+            (self.probe_sent_at, self.needs_cluster_info) = (None, false);
+        }
+        let query_target = self.discovery.watched();
+        if query_target != self.query_target {
+            self.query_target = query_target;
+            self.waiting.clear();
+            self.client.reach(query_target);
+        }
+        // A request becomes an attempt only when it can be written. A waiting attempt could already
+        // be in a log as far as its caller is told, so the outcome would be unknown. Calls that
+        // arrive meanwhile go into the same frame.
+        if self.waiting.is_empty() && self.connection.writable().is_some() {
+            self.client.flush(self.now(), self.config.clock.wall(), &mut self.effects);
+        }
+        for effect in mem::take(&mut self.effects) {
+            match effect {
+                ClientEffect::Request { attempt, request, .. } => {
+                    self.waiting.push_back(Attempted { attempt, request });
+                }
+                ClientEffect::Finish { caller, result, .. } => {
+                    let ClientConfig { group, name, .. } = &self.config;
+                    let answer = match lacks_leader(&result) && self.is_refused() {
+                        true => Err(self.config.not_found(&self.errors)),
+                        false => Answer::from_result(result, *group, name),
+                    };
+                    caller.send(answer).ok();
+                }
+            }
+        }
+        self.write();
+    }
+
+    fn write(&mut self) {
+        let Self { connection, waiting, config, .. } = self;
+        let Some(framed) = connection.writable() else { return };
+        if waiting.is_empty() {
+            if mem::take(&mut self.needs_cluster_info) {
+                framed.write_frame(|_| {});
+            }
+            return;
+        }
+        framed.write_frame(|body| {
+            let mut room = BATCH_BYTES;
+            for place in 0..REQUESTS_MAX {
+                let fits = |next: &mut Attempted| place == 0 || next.request.size() <= room;
+                let Some(next) = waiting.pop_front_if(fits) else { break };
+                room = room.saturating_sub(next.request.size());
+                put_item(body, config.group, Kind::Request, &next);
+            }
+        });
+    }
+
+    /// Reports that the group was not found, if no node can accept this client or the time is over.
+    /// Returns whether it did.
+    fn fail_search_if_over(&mut self) -> bool {
+        let Some((found, deadline)) = &self.search else { return false };
+        let is_permanent = |seed| self.errors.get(seed).is_some_and(|error| error.is_permanent);
+        let are_all_refused = self.config.seeds.iter().all(is_permanent);
+        if !are_all_refused && Instant::now() < *deadline && !found.is_closed() {
+            return false;
+        }
+        let error = self.config.not_found(&self.errors);
+        if let Some((found, _)) = self.search.take() {
+            found.send(Err(error)).ok();
+        }
+        true
+    }
+
+    /// Returns whether a node has refused this client for a reason that waiting does not change.
+    fn is_refused(&self) -> bool {
+        let is_permanent = |error: &ConnectError| error.is_permanent;
+        !matches!(self.connection, Connection::Up(..)) && self.errors.values().any(is_permanent)
+    }
+}

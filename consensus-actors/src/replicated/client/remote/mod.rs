@@ -1,0 +1,299 @@
+//! Clients in programs that are not members of the cluster:
+//! `CounterClient::connect(addresses, "hits").await?`.
+//!
+//! A client has a thread with one task, the [`ConnectionTask`](connection_task::ConnectionTask). So
+//! it works with any runtime and in a plain `main`, and the clients of a program share nothing. On
+//! request, the task runs on the caller's runtime instead. The core ([`consensus_core::client`])
+//! decides how calls are sent, as in a node. This module provides the connection, the clock and the
+//! channels to callers. A client with a key runs the task in `signing_task.rs` instead, and a
+//! client of an eventual group that in `eventual_task.rs`.
+//!
+//! # The connection
+//!
+//! The task has one connection at a time. It uses the same `client::Client` as a node's replica
+//! does, and a `LeaderDiscovery`, which chooses the address to connect to. Every member reports
+//! which node leads and the addresses of all members, in its answer to the greeting and after each
+//! change. The client then connects to the leader, and sends requests and receives answers on that
+//! connection. While it has found no leader, it sends queries to the connected member
+//! (`client/routing.rs`). That member answers the queries whose level it can serve, and refuses the
+//! others. If the connected node is silent, the client sends an empty frame, which the node must
+//! answer. So while there are calls, the client leaves a node that hangs after 2.5 seconds.
+//!
+//! On the node, the client's requests go to the replica like those of a peer
+//! (`transport/external_client.rs`). Everything that clients can make a node store is limited:
+//!
+//! * the number of clients
+//! * the size of a frame
+//! * the requests in progress; at the limit, the node stops reading from the client
+//! * the answers that wait to be written; beyond the limit they are dropped
+//! * the time for which a client may be silent, or may not read
+//!
+//! Clients do not use the connection slots of peers, so they cannot prevent a peer from connecting.
+//! The greeting names the group, and what the client expects of it: the name of the state machine
+//! and a fingerprint of each operation. The group must have all of them.
+
+mod config;
+mod connection;
+mod connection_task;
+mod eventual_task;
+mod replica_link;
+mod signing_task;
+
+use std::{
+    collections::BTreeSet, future::IntoFuture, io, marker::PhantomData, path::PathBuf, pin::Pin,
+    sync::Arc, time::Duration,
+};
+
+use consensus_core::GroupId;
+use tokio::{runtime::Handle, sync::oneshot};
+
+pub(crate) use self::{config::ClientConfig, connection_task::ConnectionTask};
+use self::{eventual_task::EventualTask, signing_task::SigningTask};
+use crate::{
+    base::{
+        clock::{MachineTimeSource, NodeClock},
+        duration::IntoDuration,
+        error::{Code, Error, Result},
+    },
+    config::{
+        constants::CLIENT_KEY,
+        node_names::{NODE_NAME_DEFAULT, NodeNames},
+        table::{TLS_DIR, TLS_NODE_NAME},
+    },
+    group::calls::pending_call::{CallReceiver, CallSender},
+    net::{
+        keys::Keys,
+        tls::Tls,
+        transport::{client_handshake::Greeting, tls_stream},
+    },
+    replicated::{KeyedState, Replicated, client::Client, family::Family},
+};
+
+/// The default time for finding the group.
+const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
+
+/// The interval between ticks while the client has calls.
+const TICK: Duration = Duration::from_millis(10);
+
+/// A client that is not connected yet. `.await` finds its group and returns the typed client.
+///
+/// It is ready once it has reached any node that hosts the group. The group needs no leader for
+/// that.
+#[must_use = "a client is connected once this is awaited"]
+pub struct Connecting<S> {
+    addresses: Vec<String>,
+    group: String,
+    cluster: Option<String>,
+    key_file: Option<PathBuf>,
+    tls_dir: Option<PathBuf>,
+    tls_node_name: Option<String>,
+    deadline: Result<Duration>,
+    /// Whether the client runs on the caller's runtime instead of a thread of its own.
+    on_caller_runtime: bool,
+    state: PhantomData<fn() -> S>,
+}
+
+impl<S: Replicated> Connecting<S> {
+    pub(crate) fn new(
+        addresses: impl IntoIterator<Item = impl Into<String>>,
+        group: impl Into<String>,
+    ) -> Self {
+        Self {
+            addresses: addresses.into_iter().map(Into::into).collect(),
+            group: group.into(),
+            cluster: None,
+            key_file: std::env::var_os(CLIENT_KEY).map(PathBuf::from),
+            tls_dir: std::env::var_os(TLS_DIR.key.variable()).map(PathBuf::from),
+            tls_node_name: std::env::var(TLS_NODE_NAME.key.variable()).ok(),
+            deadline: Ok(DEFAULT_DEADLINE),
+            on_caller_runtime: false,
+            state: PhantomData,
+        }
+    }
+
+    /// Requires the cluster to have this name. Without this, the client accepts the cluster of the
+    /// first node that it reaches, and no other one afterwards.
+    pub fn cluster(mut self, name: impl Into<String>) -> Self {
+        self.cluster = Some(name.into());
+        self
+    }
+
+    /// Sets the client's key for a group under PBFT: a file from `keys generate DIR --client NAME`,
+    /// with `public.json` beside it. Default: the path in `CONSENSUS_CLIENT_KEY`.
+    ///
+    /// Give the client the addresses of all nodes. It signs its requests, and accepts an
+    /// answer that more nodes have signed than may be faulty.
+    pub fn key_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.key_file = Some(path.into());
+        self
+    }
+
+    /// Connects by TLS, with `ca.crt`, `tls.crt` and `tls.key` of this directory. They are read for
+    /// each new connection. Default: the directory in `CONSENSUS_TLS__DIR`, or plain TCP.
+    pub fn tls(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.tls_dir = Some(directory.into());
+        self
+    }
+
+    /// Sets the DNS name in the certificates of nodes, as their setting `tls.node_name` does.
+    /// Default: the value of `CONSENSUS_TLS__NODE_NAME`, then `node-{id}`.
+    pub fn tls_node_name(mut self, pattern: impl Into<String>) -> Self {
+        self.tls_node_name = Some(pattern.into());
+        self
+    }
+
+    fn read_certificates(&self) -> Result<Option<Tls>> {
+        let Some(directory) = &self.tls_dir else { return Ok(None) };
+        let names = NodeNames::parse(self.tls_node_name.as_deref().unwrap_or(NODE_NAME_DEFAULT));
+        Tls::open(directory, names.map_err(|reason| Error::new(Code::Config, reason))?, None)
+            .map(Some)
+    }
+
+    /// Reads the client's keys, if it has any.
+    fn read_keys(&self) -> Result<Option<Keys>> {
+        let Some(file) = &self.key_file else { return Ok(None) };
+        let keys = Keys::of_client(file)?;
+        let nodes = keys.keyring.replicas().len();
+        if self.addresses.iter().collect::<BTreeSet<_>>().len() <= 2 * keys.keyring.faulty_max() {
+            let message = format!(
+                "a client with a key trusts no single node; give it the addresses of all {nodes}"
+            );
+            return Err(Error::new(Code::Config, message));
+        }
+        Ok(Some(keys))
+    }
+
+    /// Runs the client on the tokio runtime on which this is awaited, instead of a thread of its
+    /// own. Calls from that runtime then wake no other thread. The client ends with the runtime,
+    /// and is delayed if the runtime's other tasks block it.
+    pub fn on_this_runtime(mut self) -> Self {
+        self.on_caller_runtime = true;
+        self
+    }
+
+    /// Sets the time for finding the group, 5 s by default: a `Duration`, or text such as
+    /// `"250ms"`, `"2s"`, `"1m"`.
+    pub fn deadline(mut self, deadline: impl IntoDuration) -> Self {
+        self.deadline = deadline.into_duration();
+        self
+    }
+
+    /// Starts the thread of a client, and waits until it has found its group.
+    async fn connect(self, is_family: bool) -> Result<Arc<CallSender>> {
+        let network = tls_stream::network(self.read_certificates()?.as_ref());
+        let (keys, deadline) = (self.read_keys()?, self.deadline?);
+        if self.addresses.is_empty() {
+            let message = "a client needs the address of at least one node's peer port";
+            return Err(Error::new(Code::Config, message));
+        }
+        let seed = getrandom::u64().map_err(io::Error::other)?;
+        let greeting = Greeting::of(&self.group, S::NAME, S::INTERFACE, S::optional_arguments)
+            .for_cluster(self.cluster);
+        let group = GroupId::named(&self.group);
+        let (name, seeds) = (self.group.as_str().into(), self.addresses);
+        let (calls, receiver) = CallSender::new();
+        let (found, result) = oneshot::channel();
+        let config = move || ClientConfig {
+            name,
+            group,
+            seeds,
+            seed,
+            greeting,
+            network,
+            clock: NodeClock::start(Arc::new(MachineTimeSource)),
+            tick: TICK,
+        };
+        let run = async move {
+            match keys {
+                None if S::MERGE.is_some() => {
+                    run_mergeable(config(), S::IS_KEYED, is_family, receiver, found, deadline)
+                        .await;
+                }
+                None => ConnectionTask::new(config()).run(receiver, (found, deadline)).await,
+                Some(keys) => {
+                    SigningTask::new(config(), keys).run(receiver, (found, deadline)).await
+                }
+            }
+        };
+        if self.on_caller_runtime {
+            let runtime = Handle::try_current().map_err(|_| {
+                let message = "`on_this_runtime` needs a running tokio runtime, and there is none; \
+                               leave it out, and the client has a thread of its own";
+                Error::new(Code::Config, message)
+            })?;
+            runtime.spawn(run);
+        } else {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let thread = std::thread::Builder::new().name("consensus-client".to_owned());
+            thread.spawn(move || runtime.block_on(run))?;
+        }
+        let ended = || Error::new(Code::Application, "the client's thread has failed; report it");
+        result.await.unwrap_or_else(|_| Err(ended()))?;
+        Ok(calls)
+    }
+}
+
+impl<S: KeyedState> Connecting<S> {
+    /// Connects to an eventual family: `CartClient::connect(addresses, "carts").family().await?`.
+    ///
+    /// # Errors
+    /// [`Code::OtherType`] if the family has another protocol, and the errors of
+    /// [`Client::connect`].
+    pub async fn family(self) -> Result<Family<S>> {
+        if S::MERGE.is_none() || self.key_file.is_some() {
+            return Err(not_an_eventual_family());
+        }
+        Ok(Family::of_groups(vec![Client::of_sink(self.connect(true).await?)]))
+    }
+}
+
+fn not_an_eventual_family() -> Error {
+    Error::new(Code::OtherType, "`family()` connects to families under `protocol = eventual` only")
+}
+
+/// Runs the client of a mergeable state, with the task that the group's protocol needs.
+async fn run_mergeable(
+    mut config: ClientConfig,
+    is_keyed: bool,
+    is_family: bool,
+    calls: CallReceiver,
+    found: oneshot::Sender<Result>,
+    deadline: Duration,
+) {
+    config.greeting = config.greeting.knowing_eventual();
+    let error = match eventual_task::find_node(&mut config, deadline).await {
+        Err(error) => error,
+        Ok((_, host)) if is_family && !host.is_eventual => not_an_eventual_family(),
+        Ok((connection, host)) if !host.is_eventual => {
+            drop(connection);
+            return ConnectionTask::new(config).run(calls, (found, deadline)).await;
+        }
+        Ok(_) if is_keyed && !is_family => {
+            Error::new(Code::OtherType, "the group has a state for each key; add `.family()`")
+        }
+        Ok(node) => {
+            found.send(Ok(())).ok();
+            return EventualTask::new(config, is_family, node).run(calls).await;
+        }
+    };
+    found.send(Err(error)).ok();
+}
+
+impl<S> std::fmt::Debug for Connecting<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { addresses, group, .. } = self;
+        f.debug_struct("Connecting")
+            .field("addresses", addresses)
+            .field("group", group)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<S: Replicated> IntoFuture for Connecting<S> {
+    type Output = Result<S::Client>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async { Ok(Client::of_sink(self.connect(false).await?).into()) })
+    }
+}

@@ -1,0 +1,77 @@
+//! Families: a replicated state for each key, in several groups.
+
+use std::sync::Arc;
+
+use consensus_core::{Keyed, StateMachine, divergence::StateDigest, eventual::Machine};
+
+use crate::{
+    config::sharding::group_of,
+    replicated::{KeyedState, Replicated, client::Client},
+    schema::Schemas,
+};
+
+/// A replicated state for each key: `bank.at("alice").deposit(30)`.
+///
+/// [`Node::family`](crate::Node::family) hosts it. The keys are spread over several groups, each with a leader and a log
+/// of its own. An eventual family has no leaders, and so needs only one group.
+pub struct Family<S: KeyedState> {
+    groups: Arc<[Client<Keyed<S>>]>,
+}
+
+impl<S: KeyedState> Clone for Family<S> {
+    fn clone(&self) -> Self {
+        Self { groups: Arc::clone(&self.groups) }
+    }
+}
+
+impl<S: KeyedState> std::fmt::Debug for Family<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Family").field("groups", &self.groups.len()).finish_non_exhaustive()
+    }
+}
+
+impl<S: KeyedState> Family<S> {
+    pub(crate) fn of_groups(groups: Vec<Client<Keyed<S>>>) -> Self {
+        Self { groups: groups.into() }
+    }
+
+    /// Returns the client of the state with this key. A key that was never used has the default
+    /// state.
+    pub fn at(&self, key: impl Into<S::Key>) -> S::Client {
+        let key = key.into().to_string();
+        let number = group_of(&key, self.groups.len());
+        let group = self.groups.get(number).expect("a family has a group for each number");
+        Client::for_key(group, key).into()
+    }
+
+    /// Returns the clients of the groups, for example to transfer their leaderships.
+    pub fn groups(&self) -> &[Client<Keyed<S>>] {
+        &self.groups
+    }
+}
+
+// Without this attribute, the compiler suggests this type whenever a type is not replicated.
+#[diagnostic::do_not_recommend]
+impl<S: KeyedState> Replicated for Keyed<S>
+where
+    Self: StateMachine,
+{
+    type Client = Client<Self>;
+
+    const NAME: &'static str = S::NAME;
+    const PROTOCOL: crate::config::protocols::Protocol = S::PROTOCOL;
+    const SETTINGS: &'static [(&'static str, &'static str)] = S::SETTINGS;
+    const HAS_KEYS: bool = true;
+    const MERGE: Option<Machine> = S::MERGE;
+    const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
+
+    fn state_digest(&self) -> Option<StateDigest> {
+        self.states().iter().try_fold(S::default().state_digest()?, |all, (key, state)| {
+            Some(all.with(key, state.state_digest()?))
+        })
+    }
+
+    fn add_reply_schemas(schemas: &mut Schemas) {
+        S::add_reply_schemas(schemas);
+    }
+}

@@ -1,0 +1,198 @@
+//! The traits that make a struct a replicated actor. The macros implement them.
+//!
+//! `#[replicated]` implements all of them and [`StateMachine`]. `#[derive(Replicated)]` provides
+//! the name and the protocol, and checks the fields. To do without the macros, implement
+//! [`StateMachine`] and [`Replicated`] by hand.
+
+pub(crate) mod client;
+pub(crate) mod family;
+pub(crate) mod simulate;
+
+use std::path::Path;
+
+use consensus_core::{
+    Cx, StateMachine, divergence::StateDigest, eventual::Machine, replica::StateType,
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{
+    config::protocols::Protocol,
+    group::{hosted::HostedType, named_call::encode_call, replica::Replica},
+    replicated::{client::Client, simulate::Sim},
+    schema,
+};
+
+/// A state machine that a node can host.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not a replicated actor",
+    label = "not replicated",
+    note = "derive `Replicated` for it, and put its commands into a `#[replicated] impl` block"
+)]
+pub trait Replicated: StateMachine {
+    /// The typed client of a group. For a state machine written by hand it is [`Client<Self>`].
+    type Client: From<Client<Self>> + Clone + Send + Sync + 'static;
+
+    /// The state machine's stable name. It does not change when the type is renamed.
+    const NAME: &'static str;
+
+    /// The protocol that replicates the state machine, unless the configuration sets another one.
+    const PROTOCOL: Protocol = Protocol::Raft;
+
+    /// Settings of the state machine's groups, unless the configuration sets others. Names and
+    /// values are written as in command-line options: `[("deadline", "2s")]`.
+    const SETTINGS: &'static [(&'static str, &'static str)] = &[];
+
+    /// Whether the state is one of a family, with a state for each key: see [`KeyedState`].
+    #[doc(hidden)]
+    const IS_KEYED: bool = false;
+
+    /// Whether each operation begins with the key of a state, as in a group of a family.
+    #[doc(hidden)]
+    const HAS_KEYS: bool = false;
+
+    /// The state machine as an eventual group runs it, if its fields can be merged.
+    #[doc(hidden)]
+    const MERGE: Option<Machine> = None;
+
+    /// The first field that is marked `trust`.
+    #[doc(hidden)]
+    const TRUSTED_FIELD: Option<&'static str> = None;
+
+    /// Whether the state has the logs of sagas.
+    #[doc(hidden)]
+    const KEEPS_SAGAS: bool = false;
+
+    /// Returns the digest by which replicas compare their states now and then.
+    ///
+    /// The derive implements it. A state machine written by hand takes part if it returns
+    /// `StateDigest::of(self)`, or [`StateDigest::without`] the fields that may differ.
+    fn state_digest(&self) -> Option<StateDigest> {
+        None
+    }
+
+    /// Describes the types of the replies.
+    #[doc(hidden)]
+    fn add_reply_schemas(schemas: &mut schema::Schemas) {
+        let _ = schemas;
+    }
+
+    /// Creates a simulation of the state machine: `Counter::simulate().check()`.
+    fn simulate() -> Sim<Self> {
+        Sim::new()
+    }
+}
+
+impl HostedType {
+    pub(crate) const fn of<S: Replicated>() -> &'static Self {
+        &const {
+            Self {
+                state: StateType::of::<S>(),
+                name: S::NAME,
+                protocol: S::PROTOCOL,
+                settings: S::SETTINGS,
+                has_keys: S::HAS_KEYS,
+                keeps_sagas: S::KEEPS_SAGAS,
+                merge: S::MERGE,
+                trusted_field: S::TRUSTED_FIELD,
+                digest: |state| state.typed::<S>().state_digest(),
+                schema: schema::state_schema::<S>,
+                encode_command: encode_call::<S::Command>,
+                encode_query: encode_call::<S::Query>,
+                add_schemas: |arguments, replies| {
+                    arguments.add_arguments::<S::Command>(true);
+                    arguments.add_arguments::<S::Query>(false);
+                    S::add_reply_schemas(replies);
+                },
+                launch: Replica::<S>::launch,
+            }
+        }
+    }
+}
+
+/// A state of which a family has one for each key: `#[replica(keyed = String)]`.
+///
+/// [`Node::family`](crate::Node::family) hosts the family.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no keys",
+    label = "a single state",
+    note = "add `#[replica(keyed = String)]` to it, or host it with `node.host::<{Self}>(..)`"
+)]
+pub trait KeyedState: Replicated {
+    /// The type of the keys. Two keys with the same text are the same key.
+    type Key: ToString;
+}
+
+/// What `#[replicated]` adds to a state machine.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` derives `Replicated` but nothing says what its commands are",
+    label = "no `#[replicated] impl {Self}` found",
+    note = "add a block: #[replicated] impl {Self} {{ #[command] fn add(&mut self, by: i64) -> i64 \
+    {{ .. }} }}",
+    note = "or implement `consensus_actors::StateMachine` and `consensus_actors::Replicated` by \
+    hand, without the derive"
+)]
+pub trait Commands: StateMachine {
+    /// The typed client with a method for each command and query.
+    type Client: From<Client<Self>> + Clone + Send + Sync + 'static;
+
+    /// The names of the commands, each with a text that changes whenever the code of its method
+    /// changes.
+    const BODIES: &'static [(&'static str, &'static str)] = &[];
+
+    /// Returns the arguments that a caller may omit: the command, the argument, and its default as
+    /// text.
+    fn defaults() -> Vec<(&'static str, &'static str, String)> {
+        Vec::new()
+    }
+
+    /// Compares the commands, their arguments and the state format with a lock file that is kept
+    /// with the source.
+    ///
+    /// `#[replica(lock = "state.lock")]` generates a test that calls this function. For a generic
+    /// state, or a state machine written by hand, call it in a test of your own. With
+    /// `UPDATE_STATE_LOCK=1` in the environment, it writes the file.
+    ///
+    /// # Panics
+    /// Panics if anything has changed. The message lists each change, whether it is safe, and what
+    /// makes it safe.
+    fn check_lock(file: impl AsRef<Path>)
+    where
+        Self: Replicated,
+    {
+        schema::check::<Self>(Self::NAME, Self::BODIES, Self::defaults(), file.as_ref());
+    }
+}
+
+/// A message that changes a replicated state.
+pub trait Command: Into<<Self::State as StateMachine>::Command> + Send + 'static {
+    /// The state machine that applies it.
+    type State: Replicated;
+    /// The type of the reply.
+    type Reply: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The command's name in the log and over HTTP.
+    const NAME: &'static str;
+}
+
+/// A message that reads a replicated state.
+pub trait Query: Into<<Self::State as StateMachine>::Query> + Send + 'static {
+    /// The state machine that answers it.
+    type State: Replicated;
+    /// The type of the reply.
+    type Reply: Serialize + DeserializeOwned + Send + 'static;
+
+    /// The query's name over HTTP.
+    const NAME: &'static str;
+}
+
+/// A state machine that applies the command `C`.
+pub trait Apply<C: Command<State = Self>>: Replicated {
+    /// Applies a committed command.
+    fn apply(&mut self, cx: &mut Cx, command: C) -> C::Reply;
+}
+
+/// A state machine that answers the query `Q`.
+pub trait Answer<Q: Query<State = Self>>: Replicated {
+    /// Answers a query.
+    fn answer(&self, query: Q) -> Q::Reply;
+}

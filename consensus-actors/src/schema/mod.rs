@@ -1,0 +1,112 @@
+//! The lock file, which records how replicated actors encode their commands and states, so that no
+//! change goes unnoticed.
+//!
+//! A test in the user's package compares the file with the program. The next release must be able
+//! to read what the log and the snapshots contain. While two releases run side by side, the former
+//! one must be able to read it, too.
+
+use std::{
+    fs::{File, OpenOptions},
+    io::{self, Read, Seek, SeekFrom, Write},
+    path::Path,
+};
+
+use consensus_core::StateMachine;
+
+use self::changes::Program;
+pub use self::json_schema::Schemas;
+pub(crate) use self::shape::state_schema;
+
+mod changes;
+pub(crate) mod deterministic;
+mod file;
+mod format;
+mod json_schema;
+mod parts;
+mod shape;
+#[cfg(test)]
+mod tests;
+mod tracer;
+mod type_traces;
+
+/// Compares the commands and the state of `S` with the file. Writes the file instead if the
+/// environment has `UPDATE_STATE_LOCK=1`.
+///
+/// # Panics
+/// Panics with a list of all changes.
+pub(crate) fn check<S: StateMachine>(
+    name: &str,
+    bodies: &'static [(&'static str, &'static str)],
+    defaults: Vec<(&'static str, &'static str, String)>,
+    path: &Path,
+) {
+    let update = std::env::var_os("UPDATE_STATE_LOCK").is_some_and(|value| value == "1");
+    let program = Program {
+        version: S::VERSION,
+        form: S::FORM,
+        since: S::since,
+        lines: shape::describe::<S>(bodies, defaults),
+    };
+    if let Err(problem) = compare(name, program, path, update) {
+        panic!("{problem}");
+    }
+}
+
+fn compare(name: &str, mut program: Program, path: &Path, update: bool) -> Result<(), String> {
+    let shown = path.display();
+    let opened =
+        open(path, update).map_err(|error| format!("{shown} cannot be opened: {error}"))?;
+    let unlocked = || {
+        format!(
+            "`{name}` is not in {shown}; run `UPDATE_STATE_LOCK=1 cargo test` once, and commit the \
+             file"
+        )
+    };
+    let Some(mut opened) = opened else { return Err(unlocked()) };
+    let mut text = String::new();
+    opened.read_to_string(&mut text).map_err(|error| format!("{shown} cannot be read: {error}"))?;
+    let mut sections = file::read(&text).map_err(|error| format!("{shown}: {error}"))?;
+    if let Some(locked) = sections.get(name) {
+        program.lines = shape::restore_type_names(program.lines, &locked.current_lines());
+    }
+    if update {
+        let section = sections.entry(name.to_owned()).or_default();
+        section.update(program.version, program.lines);
+        return write(&mut opened, &text, &file::write(&sections))
+            .map_err(|error| format!("{shown} cannot be written: {error}"));
+    }
+    let locked = sections.get(name).ok_or_else(unlocked)?;
+    let changes = changes::find_changes(locked, &program);
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let listed: Vec<String> = changes.iter().map(ToString::to_string).collect();
+    Err(format!(
+        "`{name}` differs from {shown}, which describes version {}:\n\n{}\n\nWhen all changes are \
+         safe, run `UPDATE_STATE_LOCK=1 cargo test`, and commit the file.",
+        locked.version,
+        listed.join("\n")
+    ))
+}
+
+/// Opens the file and locks it against other tests. Returns `None` if there is no file and `update`
+/// is false.
+fn open(path: &Path, update: bool) -> io::Result<Option<File>> {
+    match OpenOptions::new().read(true).write(update).create(update).truncate(false).open(path) {
+        Ok(file) => {
+            if update { file.lock() } else { file.lock_shared() }?;
+            Ok(Some(file))
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !update => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+fn write(file: &mut File, before: &str, text: &str) -> io::Result<()> {
+    if text == before {
+        return Ok(());
+    }
+    file.seek(SeekFrom::Start(0))?;
+    file.set_len(0)?;
+    file.write_all(text.as_bytes())
+}

@@ -1,0 +1,334 @@
+//! The node's journal: the actor that writes for all groups.
+//!
+//! # Removal of old files
+//!
+//! The journal removes its files from the oldest on. So a group with few requests could prevent the
+//! removal of files that no other group needs. When more than eight complete files exist, the
+//! groups that need the oldest one receive `MakeRoom`. Such a group takes a snapshot if entries
+//! were committed since the last one. Otherwise it writes the records that it needs once more.
+//!
+//! # Durability
+//!
+//! A node has one journal (`journal/mod.rs` of `consensus-core` describes the layout). A batch is
+//! written and synced before the next one is started. So an invalid batch *before* a valid one is
+//! corruption, and only the last batch can be torn. Segments are preallocated with zeros. Each one
+//! is prepared while the previous one is written, in small pieces, so that no sync is delayed for
+//! long (`journal/spare.rs`). Writes bypass the page cache (`journal/sequential.rs`). A group's
+//! records are numbered without gaps. `Compact` releases records, and segments that no group needs
+//! are removed. Their files are used again (`journal/released.rs`). When the disk is full, writes
+//! are refused, reads continue, and writes are accepted again when there is space. Any other
+//! failure of a write or a sync ends the process.
+
+mod files;
+mod records;
+mod released;
+mod sequential;
+mod spare;
+mod writer;
+
+use std::{
+    io::Write,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+
+use actix::{Actor, ActorContext, Arbiter, AsyncContext, Context, Handler, Message};
+use consensus_core::{
+    GroupId, Token,
+    journal::{Disk, Journal, JournalError},
+    sorted::SortedMap,
+};
+pub(crate) use files::{FileDisk, disk_error, list_files, sync_directory};
+pub(crate) use records::Records;
+pub(crate) use released::with_room;
+use writer::SharedJournal;
+
+use crate::{base::abort::AbortOnPanic, config::constants::directory_id};
+
+/// Receives notifications about a group's records in the journal.
+pub(crate) trait Durability: Send + Sync {
+    /// Every record up to `upto` is durable.
+    fn persisted(&self, upto: Token);
+    /// The disk is full (true), or has space again (false).
+    fn storage_full(&self, full: bool);
+    /// The journal cannot remove old files because the group needs records in them. The group must
+    /// take a snapshot or write these records again.
+    fn make_room(&self);
+    /// Returns how many segments the group fills when it writes its records again.
+    fn segments_kept(&self) -> usize {
+        0
+    }
+}
+
+/// Registers the receiver of notifications about a group's records.
+pub(crate) struct Register {
+    pub(crate) group: GroupId,
+    /// `None` removes the receiver.
+    pub(crate) durability: Option<Arc<dyn Durability>>,
+}
+
+/// Makes records durable, in order.
+pub(crate) struct Append {
+    pub(crate) group: GroupId,
+    pub(crate) records: Vec<(Token, Vec<u8>)>,
+    /// The last record of this message. If the sender has staged the records itself, `records` is
+    /// empty.
+    pub(crate) upto: Token,
+}
+
+/// Releases the records of a group before `before`.
+pub(crate) struct Compact {
+    pub(crate) group: GroupId,
+    pub(crate) before: Token,
+}
+
+/// Writes all waiting records. The answer is sent afterwards.
+pub(crate) struct Flush;
+
+/// Writes the collected records. The actor sends this message to itself, so messages that already
+/// wait are handled first.
+struct Commit;
+
+impl Message for Register {
+    type Result = ();
+}
+
+impl Message for Append {
+    type Result = ();
+}
+
+impl Message for Compact {
+    type Result = ();
+}
+
+impl Message for Flush {
+    type Result = ();
+}
+
+impl Message for Commit {
+    type Result = ();
+}
+
+/// The maximum number of complete segments. With more, the groups that need the oldest one are
+/// asked to make room.
+const SEGMENTS_MAX: usize = 8;
+
+/// The pause before the next attempt to write to a full disk.
+const FULL_RETRY: Duration = Duration::from_secs(1);
+
+/// The disk that a node's journal is on.
+pub(crate) type NodeDisk = Box<dyn Disk + Send>;
+
+/// Ends the node after an error that makes its journal unreliable. Nothing is written afterwards.
+pub(crate) type OnFatalError = Box<dyn FnMut(&JournalError) + Send>;
+
+/// The actor that writes the journal, on a thread of its own. It writes all waiting records of all
+/// groups with one write and one sync.
+pub(crate) struct JournalActor {
+    shared: Arc<SharedJournal>,
+    groups: SortedMap<GroupId, Arc<dyn Durability>>,
+    /// The newest waiting record of each group.
+    waiting: SortedMap<GroupId, Token>,
+    /// The number of messages whose records wait.
+    waiting_messages: usize,
+    is_commit_scheduled: bool,
+    /// The newest segment for which groups were asked to make room. They are asked once for each
+    /// segment.
+    segment_asked_for: Option<u64>,
+    directory_asked_for: Option<u64>,
+}
+
+impl JournalActor {
+    /// Creates the actor for a recovered journal.
+    pub(crate) fn new(journal: Journal<NodeDisk>, on_fatal_error: OnFatalError) -> Self {
+        Self {
+            shared: Arc::new(SharedJournal::new(journal, on_fatal_error)),
+            groups: SortedMap::new(),
+            waiting: SortedMap::new(),
+            waiting_messages: 0,
+            is_commit_scheduled: false,
+            segment_asked_for: None,
+            directory_asked_for: None,
+        }
+    }
+
+    /// Returns the counter of durable batches. It counts from the creation of the journal, not from
+    /// this start.
+    pub(crate) fn durable(&self) -> Arc<AtomicU64> {
+        self.shared.durable()
+    }
+
+    /// Starts the actor on the arbiter's thread. Returns the handle that sends records to it.
+    pub(crate) fn launch(self, arbiter: &Arbiter) -> Records {
+        let shared = Arc::clone(&self.shared);
+        let journal = Self::start_in_arbiter(&arbiter.handle(), move |_| self);
+        Records::Durable { journal, shared }
+    }
+
+    /// Starts the actor on this thread. Returns the handle that sends records to it.
+    #[cfg(test)]
+    pub(crate) fn launch_here(self) -> Records {
+        let shared = Arc::clone(&self.shared);
+        Records::Durable { journal: self.start(), shared }
+    }
+
+    fn commit(&mut self, ctx: &mut Context<Self>) {
+        let committed = self.shared.writer().commit();
+        match committed {
+            Ok(()) => {
+                self.shared.subtract_unsettled(std::mem::take(&mut self.waiting_messages));
+                self.make_room();
+                self.report_full(false);
+                for (group, upto) in std::mem::take(&mut self.waiting) {
+                    if let Some(durability) = self.groups.get(&group) {
+                        durability.persisted(upto);
+                    }
+                }
+            }
+            Err(JournalError::Full) => {
+                self.report_full(true);
+                self.is_commit_scheduled = true;
+                ctx.notify_later(Commit, FULL_RETRY);
+            }
+            // The fatal error was reported. If the process does not end, as in tests, the actor
+            // stops and accepts no more records.
+            Err(_) => ctx.terminate(),
+        }
+    }
+
+    /// If there are too many complete segments, asks the groups that need the oldest one to make
+    /// room.
+    fn make_room(&mut self) {
+        let Some((segment, holders)) = self.shared.writer().holders(SEGMENTS_MAX) else { return };
+        if self.segment_asked_for.is_some_and(|wanted| segment <= wanted) {
+            return;
+        }
+        // Otherwise such a group would be asked again as soon as it has written its records.
+        let kept: usize = self.groups.values().map(|group| group.segments_kept()).sum();
+        if self.shared.writer().holders(SEGMENTS_MAX + 2 * kept).is_none() {
+            return;
+        }
+        self.segment_asked_for = Some(segment);
+        for group in holders {
+            match self.groups.get(&group) {
+                Some(holder) => holder.make_room(),
+                None => tracing::warn!(
+                    ?group,
+                    "the journal keeps old files for a group that this node does not host; host \
+                     the group again, so that the files can be removed"
+                ),
+            }
+        }
+    }
+
+    /// Asks the directory to make room as soon as it alone needs the oldest segment. It is nearly
+    /// always idle, so every node would otherwise keep the maximum number of segments.
+    fn move_directory(&mut self) {
+        let Some((segment, holders)) = self.shared.writer().holders(0) else { return };
+        if holders == [directory_id()]
+            && self.directory_asked_for.replace(segment) != Some(segment)
+            && let Some(directory) = self.groups.get(&directory_id())
+        {
+            directory.make_room();
+        }
+    }
+
+    fn report_full(&mut self, full: bool) {
+        if self.shared.set_full(full) == full {
+            return;
+        }
+        if full {
+            tracing::error!("the disk is full: writes are refused until space is free");
+        } else {
+            tracing::info!("the disk has free space again");
+        }
+        self.groups.values().for_each(|group| group.storage_full(full));
+    }
+}
+
+/// Ends the process, because after a failed write or sync the content of the disk is unknown.
+pub(crate) fn end_process(error: &JournalError) {
+    const MESSAGE: &str = "a write to the journal failed, so this process ends; check the disk, \
+                           then start the node again: no answered command is lost";
+    if tracing::event_enabled!(tracing::Level::ERROR) {
+        tracing::error!(%error, "{MESSAGE}");
+    } else {
+        // A program without a log must not end without a reason.
+        writeln!(std::io::stderr(), "{MESSAGE} ({error})").ok();
+    }
+    std::process::exit(74)
+}
+
+impl Actor for JournalActor {
+    type Context = Context<Self>;
+}
+
+impl Handler<Register> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, register: Register, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("journal");
+        match register.durability {
+            Some(durability) => self.groups.insert(register.group, durability),
+            None => self.groups.remove(&register.group),
+        };
+    }
+}
+
+impl Handler<Append> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, append: Append, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("journal");
+        let staged = self.shared.writer().stage(append.group, &append.records);
+        if staged.is_err() {
+            return ctx.terminate();
+        }
+        self.waiting_messages += 1;
+        self.waiting.insert(append.group, append.upto);
+        if !self.is_commit_scheduled {
+            self.is_commit_scheduled = true;
+            ctx.notify(Commit);
+        }
+    }
+}
+
+impl Handler<Compact> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, compact: Compact, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("journal");
+        let released = self.shared.writer().release(compact.group, compact.before);
+        match released {
+            Ok(()) => {
+                self.make_room();
+                self.move_directory();
+            }
+            Err(_) => ctx.terminate(),
+        }
+    }
+}
+
+impl Handler<Flush> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Flush, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("journal");
+        if self.is_commit_scheduled {
+            self.commit(ctx);
+        }
+    }
+}
+
+impl Handler<Commit> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Commit, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("journal");
+        self.is_commit_scheduled = false;
+        self.commit(ctx);
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,157 @@
+//! The journal and its lock. The actor writes, or another thread does if the journal is idle.
+
+use std::{
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use consensus_core::{
+    GroupId, Token,
+    journal::{Journal, JournalError},
+};
+use tokio::time::Instant;
+
+use super::{NodeDisk, OnFatalError};
+use crate::base::sync::lock;
+
+/// A role's thread writes to the journal itself only if the last sync took less than this.
+const FAST_SYNC_MAX: Duration = Duration::from_millis(1);
+
+/// The journal, shared by its actor and the threads of roles.
+pub(crate) struct SharedJournal {
+    writer: Mutex<Writer>,
+    /// The number of messages that are on their way to the actor, or whose records wait for the
+    /// disk. These records must be written before newer ones.
+    unsettled: AtomicUsize,
+    /// The number of durable batches since the creation of the journal.
+    durable: Arc<AtomicU64>,
+    is_full: AtomicBool,
+}
+
+/// The journal, for the thread that holds the lock.
+pub(crate) struct Writer {
+    journal: Journal<NodeDisk>,
+    on_fatal_error: OnFatalError,
+    /// The duration of the last sync. `None` before the first sync.
+    last_sync: Option<Duration>,
+    pub(super) sync_durations: Option<metrics::Histogram>,
+    durable: Arc<AtomicU64>,
+}
+
+impl SharedJournal {
+    pub(super) fn new(journal: Journal<NodeDisk>, on_fatal_error: OnFatalError) -> Self {
+        let durable = Arc::new(AtomicU64::new(journal.durable_batches()));
+        let counted = Arc::clone(&durable);
+        let writer = Writer {
+            journal,
+            on_fatal_error,
+            last_sync: None,
+            sync_durations: None,
+            durable: counted,
+        };
+        let writer = Mutex::new(writer);
+        Self { writer, unsettled: AtomicUsize::new(0), durable, is_full: AtomicBool::new(false) }
+    }
+
+    /// Returns the counter of durable batches.
+    pub(super) fn durable(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.durable)
+    }
+
+    /// Records whether the disk is full. Returns the previous value.
+    pub(super) fn set_full(&self, is_full: bool) -> bool {
+        self.is_full.swap(is_full, Ordering::AcqRel)
+    }
+
+    /// Returns whether the disk is full.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full.load(Ordering::Acquire)
+    }
+
+    /// Waits for the lock and returns the writer.
+    pub(super) fn writer(&self) -> MutexGuard<'_, Writer> {
+        lock(&self.writer)
+    }
+
+    /// Returns the writer if no other thread writes, no records wait, and the last sync was fast:
+    /// no slower than waking another thread and being woken by it.
+    pub(super) fn try_lock_idle(&self) -> Option<MutexGuard<'_, Writer>> {
+        if self.unsettled.load(Ordering::Acquire) > 0 {
+            return None;
+        }
+        let writer = self.writer.try_lock().ok()?;
+        let is_fast = writer.last_sync.is_some_and(|last_sync| last_sync < FAST_SYNC_MAX);
+        (is_fast && writer.journal.staged() == 0).then_some(writer)
+    }
+
+    /// Counts a message that is about to be sent to the actor.
+    pub(super) fn add_unsettled(&self) {
+        self.unsettled.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Subtracts messages whose records have become durable.
+    pub(super) fn subtract_unsettled(&self, messages: usize) {
+        self.unsettled.fetch_sub(messages, Ordering::AcqRel);
+    }
+}
+
+impl Writer {
+    /// Stages records of a group, in order.
+    ///
+    /// # Errors
+    /// Those of [`Journal::append`]. The node then ends.
+    pub(super) fn stage(
+        &mut self,
+        group: GroupId,
+        records: &[(Token, Vec<u8>)],
+    ) -> Result<(), JournalError> {
+        for (token, record) in records {
+            let staged = self.journal.append(group, *token, record);
+            self.report_error(staged)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the staged records durable.
+    ///
+    /// # Errors
+    /// Those of [`Journal::commit`]. The node then ends, unless the disk is full.
+    pub(super) fn commit(&mut self) -> Result<(), JournalError> {
+        let (began, has_records) = (Instant::now(), self.journal.staged() > 0);
+        let committed = self.journal.commit();
+        let took = began.elapsed();
+        self.last_sync = Some(took);
+        if has_records && let Some(durations) = &self.sync_durations {
+            durations.record(took);
+        }
+        self.durable.store(self.journal.durable_batches(), Ordering::Release);
+        self.report_error(committed)
+    }
+
+    /// Releases the records of a group before `before`.
+    ///
+    /// # Errors
+    /// Those of [`Journal::release`]. The node then ends.
+    pub(super) fn release(&mut self, group: GroupId, before: Token) -> Result<(), JournalError> {
+        let released = self.journal.release(group, before);
+        self.report_error(released)
+    }
+
+    /// Returns the oldest complete segment and the groups that need it, if there are more than
+    /// `segments_max` complete segments.
+    pub(super) fn holders(&self, segments_max: usize) -> Option<(u64, Vec<GroupId>)> {
+        self.journal.holders(segments_max)
+    }
+
+    fn report_error(&mut self, result: Result<(), JournalError>) -> Result<(), JournalError> {
+        if let Err(error) = &result
+            && !matches!(error, JournalError::Full)
+        {
+            (self.on_fatal_error)(error);
+        }
+        result
+    }
+}

@@ -1,0 +1,6 @@
+//! The node's files: journal and snapshots.
+
+pub(crate) mod durable_file;
+pub(crate) mod group_files;
+pub(crate) mod journal;
+pub(crate) mod snapshots;

@@ -1,0 +1,481 @@
+//! The node's snapshots: the actor that stores, reads and removes them, and the slow work that it
+//! gives to other threads.
+//!
+//! A snapshot may have gigabytes. Slow work (encoding a state, writing it, reading it back) is done
+//! by a [worker](Workers), with one thread for each task. Fast work (one part of a snapshot, read
+//! for a peer or received from one) is done by this actor, on the thread of its disk. No role actor
+//! waits for either.
+
+use std::{
+    io::{self, Read},
+    sync::Arc,
+};
+
+use actix::{Actor, Addr, Arbiter, Context, Handler, Message};
+use consensus_core::{
+    GroupId, NodeId,
+    journal::{Disk, DiskError},
+    replica::{AnyReplica, RestoreError, StateType},
+    snapshot::{Cut, Manifest, Order, Reader, Report, Saved, SnapshotError, SnapshotId, Store},
+    sorted::SortedMap,
+};
+
+use crate::base::abort::AbortOnPanic;
+
+/// The directory with a group's snapshots.
+pub(crate) type SnapshotDisk = Box<dyn Disk + Send>;
+
+/// Opens a group's snapshot directory. Each caller gets a handle of its own.
+pub(crate) type SnapshotDisks = Arc<dyn Fn(GroupId) -> io::Result<SnapshotDisk> + Send + Sync>;
+
+/// Runs slow work on a new thread. In tests it may run on the calling thread.
+pub(crate) type Workers = Arc<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
+
+/// Receives reports about a group's snapshots.
+pub(crate) trait Reports: Send + Sync {
+    /// Handles a report.
+    fn report(&self, report: Report);
+}
+
+/// Receives the list of the snapshots that this node has of a group, oldest first.
+pub(crate) trait SnapshotListener: Send + Sync {
+    /// Replaces the list.
+    fn set_snapshots(&self, snapshots: Vec<Manifest>);
+
+    /// Returns whether a node runs a release that can read the group's snapshots.
+    fn is_readable_on(&self, node: NodeId) -> bool;
+}
+
+/// Receives a replica that was restored from a snapshot, or the reason why it was not.
+pub(crate) type OnRestored = Box<dyn FnOnce(Result<Box<AnyReplica>, String>) + Send>;
+
+/// Writes a state as a snapshot, and checks that it can be read back.
+pub(crate) type SaveState =
+    Box<dyn FnOnce(&mut dyn Disk) -> Result<Manifest, SnapshotError> + Send>;
+
+/// The snapshots of one group.
+struct SnapshotDir {
+    state: &'static StateType,
+    name: Arc<str>,
+    store: Store<SnapshotDisk>,
+    keep: usize,
+    reports: Arc<dyn Reports>,
+    listener: Arc<dyn SnapshotListener>,
+}
+
+/// The actor that manages the snapshots of all groups of a node.
+pub(crate) struct Archive {
+    disks: SnapshotDisks,
+    workers: Workers,
+    groups: SortedMap<GroupId, SnapshotDir>,
+}
+
+impl Archive {
+    /// Creates the actor without any group.
+    pub(crate) fn new(disks: SnapshotDisks, workers: Workers) -> Self {
+        Self { disks, workers, groups: SortedMap::new() }
+    }
+
+    /// Starts the actor on the arbiter's thread.
+    pub(crate) fn launch(self, arbiter: &Arbiter) -> Addr<Self> {
+        Self::start_in_arbiter(&arbiter.handle(), move |_| self)
+    }
+
+    fn carry_out(&mut self, group: GroupId, order: Order) {
+        let Some(dir) = self.groups.get_mut(&group) else { return };
+        match order {
+            // No answer is sent. The leader repeats the request until the node runs a release that
+            // can read the snapshot.
+            Order::Fetch { to, .. } if !dir.listener.is_readable_on(to) => {}
+            Order::Fetch { to, snapshot, part } => {
+                let bytes = dir.store.part(snapshot, part);
+                if let Err(error) = &bytes {
+                    tracing::error!(group = %dir.name, %error, "a snapshot cannot be sent");
+                    dir.store.forget(snapshot);
+                }
+                let bytes = bytes.ok();
+                dir.reports.report(Report::Fetched { to, snapshot, part, bytes });
+            }
+            Order::Store { from, snapshot, part, bytes } => {
+                let received = dir.store.receive(snapshot, part, &bytes);
+                let (next, whole) = match received {
+                    Ok(received) => (received.next, received.whole),
+                    Err(error) => {
+                        dir.log_failure(&error);
+                        dir.store.give_up_receiving().ok();
+                        (0, None)
+                    }
+                };
+                if whole.is_some() {
+                    dir.publish_list();
+                }
+                dir.reports.report(Report::Stored { from, snapshot, next, whole });
+            }
+            Order::Prune { used } => {
+                if let Err(error) = dir.store.prune(dir.keep, &used) {
+                    dir.log_failure(&error.into());
+                }
+                dir.publish_list();
+            }
+            // The replica handles these, in order with the entries that it applies.
+            Order::Take(_) | Order::Restore(_) | Order::Decline => {}
+        }
+    }
+}
+
+impl SnapshotDir {
+    fn publish_list(&self) {
+        self.listener.set_snapshots(self.store.manifests().cloned().collect());
+    }
+
+    /// Logs that a snapshot failed. No data is lost, because the log still has all entries, and the
+    /// next snapshot may succeed.
+    fn log_failure(&self, error: &SnapshotError) {
+        let group = &self.name;
+        if matches!(error, SnapshotError::Disk(DiskError::Full)) {
+            tracing::error!(%group, "the disk is full: no snapshot is written until space is free");
+        } else {
+            tracing::error!(%group, %error, "a snapshot failed; the log is not shortened");
+        }
+    }
+}
+
+/// Reads a whole snapshot and checks its checksums.
+fn verify(disk: SnapshotDisk, manifest: &Manifest) -> io::Result<()> {
+    let mut reader = Reader::new(disk, manifest.clone());
+    io::copy(&mut reader.by_ref().take(manifest.length), &mut io::sink()).map(drop)
+}
+
+/// Restores a replica from a snapshot.
+fn restore(
+    state: &'static StateType,
+    disk: SnapshotDisk,
+    manifest: &Manifest,
+) -> Result<Box<AnyReplica>, RestoreError> {
+    let mut replica = state.replica(manifest.group);
+    Reader::new(disk, manifest.clone()).load(&mut replica).map(|()| replica)
+}
+
+/// The log message for a replica that has lost its state and waits for a snapshot of a peer.
+const LOST: &str = "the snapshot before the first log entry is damaged or missing: this replica \
+                    waits for a snapshot from a peer, and serves nothing until then";
+
+/// Returns whether a snapshot could not be restored because this program does not know its state
+/// type or version.
+fn is_of_another_program(error: &RestoreError) -> bool {
+    matches!(error, RestoreError::OtherState(_) | RestoreError::OtherVersion(_))
+}
+
+/// Returns whether a snapshot on the disk matches its checksums.
+fn is_intact(disks: &SnapshotDisks, manifest: &Manifest) -> bool {
+    disks(manifest.group).and_then(|disk| verify(disk, manifest)).is_ok()
+}
+
+/// Registers a group and restores the snapshot that its log begins after.
+pub(crate) struct Open {
+    pub(crate) group: GroupId,
+    pub(crate) name: Arc<str>,
+    pub(crate) keep: usize,
+    pub(crate) state: &'static StateType,
+    pub(crate) reports: Arc<dyn Reports>,
+    pub(crate) listener: Arc<dyn SnapshotListener>,
+    /// The snapshot position that the log begins after.
+    pub(crate) cut: Option<Cut>,
+    pub(crate) on_restored: OnRestored,
+}
+
+/// Forgets a group. Its snapshots stay on the disk.
+pub(crate) struct Close(pub(crate) GroupId);
+
+/// Carries out a snapshot order of a group's protocol.
+pub(crate) struct SnapshotJob(pub(crate) GroupId, pub(crate) Order);
+
+/// Reports that a requested snapshot of a group is not taken now.
+pub(crate) struct Skip(pub(crate) GroupId);
+
+/// Reports that a group's state on this node differs from the state on other nodes. A snapshot of
+/// another node must replace it.
+pub(crate) struct Discard(pub(crate) GroupId);
+
+/// Writes a snapshot of a replica.
+pub(crate) struct Save {
+    pub(crate) group: GroupId,
+    pub(crate) save: SaveState,
+    /// Called when the work has ended. The argument is `None` if it failed.
+    pub(crate) done: Box<dyn FnOnce(Option<Saved>) + Send>,
+}
+
+/// Restores a replica from a snapshot, to replace the current one.
+pub(crate) struct Restore {
+    pub(crate) group: GroupId,
+    pub(crate) snapshot: SnapshotId,
+    pub(crate) on_restored: OnRestored,
+}
+
+/// Sent by a worker that has written a snapshot, or failed to.
+struct Written {
+    group: GroupId,
+    written: Result<Manifest, String>,
+    done: Box<dyn FnOnce(Option<Saved>) + Send>,
+}
+
+/// Sent by a worker that has verified the snapshots that were on the disk at the start.
+struct Verified {
+    group: GroupId,
+    /// Whether the snapshot that the log begins after is lost.
+    is_lost: bool,
+    intact: Vec<Manifest>,
+    damaged: Vec<SnapshotId>,
+}
+
+impl Message for Open {
+    type Result = ();
+}
+
+impl Message for SnapshotJob {
+    type Result = ();
+}
+
+impl Message for Discard {
+    type Result = ();
+}
+
+impl Message for Close {
+    type Result = ();
+}
+
+impl Message for Skip {
+    type Result = ();
+}
+
+impl Message for Save {
+    type Result = ();
+}
+
+impl Message for Restore {
+    type Result = ();
+}
+
+impl Message for Written {
+    type Result = ();
+}
+
+impl Message for Verified {
+    type Result = ();
+}
+
+impl Actor for Archive {
+    type Context = Context<Self>;
+}
+
+impl Handler<Open> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, open: Open, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        let Open { group, state, name, keep, reports, listener, cut, on_restored } = open;
+        let opened = (self.disks)(group).map_err(|error| error.to_string());
+        let opened =
+            opened.and_then(|disk| Store::open(disk, group).map_err(|error| error.to_string()));
+        let (store, found) = match opened {
+            Ok(opened) => opened,
+            Err(error) => {
+                tracing::error!(group = %name, %error, "the snapshots cannot be read");
+                if cut.is_some() {
+                    reports.report(Report::Lost);
+                    on_restored(Err(format!("the snapshots cannot be read: {error}")));
+                }
+                return;
+            }
+        };
+        for file in &found.damaged {
+            tracing::error!(group = %name, %file, "a damaged snapshot is ignored");
+        }
+        let covered = cut.as_ref().map(|cut| cut.index).unwrap_or_default();
+        let manifests: Vec<_> =
+            store.manifests().filter(|it| it.cut.index >= covered).cloned().collect();
+        let dir = SnapshotDir { state, name: Arc::clone(&name), store, keep, reports, listener };
+        dir.publish_list();
+        self.groups.insert(group, dir);
+        let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
+        (self.workers)(Box::new(move || {
+            let (mut intact, mut damaged, mut restored) = (Vec::new(), Vec::new(), None);
+            let mut unreadable = None;
+            for manifest in manifests {
+                let is_log_start = cut.as_ref() == Some(&manifest.cut);
+                let read = disks(group).map_err(RestoreError::from).and_then(|disk| {
+                    if is_log_start {
+                        return restore(state, disk, &manifest).map(Some);
+                    }
+                    Ok(verify(disk, &manifest).map(|()| None)?)
+                });
+                match read {
+                    // The snapshot is intact, but this program does not know its state type or
+                    // version.
+                    Err(error) if is_of_another_program(&error) && is_intact(&disks, &manifest) => {
+                        unreadable = Some(error.to_string());
+                        intact.push(manifest);
+                    }
+                    Ok(replica) => {
+                        restored = replica.or(restored);
+                        intact.push(manifest);
+                    }
+                    Err(error) => {
+                        tracing::error!(group = %name, %error, "a damaged snapshot is ignored");
+                        damaged.push(manifest.id());
+                    }
+                }
+            }
+            let is_lost = cut.is_some() && restored.is_none() && unreadable.is_none();
+            if is_lost {
+                tracing::error!(
+                    group = %name,
+                    "{LOST}; if no peer has one, restore one node's data directory from a backup"
+                );
+            }
+            match (restored, unreadable) {
+                (Some(restored), _) => on_restored(Ok(restored)),
+                (None, Some(reason)) => on_restored(Err(reason)),
+                (None, None) if is_lost => on_restored(Err(LOST.to_owned())),
+                // The log is complete from its first entry, so no snapshot is needed.
+                (None, None) => {}
+            }
+            archive.do_send(Verified { group, is_lost, intact, damaged });
+        }));
+    }
+}
+
+impl Handler<Close> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, Close(group): Close, _: &mut Self::Context) {
+        self.groups.remove(&group);
+    }
+}
+
+impl Handler<Verified> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, verified: Verified, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        let Some(dir) = self.groups.get_mut(&verified.group) else { return };
+        verified.damaged.into_iter().for_each(|id| dir.store.forget(id));
+        if verified.is_lost {
+            dir.reports.report(Report::Lost);
+        }
+        for manifest in &verified.intact {
+            dir.reports.report(Report::Saved(Saved::from(manifest)));
+        }
+        dir.publish_list();
+    }
+}
+
+impl Handler<SnapshotJob> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, SnapshotJob(group, order): SnapshotJob, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        self.carry_out(group, order);
+    }
+}
+
+impl Handler<Discard> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, Discard(group): Discard, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        if let Some(dir) = self.groups.get(&group) {
+            dir.reports.report(Report::Lost);
+        }
+    }
+}
+
+impl Handler<Skip> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, Skip(group): Skip, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        if let Some(dir) = self.groups.get(&group) {
+            dir.reports.report(Report::Failed);
+        }
+    }
+}
+
+impl Handler<Save> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, save: Save, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
+        (self.workers)(Box::new(move || {
+            let Save { group, save, done } = save;
+            let write = move || -> Result<Manifest, String> {
+                let mut disk = disks(group).map_err(|error| error.to_string())?;
+                save(&mut *disk).map_err(|error| error.to_string())
+            };
+            archive.do_send(Written { group, written: write(), done });
+        }));
+    }
+}
+
+impl Handler<Written> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, Written { group, written, done }: Written, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        let Some(dir) = self.groups.get_mut(&group) else { return };
+        match written {
+            Ok(manifest) => {
+                let saved = Saved::from(&manifest);
+                let (name, bytes) = (&dir.name, manifest.length);
+                tracing::info!(group = %name, index = saved.id.index.0, bytes, "snapshot taken");
+                dir.store.add(manifest);
+                dir.publish_list();
+                // The protocol is informed first, because callers that wait for a newer snapshot
+                // then request it from the protocol.
+                dir.reports.report(Report::Saved(saved.clone()));
+                done(Some(saved));
+            }
+            Err(error) => {
+                let group = &dir.name;
+                tracing::error!(%group, %error, "a snapshot failed; the log is not shortened");
+                dir.reports.report(Report::Failed);
+                done(None);
+            }
+        }
+    }
+}
+
+impl Handler<Restore> for Archive {
+    type Result = ();
+
+    fn handle(&mut self, order: Restore, _: &mut Self::Context) {
+        let _guard = AbortOnPanic("archive");
+        let Restore { group, snapshot, on_restored } = order;
+        let Some(dir) = self.groups.get(&group) else { return };
+        let manifest = dir.store.manifests().find(|it| it.id() == snapshot).cloned();
+        let (disks, name) = (Arc::clone(&self.disks), Arc::clone(&dir.name));
+        let (reports, state) = (Arc::clone(&dir.reports), dir.state);
+        (self.workers)(Box::new(move || {
+            let read = || {
+                let manifest = manifest.ok_or_else(|| io::Error::other("it is gone"))?;
+                match restore(state, disks(group)?, &manifest) {
+                    // With damaged bytes, an error about the state type or version means nothing.
+                    Err(error) if !is_intact(&disks, &manifest) => {
+                        Err(io::Error::other(format!("it is damaged: {error}")).into())
+                    }
+                    read => read,
+                }
+            };
+            let restored: Result<_, RestoreError> = read();
+            if let Err(error) = &restored {
+                tracing::error!(group = %name, %error, "a snapshot cannot be installed");
+                if !is_of_another_program(error) {
+                    // A snapshot from a peer may succeed.
+                    reports.report(Report::Lost);
+                }
+            }
+            on_restored(restored.map_err(|error| error.to_string()));
+        }));
+    }
+}

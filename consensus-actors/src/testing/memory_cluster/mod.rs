@@ -1,0 +1,220 @@
+//! Clusters in memory, on one thread of this process. They are for tests of a service, and for
+//! state that may be lost when the process ends.
+
+pub(crate) mod shared_disk;
+
+use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
+
+use actix::Actor;
+use consensus_core::{
+    NodeId,
+    identity::{Greeting, Process},
+    journal::Recovered,
+    sorted::SortedMap,
+};
+use tokio::sync::oneshot;
+
+use crate::{
+    api::builder::NodeBuilder,
+    base::{
+        clock::{NodeClock, NodeTimeSource},
+        error::{Code, Error, Result},
+    },
+    net::{
+        keys::Keys,
+        transport::{
+            DiskCheck, Disks, FailureDetector, Features, Identity, Links, NoNetwork, Peer,
+            PeerAuth, PeerTable, Reports, Store,
+        },
+    },
+    node::{
+        Node, Shared,
+        launch::{NodeDeps, assemble, run_on_new_thread, tick_period},
+    },
+    replicated::Replicated,
+    storage::{
+        journal::Records,
+        snapshots::{Archive, Workers},
+    },
+};
+
+/// A cluster whose nodes run on one thread of this process and keep all data in memory.
+///
+/// Its protocol, replicas and clients are those of a cluster of processes, without disks and
+/// sockets. So tests of a service with this cluster include elections, sessions and snapshots. All
+/// data is lost when the cluster ends.
+///
+/// ```
+/// # use consensus_actors::prelude::*;
+/// # #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+/// # struct Counter { value: i64 }
+/// # #[replicated]
+/// # impl Counter {
+/// #     #[command]
+/// #     fn add(&mut self, by: i64) -> i64 { self.value += by; self.value }
+/// # }
+/// # fn main() -> consensus_actors::Result {
+/// # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
+/// let cluster = consensus_actors::MemoryCluster::start(3)?;
+/// let hits = cluster.host::<Counter>("hits").await?;
+/// assert_eq!(hits[0].add(1).await?, 1);
+/// assert_eq!(hits[2].add(1).await?, 2);
+/// # Ok(())
+/// # })
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct MemoryCluster {
+    nodes: Vec<Node>,
+    stop: Option<oneshot::Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl MemoryCluster {
+    /// Starts a cluster of nodes with the ids from 1 to `nodes`.
+    ///
+    /// # Errors
+    /// [`Code::Config`] unless `nodes` is 1 to 9. Also fails if the system cannot start a thread.
+    pub fn start(nodes: u64) -> Result<Self> {
+        Self::configured(nodes, |node| node)
+    }
+
+    /// Starts a cluster whose nodes are configured by `configure`. Settings for files and ports
+    /// have no effect.
+    ///
+    /// # Errors
+    /// As [`MemoryCluster::start`], and [`Code::Config`] with the rule that a value breaks.
+    pub fn configured(nodes: u64, configure: impl Fn(NodeBuilder) -> NodeBuilder) -> Result<Self> {
+        if !(1..=9).contains(&nodes) {
+            let message = format!("a cluster in memory has 1 to 9 nodes, not {nodes}");
+            return Err(Error::new(Code::Config, message));
+        }
+        let ids = 1..=nodes;
+        let settings: Vec<_> = ids
+            .map(|id| configure(NodeBuilder::default().cluster("memory")).id(id).validate())
+            .collect::<Result<_>>()?;
+        let (started, start) = std::sync::mpsc::channel();
+        let (stop, stopped) = oneshot::channel::<()>();
+        let thread =
+            std::thread::Builder::new().name("consensus-memory".to_owned()).spawn(move || {
+                actix_rt::System::new().block_on(async move {
+                    started.send(run(settings)).ok();
+                    stopped.await.ok();
+                });
+            })?;
+        let shared = start.recv().map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied));
+        let nodes = shared?.into_iter().map(|shared| Node { shared }).collect();
+        Ok(Self { nodes, stop: Some(stop), thread: Some(thread) })
+    }
+
+    /// Returns the nodes, in the order of their ids.
+    pub fn nodes(&self) -> &[Node] {
+        &self.nodes
+    }
+
+    /// Hosts the group `name` on every node. Returns one client for each node, in the order of
+    /// their ids.
+    ///
+    /// # Errors
+    /// As [`Node::host`].
+    pub async fn host<S: Replicated>(&self, name: &str) -> Result<Vec<S::Client>> {
+        let mut clients = Vec::with_capacity(self.nodes.len());
+        for node in &self.nodes {
+            clients.push(node.host::<S>(name).await?);
+        }
+        Ok(clients)
+    }
+}
+
+impl Drop for MemoryCluster {
+    fn drop(&mut self) {
+        if let Some(stop) = self.stop.take() {
+            stop.send(()).ok();
+        }
+        if let Some(thread) = self.thread.take() {
+            thread.join().ok();
+        }
+    }
+}
+
+/// Starts the nodes' actors on this thread, each with links to the others.
+fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
+    let ids: Vec<_> = settings.iter().map(|settings| settings.id).collect();
+    let failure_detectors: SortedMap<_, _> =
+        ids.iter().map(|id| (*id, FailureDetector::new(Duration::MAX))).collect();
+    settings
+        .into_iter()
+        .map(|settings| {
+            let node = settings.id;
+            let failure_detector = failure_detectors.get(&node).cloned();
+            let failure_detector = failure_detector.expect("each node has one");
+            let links = Links::in_process(node, &failure_detectors);
+            let time = NodeClock::start(Arc::new(NodeTimeSource));
+            // These nodes have no disks, and send no greetings.
+            let disks = Disks::new(Greeting { process: Process(0), began: 0 }, SortedMap::new());
+            let identity = Identity {
+                seed_id: Default::default(),
+                cluster: settings.cluster.as_str().into(),
+                node,
+                incarnation: u128::from(node.number()),
+                address: None,
+                peer_table: PeerTable::new(node, true, SortedMap::new(), Box::new(NoStore)),
+                failure_detector,
+                features: Features::of_this_build(ids.iter().copied()),
+                reports: Reports::new(time.clone(), Arc::default(), disks),
+                disk_check: DiskCheck::new(Duration::ZERO),
+                auth: Some(PeerAuth::new(Keys::in_process(node, &ids), &settings.cluster, node)),
+            };
+            assemble(
+                node_deps(settings, identity, time, links, &ids),
+                None::<tokio::net::TcpListener>,
+            )
+            .expect("with nothing recovered nothing is damaged")
+            .0
+        })
+        .collect()
+}
+
+fn node_deps(
+    settings: crate::config::Settings,
+    identity: Identity,
+    time: NodeClock,
+    links: Links,
+    ids: &[NodeId],
+) -> NodeDeps {
+    let workers: Workers = Arc::new(run_on_new_thread);
+    NodeDeps {
+        security: Arc::default(),
+        seed: None,
+        directory: None,
+        earlier_groups: Vec::new(),
+        data: None,
+        tick: tick_period(settings.get(&crate::config::table::HEARTBEAT)),
+        founders: ids.iter().map(|id| (*id, String::new())).collect(),
+        join: Vec::new(),
+        settings,
+        identity,
+        recovered: Recovered::default(),
+        records: Records::Volatile,
+        archive: Archive::new(shared_disk::snapshot_disks(), Arc::clone(&workers)).start(),
+        workers,
+        time,
+        network: Arc::new(NoNetwork),
+        links,
+        draw: Box::new(|| getrandom::u64().map_err(io::Error::other)),
+        http: None,
+    }
+}
+
+/// Stores no peer table.
+pub(crate) struct NoStore;
+
+impl Store for NoStore {
+    fn store(&mut self, _: &SortedMap<NodeId, Peer>) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn retire(&mut self, _: &str) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! Tests that a link between two nodes keeps the order of its items.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use consensus_core::{GroupId, NodeId, codec::DecodeError, sorted::SortedMap};
+use tokio::{task::spawn_local, time::sleep};
+
+use super::{
+    network::{NodeRun, TestNetwork, address},
+    paused,
+    random::Random,
+    single_cases::disks,
+};
+use crate::{
+    base::{
+        clock::{MachineTimeSource, NodeClock},
+        sync::lock,
+    },
+    net::transport::{
+        DiskCheck, Dispatch, FailureDetector, Features, GroupReceiver, Identity, Item,
+        ItemsWaiting, Kind, Link, Peer, PeerTable, Queue, Reports,
+        client_handshake::{Greeting, Ground, Refusal},
+        external_client::{ClientAcceptor, ClientEndpoint, ConnectionLimit},
+        listen,
+    },
+    testing::memory_cluster::NoStore,
+};
+
+fn identity(node: u64, peer: u64) -> Identity {
+    let [node, peer] = [node, peer].map(|number| NodeId::new(number).expect("positive"));
+    let peers = SortedMap::from([(peer, Peer::default())]);
+    let peer_table = PeerTable::new(node, true, peers, Box::new(NoStore));
+    let failure_detector = FailureDetector::new(Duration::from_secs(5));
+    let reports =
+        Reports::new(NodeClock::start(Arc::new(MachineTimeSource)), Arc::default(), disks());
+    Identity {
+        auth: None,
+        seed_id: Default::default(),
+        cluster: "paused".into(),
+        node,
+        incarnation: 1,
+        address: None,
+        peer_table,
+        failure_detector,
+        features: Features::default(),
+        reports,
+        disk_check: DiskCheck::new(Duration::from_secs(5)),
+    }
+}
+
+/// Collects the numbers in received items.
+#[derive(Default)]
+struct ReceivedNumbers(Mutex<Vec<u64>>);
+
+impl GroupReceiver for ReceivedNumbers {
+    fn deliver(&self, _: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
+        let numbers = items.iter().map(|item| {
+            u64::from_le_bytes(item.bytes.as_ref().try_into().expect("an item is a number"))
+        });
+        lock(&self.0).extend(numbers);
+        Ok(())
+    }
+
+    fn set_presence(&self, _: NodeId, _: bool) {}
+}
+
+/// Accepts no external clients.
+#[derive(Default)]
+struct NoClients(ConnectionLimit);
+
+impl ClientAcceptor for NoClients {
+    fn client_limit(&self) -> &ConnectionLimit {
+        &self.0
+    }
+
+    fn tls(&self) -> Option<&crate::net::tls::Tls> {
+        None
+    }
+
+    fn accept(
+        self: Arc<Self>,
+        _: &Greeting,
+        _: Option<&crate::net::tls::PeerCertificate>,
+    ) -> Result<Arc<dyn ClientEndpoint>, Refusal> {
+        Err(Refusal { ground: Ground::Stopping, reason: "this port is for peers".to_owned() })
+    }
+}
+
+// Goal: a link neither repeats nor reorders items, and loses only items of a lost connection.
+// Method: numbered items over a network that cuts connections and holds frames. The last items are
+// sent without faults.
+#[test]
+fn link_keeps_the_order() {
+    const EACH: u64 = 2_000;
+    paused(async {
+        let mut random = Random::new(1);
+        let network = TestNetwork::new(random.fork());
+        let [from, to] = [1, 2].map(|node| NodeRun { node, generation: 1 });
+        let (dispatch, numbers) = (Dispatch::default(), Arc::new(ReceivedNumbers::default()));
+        dispatch.add(GroupId(1), Arc::clone(&numbers) as Arc<dyn GroupReceiver>);
+        let listening = spawn_local(listen(
+            network.listen(to),
+            identity(2, 1),
+            dispatch,
+            Arc::<NoClients>::default(),
+        ));
+        let peer = NodeId::new(2).expect("positive");
+        let (to, queue) = ((peer, address(2).to_string()), Arc::<Queue>::default());
+        let link = Link::launch(network.of(from), identity(1, 2), to, Arc::clone(&queue));
+        for number in 1..=2 * EACH {
+            let bytes = Bytes::copy_from_slice(&number.to_le_bytes());
+            if queue.push(vec![Item { group: GroupId(1), kind: Kind::Message, bytes }]) {
+                link.do_send(ItemsWaiting);
+            }
+            if random.chance(300) {
+                sleep(Duration::from_millis(random.between(0, 30))).await;
+            }
+            if number < EACH && random.chance(20) {
+                network.cut(1, 2);
+            }
+            if number == EACH {
+                sleep(Duration::from_secs(5)).await;
+            }
+        }
+        sleep(Duration::from_secs(5)).await;
+        let numbers = std::mem::take(&mut *lock(&numbers.0));
+        assert!(numbers.is_sorted_by(|one, next| one < next), "items were repeated or reordered");
+        assert!(numbers.ends_with(&(EACH + 1..=2 * EACH).collect::<Vec<_>>()), "items were lost");
+        listening.abort();
+    });
+}

@@ -1,0 +1,156 @@
+//! Tests with external clients that behave as no client of this framework does.
+
+use std::{io, rc::Rc, time::Duration};
+
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, ReadLevel,
+    client::{Attempt, Attempted, Request},
+};
+use tokio::{
+    task::spawn_local,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    callers,
+    history::Ask,
+    name_list::greeting,
+    network::address,
+    paused,
+    single_cases::{entry, stop_all, three_nodes},
+    world::{GROUP, World, client},
+};
+use crate::{
+    config::constants::FRAME_BYTES_MAX,
+    net::transport::{
+        Kind, client_handshake,
+        framed_connection::{Event, FramedConnection},
+        put_item,
+    },
+};
+
+/// Connects to a node as a client that does nothing by itself.
+async fn connect_raw(world: &World, node: u64) -> FramedConnection {
+    let network = world.network.of(client(1));
+    let mut stream = network.dial(&address(node).to_string()).await.expect("the node is there");
+    let greeting = greeting(GROUP);
+    let admitted = client_handshake::call(&mut stream, &greeting).await.expect("it answers");
+    admitted.expect("it takes clients");
+    FramedConnection::new(stream, FRAME_BYTES_MAX)
+}
+
+/// Writes frames until the node accepts no more, and reads nothing. Returns how many frames the
+/// node accepted, and the error if the connection was closed.
+async fn write_until_blocked(
+    connection: &mut FramedConnection,
+    requests: u64,
+    request: &Request,
+    time_limit: Duration,
+) -> (u64, Option<io::Error>) {
+    let (mut taken, mut attempt) = (0, 0);
+    loop {
+        connection.write_frame(|body| {
+            for _ in 0..requests {
+                attempt += 1;
+                let attempted = Attempted { attempt: Attempt(attempt), request: request.clone() };
+                put_item(body, GroupId::named(GROUP), Kind::Request, &attempted);
+            }
+        });
+        while connection.is_writing() {
+            match timeout(time_limit, connection.next(false)).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(error)) => return (taken, Some(error)),
+                Err(_) => return (taken, None),
+            }
+        }
+        taken += 1;
+    }
+}
+
+// Goal: a client that sends requests and never reads is disconnected within seconds. Meanwhile, no
+// other client has to wait.
+#[test]
+fn client_that_never_reads_is_disconnected() {
+    paused(async {
+        let (world, leader, _) = three_nodes().await;
+        let other = world.connect(2).await;
+        let mut connection = connect_raw(&world, leader).await;
+        let begun = Instant::now();
+        let flooding = spawn_local(async move {
+            let query = Request::Query {
+                query: Bytes::from_static(b"no query"),
+                level: ReadLevel::Linearizable,
+            };
+            write_until_blocked(&mut connection, 200, &query, Duration::from_secs(60)).await
+        });
+        let mut name = 0;
+        while !flooding.is_finished() {
+            name += 1;
+            let asked = Instant::now();
+            let ask = Ask::Note(name);
+            assert!(callers::call(&world, other.clone(), ask, Duration::from_secs(5)).await);
+            assert!(asked.elapsed() < Duration::from_secs(1), "it waits for who does not read");
+            sleep(Duration::from_millis(100)).await;
+        }
+        let (taken, ended) = flooding.await.expect("it comes to an end");
+        assert!(taken > 10, "{taken}");
+        ended.expect("the connection is closed");
+        let took = begun.elapsed();
+        assert!(took > Duration::from_secs(5) && took < Duration::from_secs(15), "{took:?}");
+        stop_all(&world);
+    });
+}
+
+// Goal: the requests of a client without an answer are limited. Beyond the limit, the node stops
+// reading.
+// Method: stop the leader's followers, so that no request can be answered.
+#[test]
+fn requests_in_flight_are_limited() {
+    paused(async {
+        let (world, leader, _) = three_nodes().await;
+        world.ids().into_iter().filter(|node| *node != leader).for_each(|node| {
+            world.crash(node, true);
+        });
+        let mut connection = connect_raw(&world, leader).await;
+        let command = Request::Propose(entry(1, 100 << 10));
+        let (taken, ended) =
+            write_until_blocked(&mut connection, 1, &command, Duration::from_secs(1)).await;
+        assert!(ended.is_none(), "the node only stops to read: {ended:?}");
+        assert!((70..=100).contains(&taken), "{taken} requests of 100 KiB are on their way");
+        assert!(world.running_node(leader).is_some());
+        stop_all(&world);
+    });
+}
+
+// Goal: a client that sends nothing is disconnected after a while. A client that asks now and then
+// where the leader is stays connected, and gets an answer each time.
+#[test]
+fn silent_client_is_disconnected() {
+    paused(async {
+        let (world, leader, _) = three_nodes().await;
+        let stays = |asks: bool| {
+            let world = Rc::clone(&world);
+            async move {
+                let mut connection = connect_raw(&world, leader).await;
+                let (begun, mut told) = (Instant::now(), 0);
+                while begun.elapsed() < Duration::from_secs(100) {
+                    match timeout(Duration::from_secs(20), connection.next(true)).await {
+                        Ok(Ok(Event::Received(_))) => told += 1,
+                        Ok(Ok(Event::Written)) => {}
+                        Ok(Ok(Event::Ended) | Err(_)) => break,
+                        Err(_) if asks => connection.write_frame(|_| {}),
+                        Err(_) => {}
+                    }
+                }
+                (begun.elapsed(), told)
+            }
+        };
+        let (stayed, told) = stays(false).await;
+        assert!(stayed > Duration::from_secs(25) && stayed < Duration::from_secs(35), "{stayed:?}");
+        assert_eq!(told, 1, "it was told on arrival where the leader is");
+        let (stayed, told) = stays(true).await;
+        assert!(stayed >= Duration::from_secs(100) && told >= 5, "{stayed:?}, {told}");
+        stop_all(&world);
+    });
+}

@@ -1,0 +1,276 @@
+//! Runs a transaction of services at the node where it begins.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use actix::Addr;
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, Members, NodeId, Outcome,
+    atomic_commit::Transaction,
+    transaction::{Decision, TransactionId, Vote},
+};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{
+    CommitProtocol,
+    branch_host::{Begin, BranchHost, Forget, Prepared},
+};
+use crate::{
+    base::error::{Code, Error, Result},
+    transactions::{
+        attempt::Answered,
+        branch::{PlannedCall, Prepare},
+        coordinator::draw_id,
+        participant::{BranchInfo, Participant},
+        peer_requests::PeerRequests,
+        requests::vote_of_service,
+        services::TransactionServices,
+    },
+};
+
+/// A branch of a service.
+#[derive(Clone)]
+struct Branch {
+    name: String,
+    service: Arc<dyn Participant>,
+    prepare: Prepare,
+}
+
+/// The result of preparing a branch: the reply and the node that has it, or the reason why not.
+type PreparedBranch = std::result::Result<(Bytes, NodeId), NotPrepared>;
+
+enum NotPrepared {
+    /// Another transaction was in the way.
+    Conflict,
+    Failed(Error),
+}
+
+/// Runs a transaction, and repeats it if another one was in the way. Returns the replies.
+///
+/// # Errors
+/// [`Code::InvalidArgument`] if a call goes to a group, and the errors of any transaction.
+pub(crate) async fn commit(
+    services: Arc<TransactionServices>,
+    protocol: CommitProtocol,
+    calls: Vec<PlannedCall>,
+    time: Duration,
+) -> Result<Vec<Bytes>> {
+    let mut branches: Vec<Branch> = Vec::with_capacity(calls.len());
+    for call in calls {
+        let PlannedCall::Service { name, service, prepare, .. } = call else {
+            let message = "a transaction with calls to groups stores its decision in a group; \
+                           leave out `.protocol(..)`";
+            return Err(Error::new(Code::InvalidArgument, message));
+        };
+        if branches.iter().any(|branch| branch.name == name) {
+            return Err(Error::two_branches(&name));
+        }
+        branches.push(Branch { name, service, prepare });
+    }
+    let deadline = Instant::now() + time;
+    let mut is_ordered = false;
+    while Instant::now() < deadline {
+        let (home, host) = await_acceptors(&services, protocol, deadline).await?;
+        let attempt =
+            Attempt { services: &services, host, id: draw_id()?, protocol, home, deadline };
+        if let Some(replies) = attempt.run(&branches, is_ordered).await? {
+            return Ok(replies);
+        }
+        is_ordered = true;
+    }
+    let message =
+        "until the deadline, other transactions had locked what this one uses; call again";
+    Err(Error::new(Code::Conflict, message))
+}
+
+/// Returns the id and the actor for a new transaction. Waits while the acceptors are replaced.
+async fn await_acceptors(
+    services: &TransactionServices,
+    protocol: CommitProtocol,
+    deadline: Instant,
+) -> Result<(GroupId, Addr<BranchHost>)> {
+    const PAUSE: Duration = Duration::from_millis(10);
+    loop {
+        if let Some(home) = services.open_home(protocol)
+            && let Some(host) = services.branch_host(home)
+        {
+            return Ok((home, host));
+        }
+        if services.are_acceptors_lost() {
+            return Err(Error::acceptors_lost());
+        }
+        if Instant::now() >= deadline {
+            let message = "this node did not learn the acceptors of Paxos Commit before the \
+                           deadline; run `doctor`, or call another node";
+            return Err(Error::new(Code::NoPart, message));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+struct Attempt<'a> {
+    services: &'a Arc<TransactionServices>,
+    host: Addr<BranchHost>,
+    id: TransactionId,
+    protocol: CommitProtocol,
+    home: GroupId,
+    deadline: Instant,
+}
+
+impl Attempt<'_> {
+    fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+    }
+
+    /// Prepares all branches, and lets the protocol decide. Returns `None` if another transaction
+    /// was in the way.
+    async fn run(&self, branches: &[Branch], is_ordered: bool) -> Result<Option<Vec<Bytes>>> {
+        let prepared = self.prepare_all(branches, is_ordered).await;
+        let (mut replies, mut nodes) = (Vec::new(), BTreeSet::new());
+        let mut failure = None;
+        for branch in prepared {
+            match branch {
+                Ok((reply, node)) => {
+                    replies.push(reply);
+                    nodes.insert(node);
+                }
+                // An error says more than a conflict.
+                Err(NotPrepared::Conflict) => drop(failure.get_or_insert(None)),
+                Err(NotPrepared::Failed(error)) => {
+                    if !matches!(failure, Some(Some(_))) {
+                        failure = Some(Some(error));
+                    }
+                }
+            }
+        }
+        if let Some(failure) = failure {
+            self.abort(branches).await;
+            return failure.map_or(Ok(None), Err);
+        }
+        match self.decide(nodes).await {
+            Ok(Decision::Commit) => Ok(Some(replies)),
+            // The acceptors were replaced, so the participants may not have been asked to vote.
+            Ok(Decision::Abort) if self.services.open_home(self.protocol) != Some(self.home) => {
+                self.abort(branches).await;
+                Ok(None)
+            }
+            // A node was restarted before it has voted.
+            Ok(Decision::Abort) => Ok(None),
+            Err(error) => {
+                if error.outcome() == Outcome::NotApplied {
+                    self.abort(branches).await;
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Prepares the branches, at the same time or in the order of their names. After a conflict the
+    /// order prevents that two transactions wait for each other.
+    async fn prepare_all(&self, branches: &[Branch], is_ordered: bool) -> Vec<PreparedBranch> {
+        let mut order: Vec<usize> = (0..branches.len()).collect();
+        if is_ordered {
+            order.sort_by_key(|at| branches.get(*at).map(|branch| &branch.name));
+        }
+        let mut prepared: Vec<Option<PreparedBranch>> = branches.iter().map(|_| None).collect();
+        let mut running = Vec::new();
+        for at in order {
+            let Some(branch) = branches.get(at) else { continue };
+            let task = crate::base::runtime::spawn(self.prepare(branch.clone()));
+            if is_ordered {
+                let result = task.await.unwrap_or(Err(NotPrepared::Conflict));
+                let has_failed = result.is_err();
+                prepared[at] = Some(result);
+                if has_failed {
+                    break;
+                }
+            } else {
+                running.push((at, task));
+            }
+        }
+        for (at, task) in running {
+            prepared[at] = Some(task.await.unwrap_or(Err(NotPrepared::Conflict)));
+        }
+        prepared.into_iter().flatten().collect()
+    }
+
+    /// Prepares a branch, and tells the actor of its node.
+    fn prepare(
+        &self,
+        Branch { name, prepare, .. }: Branch,
+    ) -> impl Future<Output = PreparedBranch> + 'static {
+        let (id, left) = (self.id, self.time_left());
+        let (services, host) = (Arc::clone(self.services), self.host.clone());
+        let home = self.home;
+        async move {
+            let Some(peers) = services.peers() else {
+                return Err(NotPrepared::Failed(stopping()));
+            };
+            let expires = peers.wall_time() + left;
+            let prepared = timeout(left, prepare(BranchInfo { id, home, expires })).await;
+            let (vote, answered) = vote_of_service(&name, prepared.ok());
+            match (vote, answered) {
+                (Vote::Yes, Answered::Replies(mut replies, _)) => {
+                    let reply = replies.pop().unwrap_or_default();
+                    if let Some(node) = peers.take_location(id, &name) {
+                        return Ok((reply, node));
+                    }
+                    let prepared = Prepared { id, service: name };
+                    host.send(prepared).await.map_err(|_| NotPrepared::Failed(stopping()))?;
+                    Ok((reply, peers.node()))
+                }
+                (Vote::Conflict, _) => Err(NotPrepared::Conflict),
+                (_, Answered::Failed(error)) => Err(NotPrepared::Failed(error)),
+                (..) => {
+                    let message = format!("{name:?} did not answer before the deadline");
+                    Err(NotPrepared::Failed(Error::new(Code::Deadline, message)))
+                }
+            }
+        }
+    }
+
+    /// Aborts all branches. Those that cannot be reached abort when the transaction has expired.
+    async fn abort(&self, branches: &[Branch]) {
+        self.host.send(Forget(self.id)).await.ok();
+        for Branch { name, service, .. } in branches {
+            if let Err(error) = service.abort(self.id).await {
+                tracing::debug!(participant = %name, transaction = %self.id, %error, "abort later");
+            }
+        }
+    }
+
+    async fn decide(&self, nodes: BTreeSet<NodeId>) -> Result<Decision> {
+        let members = Members::new(nodes);
+        let node = self.services.peers().map(PeerRequests::node).ok_or_else(stopping)?;
+        let transaction = members.and_then(|members| Transaction::new(node, members));
+        let Some(transaction) = transaction else {
+            let message = "a transaction needs a call";
+            return Err(Error::new(Code::InvalidArgument, message));
+        };
+        let (answer, answered) = oneshot::channel();
+        self.host.do_send(Begin { id: self.id, transaction, answer });
+        match timeout(self.time_left(), answered).await {
+            Ok(Ok(Some(decision))) => Ok(decision),
+            Ok(Ok(None)) => {
+                let message = "the node has too many unfinished transactions; call again later";
+                Err(Error::new(Code::Busy, message))
+            }
+            Ok(Err(_)) => Err(Error::stopping(Outcome::Unknown)),
+            Err(_) => {
+                let message = format!(
+                    "the deadline passed before the transaction {} was decided; it may be \
+                     committed: read the state before you repeat it",
+                    self.id
+                );
+                Err(Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown))
+            }
+        }
+    }
+}
+
+fn stopping() -> Error {
+    Error::stopping(Outcome::NotApplied)
+}

@@ -1,0 +1,234 @@
+//! One attempt at a transaction: carries out what the core's coordinator requests, and tells it the
+//! answers.
+
+use std::{sync::Arc, time::Duration};
+
+use actix::Addr;
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, Index, Outcome, WallTime,
+    transaction::{self, Effect, Event, KeyHome, Role, TransactionId, Verdict},
+};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep_until},
+};
+
+use super::{
+    branch::{HomeGroup, Plan},
+    coordinator::{Coordinator, Finished},
+    replies::Replies,
+};
+use crate::base::error::{Code, Error, Result};
+
+/// How an attempt ended for its caller.
+pub(super) enum End {
+    /// The caller gets this result.
+    Answered(Result<Vec<Bytes>>),
+    /// Another transaction was in the way. This one can be repeated.
+    Conflict,
+    /// A group's time was later than this node knew. The transaction can be repeated.
+    Expired,
+}
+
+/// What a participant has answered.
+pub(super) enum Answered {
+    /// The replies to its calls, and the index of the state that they come from.
+    Replies(Vec<Bytes>, Index),
+    /// This group has committed the transaction before, with its own and the other replies.
+    Repeated(GroupId, Vec<Bytes>, Bytes),
+    /// The reason why the transaction fails, if the coordinator decides so.
+    Failed(Error),
+    Nothing,
+}
+
+/// An event for the coordinator, with the answer of the participant. `None` is the home.
+pub(super) type Received = (Event, Option<usize>, Answered);
+
+/// One attempt.
+pub(super) struct Attempt {
+    pub(super) plan: Arc<Plan>,
+    /// The group that stores the decision.
+    pub(super) home: HomeGroup,
+    pub(super) roles: Vec<Role>,
+    pub(super) id: TransactionId,
+    pub(super) expires: WallTime,
+    deadline: Instant,
+    coordinator: transaction::Coordinator,
+    effects: Vec<Effect>,
+    pub(super) replies: Replies,
+    /// The index at which each reader has answered.
+    pub(super) read_at: Vec<Index>,
+    /// Why the transaction fails.
+    error: Option<Error>,
+    ended: Option<oneshot::Sender<End>>,
+    actor: Addr<Coordinator>,
+    events: (mpsc::UnboundedSender<Received>, mpsc::UnboundedReceiver<Received>),
+    /// The number of requests without an answer.
+    waiting: usize,
+}
+
+impl Attempt {
+    /// Prepares an attempt. `claimed` is the answer to the claim of its key. `is_ordered` is set
+    /// after a conflict, and `locks_reads` after several.
+    pub(super) fn new(
+        plan: Arc<Plan>,
+        id: TransactionId,
+        claimed: Option<KeyHome>,
+        is_ordered: bool,
+        locks_reads: bool,
+        deadline: Instant,
+        (ended, actor): (oneshot::Sender<End>, Addr<Coordinator>),
+    ) -> Self {
+        let key_home = plan.key_home.as_ref().filter(|_| claimed != Some(KeyHome::Former));
+        let home = key_home.unwrap_or(&plan.home).clone();
+        let begins = matches!(claimed, Some(KeyHome::Former | KeyHome::OwnAfterFormer));
+        let (roles, mut effects) = (plan.roles(home.info.id, locks_reads), Vec::new());
+        let coordinator =
+            transaction::Coordinator::start(roles.clone(), is_ordered, begins, &mut effects);
+        let left = deadline.saturating_duration_since(Instant::now());
+        Self {
+            id,
+            expires: plan.time(&home.info) + left,
+            home,
+            deadline,
+            coordinator,
+            effects,
+            replies: Replies::new(plan.calls),
+            read_at: vec![Index::ZERO; roles.len()],
+            error: None,
+            ended: Some(ended),
+            actor,
+            events: mpsc::unbounded_channel(),
+            waiting: 0,
+            roles,
+            plan,
+        }
+    }
+
+    /// Runs until all participants know the decision, or have not answered in time.
+    pub(super) async fn run(mut self) {
+        loop {
+            for effect in std::mem::take(&mut self.effects) {
+                self.carry_out(effect);
+            }
+            if self.waiting == 0 {
+                return;
+            }
+            let is_answered = self.ended.is_none();
+            let received = tokio::select! {
+                received = self.events.1.recv() => {
+                    self.waiting -= 1;
+                    received
+                }
+                () = sleep_until(self.deadline), if !is_answered => {
+                    Some((Event::Deadline, None, Answered::Nothing))
+                }
+            };
+            let Some((event, participant, answered)) = received else { return };
+            self.note(participant, answered);
+            self.coordinator.on_event(event, &mut self.effects);
+        }
+    }
+
+    /// Stores the answer of a participant.
+    fn note(&mut self, participant: Option<usize>, answered: Answered) {
+        let branch = match participant {
+            Some(participant) => self.plan.branches.get(participant),
+            None => self.home_branch().and_then(|at| self.plan.branches.get(at)),
+        };
+        match answered {
+            Answered::Replies(replies, index) => {
+                if let Some(branch) = branch {
+                    self.replies.set(&branch.positions, replies);
+                }
+                if let Some(place) = participant.and_then(|at| self.read_at.get_mut(at)) {
+                    *place = index;
+                }
+            }
+            Answered::Repeated(group, home, others) => {
+                let result = self.replies.repeated(self.plan.positions(group), home, &others);
+                self.answer(End::Answered(result));
+            }
+            Answered::Failed(error) => {
+                self.error.get_or_insert(error);
+            }
+            Answered::Nothing => {}
+        }
+    }
+
+    /// Returns the branch of the home, if it has calls.
+    pub(super) fn home_branch(&self) -> Option<usize> {
+        self.plan.branch_of(self.home.info.id)
+    }
+
+    fn answer(&mut self, end: End) {
+        if let Some(ended) = self.ended.take() {
+            ended.send(end).ok();
+        }
+    }
+
+    /// Sends a request, and passes its answer to the coordinator.
+    pub(super) fn request(&mut self, request: impl Future<Output = Received> + 'static) {
+        self.waiting += 1;
+        let events = self.events.0.clone();
+        crate::base::runtime::spawn(async move {
+            events.send(request.await).ok();
+        });
+    }
+
+    pub(super) fn time_left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1))
+    }
+
+    fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Begin => self.begin(),
+            Effect::Read(participant) => self.read(participant),
+            Effect::Prepare { participant, waits } => self.prepare(participant, waits),
+            Effect::Check(participant) => self.check(participant),
+            Effect::Commit => self.commit(),
+            Effect::Resolve => self.resolve(),
+            Effect::Finish(participant, decision) => self.finish(participant, decision),
+            Effect::Forget => {
+                self.actor.do_send(Finished { home: self.home.info.id, id: self.id });
+            }
+            Effect::Answer(verdict) => self.end(verdict),
+        }
+    }
+
+    /// Answers the caller, or lets the transaction be repeated.
+    fn end(&mut self, verdict: Verdict) {
+        let error = self.error.take();
+        let late = |participant: Option<usize>| {
+            let branch = participant.and_then(|at| self.plan.branches.get(at));
+            let name = branch.map_or(&*self.home.info.name, |branch| branch.name());
+            let message = format!("{name:?} did not answer before the deadline of the transaction");
+            Error::new(Code::Deadline, message)
+        };
+        let end = match verdict {
+            Verdict::Committed => End::Answered(self.replies.take()),
+            Verdict::Conflict => End::Conflict,
+            Verdict::CommittedWithoutReplies => {
+                let message =
+                    "the transaction is committed, but its replies are lost; read the state";
+                let error = Error::new(Code::AlreadyAnswered, message);
+                End::Answered(Err(error.with_outcome(Outcome::Applied)))
+            }
+            Verdict::Refused(participant) | Verdict::TimedOut(participant) => {
+                End::Answered(Err(error.unwrap_or_else(|| late(participant))))
+            }
+            Verdict::Expired => End::Expired,
+            Verdict::Unknown => {
+                let message = format!(
+                    "the deadline passed while {:?} committed the transaction {}; it may have been \
+                     applied: read the state before you repeat it, or use an idempotency key",
+                    self.home.info.name, self.id
+                );
+                let error = Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown);
+                End::Answered(Err(error))
+            }
+        };
+        self.answer(end);
+    }
+}

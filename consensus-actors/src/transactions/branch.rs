@@ -1,0 +1,302 @@
+//! The calls of a transaction, by participant.
+
+use std::{pin::Pin, sync::Arc};
+
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, WallTime,
+    client::Ask,
+    sorted::SortedMap,
+    transaction::{
+        CALLS_MAX, Call, PARTICIPANTS_MAX, Participant as ParticipantId, Role, TransactionKey,
+    },
+};
+
+use super::participant::{BranchInfo, Participant, Vote};
+use crate::{
+    base::error::{Code, Error, Result},
+    config::sharding::{group_name, group_of},
+    group::calls::{
+        encoding::check_size,
+        pending_call::{CallSink, HostedGroupInfo},
+    },
+};
+
+/// Prepares a branch of a service. The future runs on the thread of the coordinator.
+pub(crate) type Prepare =
+    Arc<dyn Fn(BranchInfo) -> Pin<Box<dyn Future<Output = Result<Vote>>>> + Send + Sync>;
+
+/// A call of a transaction, before it begins.
+#[derive(Clone)]
+pub(crate) enum PlannedCall {
+    /// A call to a group.
+    Group { sink: Arc<dyn CallSink>, ask: Ask },
+    /// A branch of a service. A closure has no request.
+    Service { name: String, service: Arc<dyn Participant>, prepare: Prepare, request: Bytes },
+}
+
+/// The receiver of a branch.
+#[derive(Clone)]
+pub(super) enum Target {
+    Group { info: HostedGroupInfo, sink: Arc<dyn CallSink> },
+    Service { name: String, service: Arc<dyn Participant>, prepare: Prepare },
+}
+
+/// The calls of a transaction to one participant.
+#[derive(Clone)]
+pub(super) struct Branch {
+    pub(super) target: Target,
+    /// The calls, empty for a service.
+    pub(super) calls: Vec<Call>,
+    /// The position of each call in the transaction.
+    pub(super) positions: Vec<usize>,
+}
+
+impl Branch {
+    /// Returns the name of the participant.
+    pub(super) fn name(&self) -> &str {
+        match &self.target {
+            Target::Group { info, .. } => &info.name,
+            Target::Service { name, .. } => name,
+        }
+    }
+
+    /// Returns the id under which the home knows the participant.
+    pub(super) fn participant(&self) -> ParticipantId {
+        match &self.target {
+            Target::Group { info, .. } => ParticipantId::Group(info.id),
+            Target::Service { name, .. } => ParticipantId::Service(name.clone()),
+        }
+    }
+
+    fn group(&self) -> Option<&HostedGroupInfo> {
+        match &self.target {
+            Target::Group { info, .. } => Some(info),
+            Target::Service { .. } => None,
+        }
+    }
+
+    /// Returns the size of the calls.
+    pub(super) fn bytes(&self) -> usize {
+        self.calls.iter().map(|(Call::Command(bytes) | Call::Query(bytes))| bytes.len()).sum()
+    }
+
+    fn only_reads(&self) -> bool {
+        matches!(self.target, Target::Group { .. })
+            && self.calls.iter().all(|call| matches!(call, Call::Query(_)))
+    }
+}
+
+/// A group that can store the decision of a transaction.
+#[derive(Clone)]
+pub(super) struct HomeGroup {
+    pub(super) info: HostedGroupInfo,
+    pub(super) sink: Arc<dyn CallSink>,
+    /// The idempotency key, as this group stores it.
+    pub(super) key: Option<TransactionKey>,
+}
+
+/// A transaction that is ready to run.
+pub(crate) struct Plan {
+    /// The branches, in the order in which they are locked: services by name, then groups by id.
+    pub(super) branches: Vec<Branch>,
+    /// The home that the calls choose. With an idempotency key, it is the former home.
+    pub(super) home: HomeGroup,
+    /// The home that the idempotency key chooses.
+    pub(super) key_home: Option<HomeGroup>,
+    /// The number of calls.
+    pub(super) calls: usize,
+}
+
+impl Plan {
+    /// Sorts the calls by participant. `default_home` stores the decision if there is no other
+    /// group.
+    ///
+    /// # Errors
+    /// [`Code::InvalidArgument`] if a call cannot be part of a transaction, and
+    /// [`Code::TooLarge`].
+    pub(crate) fn new(
+        calls: Vec<PlannedCall>,
+        key: Option<Bytes>,
+        default_home: Arc<dyn CallSink>,
+    ) -> Result<Self> {
+        let count = calls.len();
+        let key = key.map(|key| (key, digest(&calls, true), digest(&calls, false)));
+        let mut groups: SortedMap<GroupId, Branch> = SortedMap::new();
+        let mut services: SortedMap<String, Branch> = SortedMap::new();
+        for (position, call) in calls.into_iter().enumerate() {
+            match call {
+                PlannedCall::Group { sink, ask } => {
+                    let info = group_info(&*sink)?;
+                    let call = addressed(&*sink, ask).ok_or_else(foreign_call)?;
+                    let sink = group_sink(&info)?;
+                    let branch = groups.entry(info.id).or_insert_with(|| Branch {
+                        target: Target::Group { info, sink },
+                        calls: Vec::new(),
+                        positions: Vec::new(),
+                    });
+                    branch.calls.push(call);
+                    branch.positions.push(position);
+                }
+                PlannedCall::Service { name, service, prepare, .. } => {
+                    let target = Target::Service { name: name.clone(), service, prepare };
+                    let branch = Branch { target, calls: Vec::new(), positions: vec![position] };
+                    if services.insert(name.clone(), branch).is_some() {
+                        return Err(Error::two_branches(&name));
+                    }
+                }
+            }
+        }
+        // The home is the last group that changes, because locks are taken in the order of the
+        // groups, and those of the home last.
+        let last = |reads: bool| groups.values().rfind(|branch| branch.only_reads() == reads);
+        let info = match last(false).or_else(|| last(true)).and_then(Branch::group) {
+            Some(info) => info.clone(),
+            None => group_info(&*default_home)?,
+        };
+        let branches: Vec<Branch> = services.into_values().chain(groups.into_values()).collect();
+        check_limits(&branches)?;
+        let mut home = HomeGroup { sink: group_sink(&info)?, info, key: None };
+        let mut key_home = None;
+        // A transaction that changes nothing can be repeated.
+        if let Some((key, digest, former)) = key
+            && !branches.iter().all(Branch::only_reads)
+        {
+            let named = branches.iter().filter_map(Branch::group);
+            let first = named.min_by_key(|it| family_or_name(it)).unwrap_or(&home.info);
+            key_home = Some(home_of_key(first, TransactionKey::claim(&key, digest))?);
+            home.key = Some(TransactionKey { key, digest: former });
+        }
+        Ok(Self { branches, home, key_home, calls: count })
+    }
+
+    /// Returns what each branch does if `home` stores the decision. If `locks_reads`, groups that
+    /// are only read are locked, too.
+    pub(super) fn roles(&self, home: GroupId, locks_reads: bool) -> Vec<Role> {
+        let locks_reads = locks_reads && self.branches.len() <= PARTICIPANTS_MAX;
+        // A home that comes before another locked group is locked in its place.
+        let is_last = home == self.home.info.id && !locks_reads;
+        let role = |branch: &Branch| match branch.group() {
+            None => Role::Service,
+            Some(_) if branch.only_reads() && !locks_reads => Role::Reader,
+            Some(info) if info.id == home && is_last => Role::Home,
+            Some(_) => Role::Group,
+        };
+        self.branches.iter().map(role).collect()
+    }
+
+    /// Returns the number of a group's branch, if it has calls.
+    pub(super) fn branch_of(&self, group: GroupId) -> Option<usize> {
+        self.branches.iter().position(|branch| branch.group().is_some_and(|it| it.id == group))
+    }
+
+    /// Returns the positions of the calls to a group.
+    pub(super) fn positions(&self, group: GroupId) -> &[usize] {
+        let branch = self.branch_of(group).and_then(|at| self.branches.get(at));
+        branch.map_or(&[], |branch| &branch.positions)
+    }
+
+    /// Returns the latest time of `home` and the groups with calls. Each of them refuses a
+    /// transaction that has expired by its own time.
+    pub(super) fn time(&self, home: &HostedGroupInfo) -> WallTime {
+        let times = self.branches.iter().filter_map(Branch::group).map(|it| it.status.voter_time());
+        times.fold(home.status.voter_time(), WallTime::max)
+    }
+}
+
+fn check_limits(branches: &[Branch]) -> Result {
+    let too_many = |what: &str, count: usize, limit: usize| {
+        let message = format!(
+            "the transaction has {count} {what}, but the limit is {limit}; split it into several"
+        );
+        Err(Error::new(Code::TooLarge, message))
+    };
+    let changing = branches.iter().filter(|branch| !branch.only_reads()).count();
+    if changing > PARTICIPANTS_MAX {
+        return too_many("participants that change", changing, PARTICIPANTS_MAX);
+    }
+    branches.iter().try_for_each(|branch| {
+        let calls = || format!("calls to {:?}", branch.name());
+        if branch.calls.len() > CALLS_MAX {
+            return too_many(&calls(), branch.calls.len(), CALLS_MAX);
+        }
+        check_size(branch.bytes())
+            .map_err(|error| error.with_prefix(&format!("in the {}, ", calls())))
+    })
+}
+
+fn family_or_name(group: &HostedGroupInfo) -> &str {
+    group.family().map_or(&group.name, |(family, _)| family)
+}
+
+/// Returns the home of an idempotency key: the group `first`, or the group of its family that
+/// would have a state with this key.
+fn home_of_key(first: &HostedGroupInfo, claim: TransactionKey) -> Result<HomeGroup> {
+    let key = String::from_utf8_lossy(claim.claimed().unwrap_or_default());
+    let name = first.family().map(|(family, all)| group_name(family, group_of(&key, all), all));
+    let id = name.map_or(first.id, |name| GroupId::named(&name));
+    // If the first group is gone too, the node has stopped.
+    group_sink(first)?;
+    let sink = first.services().group(id).ok_or_else(|| {
+        Error::new(
+            Code::Starting,
+            "this node does not host all groups of the family yet; call again",
+        )
+    })?;
+    Ok(HomeGroup { info: group_info(&*sink)?, sink, key: Some(claim) })
+}
+
+/// Returns the call that the group receives; `None` if it cannot be part of a transaction.
+fn addressed(sink: &dyn CallSink, ask: Ask) -> Option<Call> {
+    match sink.address(ask) {
+        Ask::Command(command) | Ask::Keyed { command, .. } => Some(Call::Command(command)),
+        Ask::Query { query, .. } => Some(Call::Query(query)),
+        Ask::Admin(_) => None,
+    }
+}
+
+fn group_info(sink: &dyn CallSink) -> Result<HostedGroupInfo> {
+    sink.group().cloned().ok_or_else(foreign_call)
+}
+
+/// Returns the receiver of entries of a group. The receiver of a call may add a key to them.
+fn group_sink(info: &HostedGroupInfo) -> Result<Arc<dyn CallSink>> {
+    let sink = info.services().group(info.id);
+    sink.ok_or_else(|| Error::stopping(consensus_core::Outcome::NotApplied))
+}
+
+pub(super) fn foreign_call() -> Error {
+    let message = "a transaction needs calls of clients that `node.host` or `node.family` has \
+                   returned, of groups that are not eventual; from another program, \
+                   send the transaction to a node over HTTP";
+    Error::new(Code::InvalidArgument, message)
+}
+
+/// Returns a hash of the calls of a transaction. Its idempotency key is valid for them only.
+///
+/// The hash in a claim names families, and has the requests to services. That at the former home
+/// names groups, and lacks these requests.
+fn digest(calls: &[PlannedCall], is_claim: bool) -> u128 {
+    let mut bytes = Vec::new();
+    for call in calls {
+        let (name, call) = match call {
+            PlannedCall::Group { sink, ask } => {
+                let call = match addressed(&**sink, ask.clone()) {
+                    Some(Call::Command(bytes) | Call::Query(bytes)) => bytes,
+                    None => Bytes::new(),
+                };
+                let name =
+                    sink.group().map(|it| if is_claim { family_or_name(it) } else { &it.name });
+                (name.unwrap_or_default(), call)
+            }
+            PlannedCall::Service { name, request, .. } => {
+                (&**name, if is_claim { request.clone() } else { Bytes::new() })
+            }
+        };
+        for part in [name.as_bytes(), &call] {
+            bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
+            bytes.extend_from_slice(part);
+        }
+    }
+    twox_hash::XxHash3_128::oneshot(&bytes)
+}

@@ -1,0 +1,396 @@
+//! The typed builder of a transaction.
+
+use std::{marker::PhantomData, sync::Arc, time::Duration};
+
+use actix::{Addr, Handler, Message};
+use bytes::Bytes;
+use consensus_core::StateMachine;
+use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
+
+use super::{
+    atomic_commit::CommitProtocol,
+    branch::{Plan, PlannedCall},
+    coordinator::{Coordinator, Run, RunWithoutGroup},
+    service::ServiceBranch,
+    services::TransactionServices,
+};
+use crate::{
+    base::{
+        duration::IntoDuration,
+        error::{Code, Error, Result},
+    },
+    group::calls::{
+        call::{Call, InTransaction, Reads},
+        encoding::{decode, idempotency_key},
+        pending_call::CallSink,
+    },
+    replicated::{KeyedState, client::Client, family::Family},
+};
+
+/// The timeout of transactions without a group that have none of their own.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// If a coordinator fails, the locks of its transactions stay until their timeouts. An attempt must
+/// also not outlive its idempotency key.
+const TIMEOUT_MAX: Duration = consensus_core::replica::KEY_LIFETIME;
+
+/// A transaction: either all of its calls take effect, or none.
+///
+/// ```no_run
+/// # use consensus_actors::{prelude::*, Family};
+/// # #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+/// # #[replica(keyed = String)]
+/// # struct Account { cents: u64 }
+/// # #[replicated]
+/// # impl Account {
+/// #     #[command(tx)] fn withdraw(&mut self, cents: u64) -> Result<u64, String> {
+/// #         self.cents = self.cents.checked_sub(cents).ok_or("too little")?; Ok(self.cents)
+/// #     }
+/// #     #[command(tx)]
+/// #     fn deposit(&mut self, cents: u64) -> u64 { self.cents += cents; self.cents }
+/// # }
+/// # fn main() {}
+/// # async fn example(bank: Family<Account>) -> consensus_actors::Result {
+/// let (alice, bob) = bank
+///     .transaction()
+///     .call(bank.at("alice").withdraw(30))
+///     .call(bank.at("bob").deposit(30))
+///     .timeout("2s")
+///     .commit()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Transactions are strictly serializable. What they use is locked until they have ended: other
+/// commands and queries wait. If two transactions are in each other's way, one of them is repeated.
+#[must_use = "a transaction does nothing until it is committed"]
+pub struct Transaction<T = ()> {
+    home: Home,
+    protocol: CommitProtocol,
+    calls: Result<Vec<PlannedCall>>,
+    /// The number of calls behind each reply.
+    counts: Vec<usize>,
+    key: Option<Bytes>,
+    timeout: Option<Duration>,
+    replies: PhantomData<fn() -> T>,
+}
+
+/// What a transaction knows of its node when it begins.
+#[derive(Clone)]
+pub(crate) enum Home {
+    /// The group that stores the decision if no other group changes.
+    Group(Arc<dyn CallSink>),
+    /// The node. One of the groups in the transaction stores the decision.
+    Node(Arc<TransactionServices>),
+}
+
+/// The reply to one call.
+#[derive(Debug)]
+pub struct One<R, K>(PhantomData<fn() -> (R, K)>);
+
+/// The replies to any number of calls of the same type.
+#[derive(Debug)]
+pub struct Each<R, K>(PhantomData<fn() -> (R, K)>);
+
+/// The reply to a call, or to several.
+pub trait Part {
+    /// What the transaction returns for it.
+    type Output;
+
+    /// Decodes it.
+    ///
+    /// # Errors
+    /// [`Code::Undecodable`].
+    fn decode(replies: &[Bytes]) -> Result<Self::Output>;
+}
+
+fn output<R: DeserializeOwned, K: InTransaction<R>>(reply: &[u8]) -> Result<K::Output> {
+    let refused = || {
+        let message = "a committed transaction has a reply that refuses it; use a client built \
+                       from the same version as the nodes";
+        Error::new(Code::Undecodable, message).with_outcome(consensus_core::Outcome::Applied)
+    };
+    K::output(decode(reply)?).ok_or_else(refused)
+}
+
+impl<S: StateMachine> Client<S> {
+    /// Begins a transaction. Its calls may also go to other groups and families of this node.
+    pub fn transaction(&self) -> Transaction {
+        Transaction::new(Home::Group(self.sink()))
+    }
+}
+
+impl<S: KeyedState> Family<S> {
+    /// Begins a transaction. Its calls may also go to other groups and families of this node.
+    pub fn transaction(&self) -> Transaction {
+        let first = self.groups().first().expect("a family has at least one group");
+        Transaction::new(Home::Group(first.sink()))
+    }
+}
+
+impl<R: DeserializeOwned, K: InTransaction<R>> Part for One<R, K> {
+    type Output = K::Output;
+
+    fn decode(replies: &[Bytes]) -> Result<K::Output> {
+        output::<R, K>(replies.first().map(|reply| &**reply).unwrap_or_default())
+    }
+}
+
+impl<R: DeserializeOwned, K: InTransaction<R>> Part for Each<R, K> {
+    type Output = Vec<K::Output>;
+
+    fn decode(replies: &[Bytes]) -> Result<Vec<K::Output>> {
+        replies.iter().map(|reply| output::<R, K>(reply)).collect()
+    }
+}
+
+/// The replies of a transaction: a tuple with a part for each call.
+pub trait Parts {
+    /// The tuple that the transaction returns.
+    type Output;
+
+    /// Decodes the replies. `counts` has the number of calls behind each part.
+    ///
+    /// # Errors
+    /// [`Code::Undecodable`].
+    fn decode(replies: &[Bytes], counts: &[usize]) -> Result<Self::Output>;
+}
+
+/// A tuple that can be longer by one part.
+pub trait Append<P> {
+    /// The longer tuple.
+    type Longer;
+}
+
+/// Takes the replies of the next part.
+fn take<'a>(replies: &mut &'a [Bytes], counts: &mut &[usize]) -> &'a [Bytes] {
+    let (count, rest) = counts.split_first().map_or((0, &[][..]), |(count, rest)| (*count, rest));
+    *counts = rest;
+    let (part, rest) = replies.split_at(count.min(replies.len()));
+    *replies = rest;
+    part
+}
+
+macro_rules! tuples {
+    ($(($($part:ident),*))+) => {
+        $(
+            impl<$($part: Part),*> Parts for ($($part,)*) {
+                type Output = ($($part::Output,)*);
+
+                #[allow(unused_mut, unused_variables, clippy::unused_unit)]
+                fn decode(mut replies: &[Bytes], mut counts: &[usize]) -> Result<Self::Output> {
+                    Ok(($($part::decode(take(&mut replies, &mut counts))?,)*))
+                }
+            }
+
+            impl<$($part,)* P> Append<P> for ($($part,)*) {
+                type Longer = ($($part,)* P,);
+            }
+        )+
+    };
+}
+
+tuples! {
+    ()
+    (A)
+    (A, B)
+    (A, B, C)
+    (A, B, C, D)
+    (A, B, C, D, E)
+    (A, B, C, D, E, F)
+    (A, B, C, D, E, F, G)
+    (A, B, C, D, E, F, G, H)
+}
+
+impl Transaction {
+    /// Creates a transaction without calls.
+    pub(crate) fn new(home: Home) -> Self {
+        Self {
+            home,
+            protocol: CommitProtocol::default(),
+            calls: Ok(Vec::new()),
+            counts: Vec::new(),
+            key: None,
+            timeout: None,
+            replies: PhantomData,
+        }
+    }
+}
+
+impl<T> Transaction<T> {
+    /// Adds a call: a query, or a `#[command(tx)]`. If the command returns an `Err`, the
+    /// transaction is aborted.
+    pub fn call<R, K>(self, call: Call<R, K>) -> Transaction<T::Longer>
+    where
+        T: Append<One<R, K>>,
+        K: InTransaction<R>,
+    {
+        self.with([planned(call)])
+    }
+
+    /// Adds any number of calls of the same type. Their replies are a `Vec`.
+    pub fn calls<R, K>(self, calls: impl IntoIterator<Item = Call<R, K>>) -> Transaction<T::Longer>
+    where
+        T: Append<Each<R, K>>,
+        K: InTransaction<R>,
+    {
+        self.with(calls.into_iter().map(planned))
+    }
+
+    /// Adds a branch of a service, such as a database.
+    pub fn branch<R>(self, branch: ServiceBranch<R>) -> Transaction<T::Longer>
+    where
+        T: Append<One<R, Reads>>,
+    {
+        let ServiceBranch { name, service, prepare, request, .. } = branch;
+        self.with([Ok(PlannedCall::Service { name, service, prepare, request })])
+    }
+
+    fn with<L>(self, calls: impl IntoIterator<Item = Result<PlannedCall>>) -> Transaction<L> {
+        let Self { home, protocol, calls: known, mut counts, key, timeout, .. } = self;
+        let added: Result<Vec<PlannedCall>> = calls.into_iter().collect();
+        let calls = known.and_then(|mut known| {
+            let added = added?;
+            counts.push(added.len());
+            known.extend(added);
+            Ok(known)
+        });
+        Transaction { home, protocol, calls, counts, key, timeout, replies: PhantomData }
+    }
+
+    /// Sets the time after which the transaction is aborted: a `Duration`, or text such as `"2s"`.
+    /// Default: the deadline of calls. A time of more than a day counts as a day.
+    pub fn timeout(mut self, timeout: impl IntoDuration) -> Self {
+        match timeout.into_duration() {
+            Ok(timeout) => self.timeout = Some(timeout),
+            Err(error) => self.calls = self.calls.and(Err(error)),
+        }
+        self
+    }
+
+    /// Sets how the decision is made. Default: two-phase commit, whose decision is stored in one of
+    /// the groups. A transaction of services only can choose another protocol, and needs no group
+    /// then.
+    pub fn protocol(mut self, protocol: CommitProtocol) -> Self {
+        self.protocol = protocol;
+        self
+    }
+
+    /// Commits the transaction once for a key that the caller chooses, such as `"order-17"`. A
+    /// transaction that repeats the key within a day, with the same calls, gets the first replies.
+    /// Other calls to the same families and groups are refused.
+    pub fn key(mut self, key: impl AsRef<str>) -> Self {
+        match idempotency_key(key.as_ref()) {
+            Ok(key) => self.key = Some(key),
+            Err(error) => self.calls = self.calls.and(Err(error)),
+        }
+        self
+    }
+
+    /// Runs the transaction and returns the replies to its calls.
+    ///
+    /// # Errors
+    /// [`Code::Refused`] if a call has refused the transaction:
+    /// [`Error::refused_call`](crate::Error::refused_call) returns which, and
+    /// [`Error::refusal`](crate::Error::refusal) its own error. [`Code::Conflict`] if other
+    /// transactions were in the way until the timeout. Also the errors of any call.
+    pub async fn commit(self) -> Result<T::Output>
+    where
+        T: Parts,
+    {
+        let Self { home, protocol, calls, counts, key, timeout, .. } = self;
+        let replies = match protocol {
+            CommitProtocol::TwoPhaseCommit => run(home, calls?, key, timeout).await?,
+            protocol => run_without_group(home, protocol, calls?, key, timeout).await?,
+        };
+        T::decode(&replies, &counts)
+    }
+}
+
+/// Runs a transaction and returns the encoded replies to its calls.
+pub(crate) async fn run(
+    home: Home,
+    calls: Vec<PlannedCall>,
+    key: Option<Bytes>,
+    timeout: Option<Duration>,
+) -> Result<Vec<Bytes>> {
+    let home = match home {
+        Home::Group(sink) => Some(sink),
+        Home::Node(_) => None,
+    };
+    let first = calls.iter().find_map(|call| match call {
+        PlannedCall::Group { sink, .. } => Some(Arc::clone(sink)),
+        PlannedCall::Service { .. } => None,
+    });
+    let Some(home) = home.or(first) else {
+        let message = "a transaction needs a group that stores the decision; begin it with the \
+                       client of one: `hits.client().transaction()`, or choose a protocol that \
+                       needs no group: `.protocol(CommitProtocol::PaxosCommit)`";
+        return Err(Error::new(Code::InvalidArgument, message));
+    };
+    let plan = Plan::new(calls, key, home)?;
+    let services = plan.home.info.services();
+    let stopping = || Error::stopping(consensus_core::Outcome::NotApplied);
+    let coordinator = services.coordinator().ok_or_else(stopping)?;
+    let timeout = timeout.unwrap_or(plan.home.info.deadline).min(TIMEOUT_MAX);
+    let (answer, answered) = oneshot::channel();
+    send(coordinator, Run { plan, timeout, answer })?;
+    let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
+    answered.await.map_err(stopped)?
+}
+
+/// Sends a transaction to the coordinator, also if its mailbox is full: then many transactions have
+/// begun at once.
+fn send<M>(coordinator: &Addr<Coordinator>, run: M) -> Result
+where
+    M: Message<Result = ()> + Send + 'static,
+    Coordinator: Handler<M>,
+{
+    if !coordinator.connected() {
+        return Err(Error::stopping(consensus_core::Outcome::NotApplied));
+    }
+    coordinator.do_send(run);
+    Ok(())
+}
+
+/// Runs a transaction of services, whose decision is stored outside of groups.
+async fn run_without_group(
+    home: Home,
+    protocol: CommitProtocol,
+    calls: Vec<PlannedCall>,
+    key: Option<Bytes>,
+    timeout: Option<Duration>,
+) -> Result<Vec<Bytes>> {
+    if key.is_some() {
+        let message = "idempotency keys are stored in groups; leave out `.protocol(..)`, and begin \
+                       the transaction with the client of a group";
+        return Err(Error::new(Code::InvalidArgument, message));
+    }
+    let stopping = || Error::stopping(consensus_core::Outcome::NotApplied);
+    let services = match home {
+        Home::Node(services) => services,
+        Home::Group(sink) => {
+            sink.group().map(|info| info.services()).ok_or_else(super::branch::foreign_call)?
+        }
+    };
+    let coordinator = services.coordinator().ok_or_else(stopping)?;
+    let (answer, answered) = oneshot::channel();
+    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX);
+    let run = RunWithoutGroup { protocol, calls, timeout, answer };
+    send(coordinator, run)?;
+    let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
+    answered.await.map_err(stopped)?
+}
+
+fn planned<R, K>(call: Call<R, K>) -> Result<PlannedCall> {
+    let (sink, ask) = call.into_parts();
+    Ok(PlannedCall::Group { sink, ask: ask? })
+}
+
+impl<T> std::fmt::Debug for Transaction<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Transaction").field("calls", &self.counts).finish_non_exhaustive()
+    }
+}

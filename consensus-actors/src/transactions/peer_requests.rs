@@ -1,0 +1,360 @@
+//! Requests between nodes: a node reaches the participants that only other nodes have.
+//!
+//! A request may be lost, and its answer too. Requests to prepare a branch are sent once: the
+//! transaction is aborted if there is no answer. All others have the same effect if they are
+//! repeated, so they are also sent to the next node that may have the participant.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, Weak},
+    time::Duration,
+};
+
+use actix::{Actor, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, NodeId, Outcome, WallTime,
+    codec::{Decode, DecodeError, Encode},
+    transaction::{self, TransactionCommand, TransactionId},
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    atomic_commit::{CommitProtocol, Forget, Prepared},
+    participant::{BranchInfo, Vote},
+    services::{TransactionServices, send},
+};
+use crate::{
+    base::{
+        abort::AbortOnPanic,
+        clock::NodeClock,
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    net::transport::{
+        FailureDetector, Feature, Features, GroupReceiver, Item, Links, ReplyTo, Requests,
+    },
+};
+
+/// How long a peer may take to answer.
+const TIME_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long a peer may take to return the number of groups of a family.
+const COUNT_TIME_LIMIT: Duration = Duration::from_millis(500);
+
+/// How often a node that has just started looks for its first connection, and the pause between.
+const CONNECTION_TRIES: u32 = 20;
+const CONNECTION_PAUSE: Duration = Duration::from_millis(50);
+
+/// The id under which nodes send these items. No group has a name with this id.
+pub(crate) fn address() -> GroupId {
+    GroupId::named("/participants")
+}
+
+/// A request to another node.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Prepare a branch of a service.
+    Prepare { service: String, id: TransactionId, home: GroupId, expires: WallTime, request: Bytes },
+    /// Commit a branch of a service.
+    Commit { service: String, id: TransactionId },
+    /// Abort a branch of a service.
+    Abort { service: String, id: TransactionId },
+    /// Pass an encoded entry of a transaction to a group.
+    Entry { group: GroupId, entry: Bytes },
+    /// Return the number of groups of a family.
+    CountGroups { family: String },
+}
+
+/// The answer to a [`Request`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Answer {
+    /// The branch is prepared, with this reply.
+    Prepared(Bytes),
+    /// The service refuses the branch, for this reason.
+    Refused(String),
+    /// Another transaction is in the way.
+    Conflict,
+    /// The request is carried out.
+    Done,
+    /// The encoded answer of the group.
+    Group(Bytes),
+    /// The number of groups.
+    Groups(u64),
+    /// The node has no such participant.
+    NotHere,
+    /// The request failed, for this reason. Its outcome is unknown.
+    Failed(String),
+}
+
+/// Sends requests to peers, and receives theirs.
+pub(crate) struct PeerRequests {
+    node: NodeId,
+    clock: NodeClock,
+    requests: Requests,
+    features: Features,
+    failure_detector: FailureDetector,
+    responder: Addr<Responder>,
+    /// The node that had each participant last.
+    locations: Mutex<BTreeMap<String, NodeId>>,
+    /// The nodes that have prepared branches of transactions without a home group.
+    prepared_at: Mutex<BTreeMap<(TransactionId, String), NodeId>>,
+}
+
+impl PeerRequests {
+    /// Starts the part of `node` on this thread. `first_number` must differ from the numbers of the
+    /// node's former processes.
+    pub(crate) fn launch(
+        node: NodeId,
+        clock: NodeClock,
+        services: &Arc<TransactionServices>,
+        links: Links,
+        features: Features,
+        failure_detector: FailureDetector,
+        first_number: u64,
+    ) -> Arc<Self> {
+        let responder = Responder { services: Arc::downgrade(services) };
+        let peers = Arc::new(Self {
+            node,
+            clock,
+            requests: Requests::new(address(), links, first_number),
+            features,
+            failure_detector,
+            responder: responder.start(),
+            locations: Mutex::default(),
+            prepared_at: Mutex::default(),
+        });
+        services.set_peers(Arc::clone(&peers));
+        peers
+    }
+
+    /// Returns this node.
+    pub(super) fn node(&self) -> NodeId {
+        self.node
+    }
+
+    /// Reads this node's wall clock.
+    pub(super) fn wall_time(&self) -> WallTime {
+        self.clock.wall()
+    }
+
+    /// Returns which peer has prepared a branch; `None` if this node has.
+    pub(super) fn take_location(&self, id: TransactionId, service: &str) -> Option<NodeId> {
+        lock(&self.prepared_at).remove(&(id, service.to_owned()))
+    }
+
+    /// Asks a peer to prepare a branch. Remembers which one has.
+    pub(super) async fn prepare(
+        &self,
+        service: &str,
+        BranchInfo { id, home, expires }: BranchInfo,
+        request: Bytes,
+    ) -> Result<Answer> {
+        let name = service.to_owned();
+        let request = Request::Prepare { service: name.clone(), id, home, expires, request };
+        let answer = self.send(service, &request).await?;
+        let location = lock(&self.locations).get(service).copied();
+        if let (Answer::Prepared(_), Some(peer)) = (&answer, location) {
+            lock(&self.prepared_at).insert((id, name), peer);
+        }
+        Ok(answer)
+    }
+
+    /// Returns the peers that may have a participant: the one that had it last, then the others.
+    fn candidates(&self, participant: &str) -> Vec<NodeId> {
+        let last = lock(&self.locations).get(participant).copied();
+        let mut peers: Vec<NodeId> = self.features.peers().collect();
+        peers.retain(|peer| {
+            *peer != self.node
+                && self.features.has(*peer, Feature::Participants) == Some(true)
+                && !self.failure_detector.is_silent(*peer)
+        });
+        peers.sort_by_key(|peer| Some(*peer) != last);
+        peers
+    }
+
+    /// Sends a request to the peers that may have `participant`, one after the other, until one of
+    /// them answers.
+    ///
+    /// # Errors
+    /// If no peer has carried out the request, as far as this node knows.
+    pub(super) async fn send(&self, participant: &str, request: &Request) -> Result<Answer> {
+        let is_repeatable = !matches!(request, Request::Prepare { .. });
+        let mut silent = None;
+        for peer in self.candidates(participant) {
+            match self.ask(peer, request).await {
+                Some(Answer::NotHere) => {}
+                Some(Answer::Failed(reason)) => {
+                    let message = format!("{participant:?} on {peer}: {reason}");
+                    return Err(
+                        Error::new(Code::Application, message).with_outcome(Outcome::Unknown)
+                    );
+                }
+                Some(answer) => {
+                    lock(&self.locations).insert(participant.to_owned(), peer);
+                    return Ok(answer);
+                }
+                None if is_repeatable => silent = Some(peer),
+                None => return Err(unanswered(participant, peer)),
+            }
+        }
+        Err(match silent {
+            Some(peer) => unanswered(participant, peer),
+            None => {
+                let message = format!(
+                    "no node that can be reached has the participant {participant:?}; start the \
+                     node that adds it, then call again"
+                );
+                Error::new(Code::Unreachable, message)
+            }
+        })
+    }
+
+    /// Sends a request to one peer. Returns `None` if it does not answer.
+    async fn ask(&self, peer: NodeId, request: &Request) -> Option<Answer> {
+        timeout(TIME_LIMIT, self.requests.ask(peer, request)).await.ok()?
+    }
+}
+
+fn unanswered(participant: &str, peer: NodeId) -> Error {
+    let message = format!("{peer} did not answer for the participant {participant:?}; call again");
+    Error::new(Code::Deadline, message).with_outcome(Outcome::Unknown)
+}
+
+/// Returns the error for an answer that does not fit the request.
+pub(super) fn unexpected_answer() -> Error {
+    let message = "a node gave an unexpected answer; update all nodes to one release";
+    Error::new(Code::Undecodable, message).with_outcome(Outcome::Unknown)
+}
+
+impl GroupReceiver for PeerRequests {
+    fn deliver(&self, from: NodeId, items: Vec<Item>) -> std::result::Result<(), DecodeError> {
+        for item in items {
+            if let Some((request, reply_to)) = self.requests.receive(from, item)? {
+                self.responder.do_send(Requested { request, reply_to });
+            }
+        }
+        Ok(())
+    }
+
+    fn set_presence(&self, _: NodeId, _: bool) {}
+}
+
+/// The actor that carries out the requests of other nodes.
+struct Responder {
+    services: Weak<TransactionServices>,
+}
+
+struct Requested {
+    reply_to: ReplyTo,
+    request: Request,
+}
+
+impl Message for Requested {
+    type Result = ();
+}
+
+impl Actor for Responder {
+    type Context = Context<Self>;
+}
+
+impl Handler<Requested> for Responder {
+    type Result = ();
+
+    fn handle(&mut self, Requested { request, reply_to }: Requested, ctx: &mut Self::Context) {
+        let _guard = AbortOnPanic("responder");
+        let Some(services) = self.services.upgrade() else { return };
+        let respond = async move { reply_to.send(&carry_out(&services, request).await) };
+        ctx.spawn(crate::base::runtime::guarded(respond).into_actor(self));
+    }
+}
+
+async fn carry_out(services: &TransactionServices, request: Request) -> Answer {
+    let result = match request {
+        Request::Prepare { service: name, id, home, expires, request } => {
+            let Some(service) = services.service(&name) else { return Answer::NotHere };
+            let info = BranchInfo { id, home, expires };
+            let host = services.branch_host(home);
+            if host.is_none() && CommitProtocol::is_home(home) {
+                return Answer::Failed("it does not know the acceptors yet; call again".to_owned());
+            }
+            match service.prepare(info, request).await {
+                Ok(Vote::Yes(reply)) => {
+                    if let Some(host) = host {
+                        host.send(Prepared { id, service: name }).await.ok();
+                    }
+                    Ok(Answer::Prepared(reply))
+                }
+                Ok(Vote::No(reason)) => Ok(Answer::Refused(reason)),
+                Ok(Vote::Conflict) => Ok(Answer::Conflict),
+                Err(error) => Err(error),
+            }
+        }
+        Request::Commit { service, id } => {
+            let Some(service) = services.service(&service) else { return Answer::NotHere };
+            service.commit(id).await.map(|()| Answer::Done)
+        }
+        Request::Abort { service, id } => {
+            let Some(service) = services.service(&service) else { return Answer::NotHere };
+            for host in services.branch_hosts() {
+                host.send(Forget(id)).await.ok();
+            }
+            service.abort(id).await.map(|()| Answer::Done)
+        }
+        Request::CountGroups { family } => {
+            let groups = services.groups_of_family(&family);
+            Ok(groups.map_or(Answer::NotHere, |groups| Answer::Groups(groups as u64)))
+        }
+        Request::Entry { group, entry } => {
+            let Some(sink) = services.group(group) else { return Answer::NotHere };
+            let Ok(command) = TransactionCommand::decode_all(entry) else {
+                return Answer::Failed("the entry cannot be read; update this node".to_owned());
+            };
+            let answer = send(sink, &command, None).await;
+            answer.map(|answer| Answer::Group(answer.encoded().into()))
+        }
+    };
+    result.unwrap_or_else(|error| Answer::Failed(error.message().to_owned()))
+}
+
+impl PeerRequests {
+    /// Returns a peer that hosts a family, and the number of its groups there. Peers that do not
+    /// answer soon are passed over.
+    async fn count_groups(&self, family: &str) -> Option<(NodeId, u64)> {
+        for peer in self.candidates(family) {
+            let request = Request::CountGroups { family: family.to_owned() };
+            let answer = timeout(COUNT_TIME_LIMIT, self.ask(peer, &request)).await;
+            if let Ok(Some(Answer::Groups(groups))) = answer {
+                return Some((peer, groups));
+            }
+        }
+        None
+    }
+
+    /// Returns a peer that hosts a family, and the number of its groups there. A node that has just
+    /// started waits a little for its first connection, if it `has_peers`.
+    pub(crate) async fn find_family(&self, family: &str, has_peers: bool) -> Option<(NodeId, u64)> {
+        let mut tries = if has_peers { CONNECTION_TRIES } else { 0 };
+        while tries > 0 && self.features.peers().next().is_none() {
+            sleep(CONNECTION_PAUSE).await;
+            tries -= 1;
+        }
+        self.count_groups(family).await
+    }
+
+    /// Passes an entry of a transaction to a group that only other nodes host.
+    pub(super) async fn send_to_group(
+        &self,
+        group: GroupId,
+        command: &TransactionCommand,
+    ) -> Result<transaction::Answer> {
+        let request = Request::Entry { group, entry: command.encoded().into() };
+        match self.send(&format!("{group:?}"), &request).await? {
+            Answer::Group(answer) => {
+                transaction::Answer::decode_all(answer).map_err(|_| unexpected_answer())
+            }
+            _ => Err(unexpected_answer()),
+        }
+    }
+}

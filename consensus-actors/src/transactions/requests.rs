@@ -1,0 +1,328 @@
+//! The requests of a transaction to its participants, and what their answers mean.
+
+use std::{ops::ControlFlow, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use consensus_core::{
+    Index, Outcome, ReadLevel,
+    client::Ask,
+    transaction::{
+        Answer, Call, Decision, Event, KeyHome, Participant as ParticipantId, Role,
+        TransactionCommand, TransactionId, TransactionQuery, Vote,
+    },
+};
+use tokio::time::sleep;
+
+use super::{
+    attempt::{Answered, Attempt, Received},
+    branch::{Branch, HomeGroup, Plan, Target},
+    participant::{self, BranchInfo},
+    replies::{self, Replies},
+    services::{ask, send},
+};
+use crate::{
+    base::error::{Code, Error, Result},
+    group::calls::{encoding::check_size, pending_call::CallSink},
+};
+
+/// The pause before a request is repeated.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Claims the idempotency key for the attempt `id`. Breaks with the caller's answer if the attempt
+/// must not run.
+pub(super) async fn claim(
+    plan: &Plan,
+    id: TransactionId,
+    left: Duration,
+) -> ControlFlow<Result<Vec<Bytes>>, Option<KeyHome>> {
+    let Some(HomeGroup { info, sink, key: Some(key) }) = plan.key_home.clone() else {
+        return ControlFlow::Continue(None);
+    };
+    ControlFlow::Break(match send(sink, &TransactionCommand::Begin { id, key }, Some(left)).await {
+        Ok(Answer::Repeated { replies, others }) => {
+            Replies::new(plan.calls).repeated(plan.positions(info.id), replies, &others)
+        }
+        Ok(answer) => match KeyHome::of(&answer) {
+            Some(home) => return ControlFlow::Continue(Some(home)),
+            None => Err(describe(&answer, &[])),
+        },
+        Err(error) => Err(of_begin(error)),
+    })
+}
+
+impl Attempt {
+    /// Tells the former home that a transaction with an idempotency key begins.
+    pub(super) fn begin(&mut self) {
+        let HomeGroup { info, sink, key: Some(key) } = self.plan.home.clone() else { return };
+        let (command, left) = (TransactionCommand::Begin { id: self.id, key }, self.time_left());
+        self.request(async move {
+            match send(sink, &command, Some(left)).await {
+                Ok(Answer::Done) => (Event::Begun, None, Answered::Nothing),
+                // The coordinator ends the transaction, which has not changed anything.
+                Ok(Answer::Repeated { replies, others }) => {
+                    (Event::Deadline, None, Answered::Repeated(info.id, replies, others))
+                }
+                Ok(answer) => (Event::Deadline, None, Answered::Failed(describe(&answer, &[]))),
+                Err(error) => (Event::Deadline, None, Answered::Failed(of_begin(error))),
+            }
+        });
+    }
+
+    /// Asks a group its queries.
+    pub(super) fn read(&mut self, at: usize) {
+        let Some((branch, sink)) = self.group_branch(at) else { return };
+        let answer = self.query(sink, &TransactionQuery::Read(queries(&branch)));
+        self.request(async move { vote(at, answer.await, &branch.positions) });
+    }
+
+    /// Asks a group whether its answers are unchanged.
+    pub(super) fn check(&mut self, at: usize) {
+        let Some((branch, sink)) = self.group_branch(at) else { return };
+        let since = self.read_at.get(at).copied().unwrap_or_default();
+        let query = TransactionQuery::IsUnchanged { since, queries: queries(&branch) };
+        let answer = self.query(sink, &query);
+        self.request(async move {
+            let is_unchanged = matches!(answer.await, Ok((Answer::IsUnchanged(true), _)));
+            (Event::Checked(at, is_unchanged), Some(at), Answered::Nothing)
+        });
+    }
+
+    /// Sends a linearizable query to a group.
+    fn query(
+        &self,
+        sink: Arc<dyn CallSink>,
+        query: &TransactionQuery,
+    ) -> impl Future<Output = Result<(Answer, Index)>> + 'static {
+        let ask_for = Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable };
+        ask(sink, ask_for, Some(self.time_left()))
+    }
+
+    /// Asks a participant to prepare its branch.
+    pub(super) fn prepare(&mut self, at: usize, waits: bool) {
+        let Some(branch) = self.plan.branches.get(at).cloned() else { return };
+        let info = BranchInfo { id: self.id, home: self.home.info.id, expires: self.expires };
+        let left = self.time_left();
+        match branch.target {
+            Target::Service { ref name, ref prepare, .. } => {
+                let (name, prepared) = (name.clone(), prepare(info));
+                self.request(async move {
+                    let prepared = tokio::time::timeout(left, prepared).await;
+                    let (vote, answered) = vote_of_service(&name, prepared.ok());
+                    (Event::Voted(at, vote), Some(at), answered)
+                });
+            }
+            Target::Group { ref sink, .. } => {
+                let sink = Arc::clone(sink);
+                let command = TransactionCommand::Prepare {
+                    id: info.id,
+                    home: info.home,
+                    expires: info.expires,
+                    waits,
+                    calls: branch.calls.clone(),
+                };
+                self.request(async move {
+                    let answer = send(sink, &command, Some(left)).await;
+                    vote(at, answer.map(|answer| (answer, Index::ZERO)), &branch.positions)
+                });
+            }
+        }
+    }
+
+    /// Asks the home to commit.
+    pub(super) fn commit(&mut self) {
+        let home = self.home_branch().filter(|at| self.roles.get(*at) == Some(&Role::Home));
+        let is_prepared = self.roles.contains(&Role::Reader);
+        let branch = home.and_then(|at| self.plan.branches.get(at));
+        let calls = branch.filter(|_| !is_prepared).map(|it| it.calls.clone());
+        let positions = branch.map(|it| it.positions.clone()).unwrap_or_default();
+        let must_finish = |role: &Role| matches!(role, Role::Service | Role::Group);
+        let changed = self.roles.iter().zip(&self.plan.branches);
+        let changed = changed.filter(|(role, _)| must_finish(role));
+        let participants: Vec<ParticipantId> =
+            changed.map(|(_, branch)| branch.participant()).collect();
+        // Replies that do not fit into the entry are not kept for a repeat.
+        let fits =
+            |replies: &Bytes| check_size(replies.len() + branch.map_or(0, Branch::bytes)).is_ok();
+        let replies = self.home.key.as_ref().map(|_| self.replies.encoded()).filter(fits);
+        let home = self.home.info.id;
+        let command = TransactionCommand::Commit {
+            id: self.id,
+            expires: self.expires,
+            waits: true,
+            key: self.home.key.clone(),
+            calls: calls.unwrap_or_default(),
+            participants,
+            replies: replies.unwrap_or_default(),
+        };
+        let (sink, left) = (Arc::clone(&self.home.sink), self.time_left());
+        self.request(async move {
+            let answer = send(sink, &command, Some(left)).await;
+            match answer {
+                Ok(Answer::Accepted { replies }) => {
+                    // A branch that was prepared before has its replies already.
+                    let replies = Answered::Replies(replies, Index::ZERO);
+                    let replies = if positions.is_empty() { Answered::Nothing } else { replies };
+                    (Event::Decided(Vote::Yes), None, replies)
+                }
+                Ok(Answer::Repeated { replies, others }) => {
+                    (Event::Decided(Vote::No), None, Answered::Repeated(home, replies, others))
+                }
+                Ok(Answer::Locked { .. }) => {
+                    (Event::Decided(Vote::Conflict), None, Answered::Nothing)
+                }
+                Ok(Answer::Expired) => (Event::Decided(Vote::Expired), None, Answered::Nothing),
+                Ok(answer) => {
+                    let error = describe(&answer, &positions);
+                    (Event::Decided(Vote::No), None, Answered::Failed(error))
+                }
+                Err(error) if error.outcome() == Outcome::NotApplied => {
+                    (Event::Decided(Vote::No), None, Answered::Failed(error))
+                }
+                Err(_) => (Event::Decided(Vote::Lost), None, Answered::Nothing),
+            }
+        });
+    }
+
+    /// Asks the home what it has decided, until it answers.
+    pub(super) fn resolve(&mut self) {
+        let command = TransactionCommand::Resolve { id: self.id, expires: self.expires };
+        let sink = Arc::clone(&self.home.sink);
+        self.request(async move {
+            loop {
+                let answer = send(Arc::clone(&sink), &command, None).await;
+                match answer {
+                    Ok(Answer::Decided(Some(decision))) => {
+                        return (Event::Resolved(decision), None, Answered::Nothing);
+                    }
+                    // The node ends. The groups finish the transaction without it.
+                    Err(error) if error.code() == Code::Stopping => {
+                        return (Event::Deadline, None, Answered::Nothing);
+                    }
+                    Ok(_) | Err(_) => sleep(PAUSE).await,
+                }
+            }
+        });
+    }
+
+    /// Tells a participant the decision.
+    ///
+    /// A participant that does not answer is told again later: by the home if the transaction is
+    /// committed. Otherwise it asks the home itself.
+    pub(super) fn finish(&mut self, at: usize, decision: Decision) {
+        let Some(branch) = self.plan.branches.get(at) else { return };
+        let (id, target) = (self.id, branch.target.clone());
+        self.request(async move {
+            let is_finished = match target {
+                Target::Group { sink, .. } => {
+                    let command = TransactionCommand::Finish { id, decision };
+                    match send(sink, &command, None).await {
+                        Ok(Answer::Finished { overridden: Some(_) }) => {
+                            tracing::error!(
+                                transaction = %id,
+                                "an operator has decided otherwise for one participant: see \
+                                 `tx list`"
+                            );
+                            true
+                        }
+                        answer => answer.is_ok(),
+                    }
+                }
+                Target::Service { service, .. } => match decision {
+                    Decision::Commit => service.commit(id).await.is_ok(),
+                    Decision::Abort => service.abort(id).await.is_ok(),
+                },
+            };
+            let event = match is_finished {
+                true => Event::Finished(at),
+                // Anything that the coordinator ignores now.
+                false => Event::Begun,
+            };
+            (event, Some(at), Answered::Nothing)
+        });
+    }
+
+    fn group_branch(&self, at: usize) -> Option<(Branch, Arc<dyn CallSink>)> {
+        let branch = self.plan.branches.get(at)?.clone();
+        let Target::Group { sink, .. } = &branch.target else { return None };
+        let sink = Arc::clone(sink);
+        Some((branch, sink))
+    }
+}
+
+fn queries(branch: &Branch) -> Vec<Bytes> {
+    let queries = branch.calls.iter().filter_map(|call| match call {
+        Call::Query(query) => Some(query.clone()),
+        Call::Command(_) => None,
+    });
+    queries.collect()
+}
+
+/// Converts the answer of a group into its vote.
+fn vote(at: usize, answer: Result<(Answer, Index)>, positions: &[usize]) -> Received {
+    let (vote, answered) = match answer {
+        Ok((Answer::Accepted { replies }, index)) => (Vote::Yes, Answered::Replies(replies, index)),
+        Ok((Answer::Locked { .. }, _)) => (Vote::Conflict, Answered::Nothing),
+        Ok((Answer::Expired, _)) => (Vote::Expired, Answered::Nothing),
+        Ok((answer, _)) => (Vote::No, Answered::Failed(describe(&answer, positions))),
+        Err(error) => (Vote::Lost, Answered::Failed(without_effect(error))),
+    };
+    (Event::Voted(at, vote), Some(at), answered)
+}
+
+/// Converts the vote of a service; `None` if it has not answered in time.
+pub(super) fn vote_of_service(
+    name: &str,
+    vote: Option<Result<participant::Vote>>,
+) -> (Vote, Answered) {
+    match vote {
+        Some(Ok(participant::Vote::Yes(reply))) => {
+            (Vote::Yes, Answered::Replies(vec![reply], Index::ZERO))
+        }
+        Some(Ok(participant::Vote::No(reason))) => {
+            let message = format!("{name:?} refused the transaction: {reason}");
+            (Vote::No, Answered::Failed(Error::new(Code::Refused, message)))
+        }
+        Some(Ok(participant::Vote::Conflict)) => (Vote::Conflict, Answered::Nothing),
+        Some(Err(error)) => (Vote::Lost, Answered::Failed(without_effect(error))),
+        None => (Vote::Lost, Answered::Nothing),
+    }
+}
+
+/// Returns the error of a call that may have been applied, for a transaction that is aborted
+/// because of it.
+fn without_effect(error: Error) -> Error {
+    error.with_outcome(Outcome::NotApplied)
+}
+
+/// Returns the error of a transaction whose attempt could not begin.
+fn of_begin(error: Error) -> Error {
+    match error.outcome() {
+        // Only the replies of a committed transaction are long enough to be dropped.
+        Outcome::Applied => replies::missing(),
+        Outcome::NotApplied | Outcome::Unknown => without_effect(error),
+    }
+}
+
+/// Returns the error for a vote of no.
+fn describe(answer: &Answer, positions: &[usize]) -> Error {
+    let call = |at: u32| positions.get(at as usize).copied().unwrap_or_default();
+    match answer {
+        Answer::Refused { call: at, reply } => Error::refused(call(*at), reply.clone()),
+        Answer::Failed { call: at, rejection } => Error::of_failed_call(call(*at), *rejection),
+        Answer::Full => {
+            let message = "the group has too many unfinished transactions; see `tx list`";
+            Error::new(Code::Busy, message)
+        }
+        Answer::KeyReused => {
+            let message = "this idempotency key was used for something else; use a new key for a \
+                           new transaction";
+            Error::new(Code::KeyReused, message)
+        }
+        Answer::Superseded => {
+            let message = "a later call with the same idempotency key has taken over the \
+                           transaction; its result counts";
+            Error::new(Code::Conflict, message).with_outcome(Outcome::Unknown)
+        }
+        _ => Error::new(Code::Undecodable, "the group gave an unexpected answer"),
+    }
+}

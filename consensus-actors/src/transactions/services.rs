@@ -1,0 +1,220 @@
+//! What the transactions of a node need: the groups that it hosts, the services that take part, and
+//! the coordinator.
+
+use std::{
+    sync::{
+        Arc, Mutex, OnceLock, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use actix::Addr;
+use bytes::Bytes;
+use consensus_core::{
+    GroupId, Outcome,
+    client::Ask,
+    codec::{Decode, Encode},
+    replica::GroupCommand,
+    sorted::SortedMap,
+    transaction::{Answer, TransactionCommand},
+};
+use tokio::sync::oneshot;
+
+use super::{
+    atomic_commit::{BranchHost, CommitProtocol},
+    coordinator::Coordinator,
+    participant::Participant,
+    peer_requests::PeerRequests,
+};
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    config::sharding::family_of,
+    group::{
+        calls::{
+            call::await_answer,
+            pending_call::{CallSink, HostedGroupInfo, PendingCall},
+        },
+        registry::Groups,
+    },
+    telemetry::trace::Parent,
+};
+
+/// The groups and services of a node that can take part in transactions.
+#[derive(Default)]
+pub(crate) struct TransactionServices {
+    groups: Weak<Groups>,
+    services: Mutex<SortedMap<String, Arc<dyn Participant>>>,
+    /// How many branches of each service are in doubt; `None` if the service cannot tell.
+    in_doubt: Mutex<SortedMap<String, Option<usize>>>,
+
+    coordinator: OnceLock<Addr<Coordinator>>,
+    peers: OnceLock<Arc<PeerRequests>>,
+    /// The actors for transactions without a home group, by the id that stands for the group.
+    branch_hosts: Mutex<SortedMap<GroupId, Addr<BranchHost>>>,
+    /// The id for new transactions under Paxos Commit; `None` while no set of acceptors is open.
+    paxos_commit_home: Mutex<Option<GroupId>>,
+    are_acceptors_lost: AtomicBool,
+}
+
+impl HostedGroupInfo {
+    pub(crate) fn services(&self) -> Arc<TransactionServices> {
+        Arc::clone(&self.services).downcast().expect("the node has set them")
+    }
+
+    /// Returns the name of the group's family, and the number of its groups.
+    pub(crate) fn family(&self) -> Option<(&str, usize)> {
+        let groups = self.name.rsplit_once("-of-")?.1.parse().ok()?;
+        Some((family_of(&self.name).filter(|_| self.has_keys)?, groups))
+    }
+}
+
+impl TransactionServices {
+    pub(crate) fn new(groups: &Arc<Groups>) -> Self {
+        Self { groups: Arc::downgrade(groups), ..Self::default() }
+    }
+
+    /// Adds a service.
+    pub(crate) fn add_service(&self, name: &str, service: Arc<dyn Participant>) -> Result {
+        let mut services = lock(&self.services);
+        if services.contains_key(name) {
+            let message = format!("this node already has a participant {name:?}; use another name");
+            return Err(Error::new(Code::GroupExists, message));
+        }
+        services.insert(name.to_owned(), service);
+        Ok(())
+    }
+
+    /// Returns a service of this node.
+    pub(crate) fn service(&self, name: &str) -> Option<Arc<dyn Participant>> {
+        lock(&self.services).get(name).cloned()
+    }
+
+    pub(crate) fn set_in_doubt(&self, service: &str, branches: Option<usize>) {
+        lock(&self.in_doubt).insert(service.to_owned(), branches);
+    }
+
+    /// Returns how many branches of each service of this node are in doubt for more than a second;
+    /// `None` if the service cannot tell.
+    pub(crate) fn in_doubt(&self) -> SortedMap<String, Option<usize>> {
+        lock(&self.in_doubt).clone()
+    }
+
+    /// Returns the name of a hosted group.
+    pub(crate) fn group_name(&self, id: GroupId) -> Option<Arc<str>> {
+        self.groups.upgrade()?.name(id)
+    }
+
+    /// Returns the receiver of calls to a hosted group.
+    pub(crate) fn group(&self, id: GroupId) -> Option<Arc<dyn CallSink>> {
+        self.groups.upgrade()?.sink(id)
+    }
+
+    /// Returns the number of groups of a hosted family.
+    pub(crate) fn groups_of_family(&self, name: &str) -> Option<usize> {
+        self.groups.upgrade()?.family_size(name)
+    }
+
+    pub(crate) fn set_coordinator(&self, coordinator: Addr<Coordinator>) {
+        self.coordinator.set(coordinator).ok();
+    }
+
+    /// Returns the coordinator of the node's transactions.
+    pub(crate) fn coordinator(&self) -> Option<&Addr<Coordinator>> {
+        self.coordinator.get()
+    }
+
+    /// Adds the actor for a protocol that stores decisions outside of groups.
+    pub(crate) fn add_branch_host(&self, home: GroupId, host: Addr<BranchHost>) {
+        lock(&self.branch_hosts).insert(home, host);
+    }
+
+    /// Returns the actor for transactions with this home, if it is no group.
+    pub(crate) fn branch_host(&self, home: GroupId) -> Option<Addr<BranchHost>> {
+        lock(&self.branch_hosts).get(&home).cloned()
+    }
+
+    pub(crate) fn set_paxos_commit_home(&self, home: Option<GroupId>) {
+        *lock(&self.paxos_commit_home) = home;
+    }
+
+    /// Returns the id for new transactions under a protocol without a home group.
+    pub(crate) fn open_home(&self, protocol: CommitProtocol) -> Option<GroupId> {
+        match protocol {
+            CommitProtocol::PaxosCommit => *lock(&self.paxos_commit_home),
+            CommitProtocol::TwoPhaseCommit | CommitProtocol::ThreePhaseCommit => {
+                Some(protocol.home())
+            }
+        }
+    }
+
+    pub(crate) fn set_acceptors_lost(&self, are_lost: bool) {
+        self.are_acceptors_lost.store(are_lost, Ordering::Relaxed);
+    }
+
+    pub(crate) fn are_acceptors_lost(&self) -> bool {
+        self.are_acceptors_lost.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn branch_hosts(&self) -> Vec<Addr<BranchHost>> {
+        lock(&self.branch_hosts).values().cloned().collect()
+    }
+
+    pub(crate) fn set_peers(&self, peers: Arc<PeerRequests>) {
+        self.peers.set(peers).ok();
+    }
+
+    /// Returns the way to the participants of other nodes.
+    pub(crate) fn peers(&self) -> Option<&PeerRequests> {
+        self.peers.get().map(|peers| &**peers)
+    }
+
+    /// Sends an entry of a transaction to a group, and returns the answer. If this node does not
+    /// host the group, another one does.
+    pub(crate) async fn send_to_group(
+        &self,
+        id: GroupId,
+        command: &TransactionCommand,
+        deadline: Option<Duration>,
+    ) -> Result<Answer> {
+        match (self.group(id), self.peers()) {
+            (Some(sink), _) => send(sink, command, deadline).await,
+            (None, Some(peers)) => peers.send_to_group(id, command).await,
+            (None, None) => Err(Error::stopping(Outcome::NotApplied)),
+        }
+    }
+}
+
+/// Sends an entry of a transaction, and returns the group's answer.
+pub(crate) async fn send(
+    sink: Arc<dyn CallSink>,
+    command: &TransactionCommand,
+    deadline: Option<Duration>,
+) -> Result<Answer> {
+    let command = GroupCommand::Transaction(command.clone()).encoded();
+    ask(sink, Ask::Command(command.into()), deadline).await.map(|(answer, _)| answer)
+}
+
+/// Sends a request of a transaction. Returns the answer, and the index of the state that it comes
+/// from.
+pub(crate) async fn ask(
+    sink: Arc<dyn CallSink>,
+    ask: Ask,
+    deadline: Option<Duration>,
+) -> Result<(Answer, consensus_core::Index)> {
+    let (answer, answered) = oneshot::channel();
+    sink.accept(PendingCall { deadline, ..PendingCall::new(ask, answer, Parent::current()) });
+    let answer = await_answer(answered).await?;
+    let index = answer.token.map(|token| token.index()).unwrap_or_default();
+    decode_answer(answer.reply).map(|answer| (answer, index))
+}
+
+fn decode_answer(reply: Bytes) -> Result<Answer> {
+    Answer::decode_all(reply).map_err(|error| {
+        let message = format!("the group's answer cannot be read: {error}; update this program");
+        Error::new(Code::Undecodable, message).with_outcome(Outcome::Unknown)
+    })
+}

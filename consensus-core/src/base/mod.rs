@@ -1,0 +1,14 @@
+//! Time, encodings and collections. Nothing here knows of groups.
+
+pub(crate) mod bug_switch;
+pub mod clocks;
+pub mod codec;
+pub(crate) mod deferred_drop;
+pub(crate) mod hash;
+pub(crate) mod interface;
+pub mod msgpack;
+pub mod phi_accrual;
+#[doc(hidden)]
+pub mod sorted;
+pub mod table;
+pub(crate) mod time;

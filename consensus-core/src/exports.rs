@@ -1,0 +1,57 @@
+//! The public paths. They do not depend on the layout of the source.
+
+/// The trait with the methods of the generator that [`Cx::rng`] returns.
+pub use rand_chacha::rand_core::Rng;
+
+#[deprecated(note = "renamed to `msgpack`")]
+pub use crate::base::msgpack as encoding;
+#[deprecated(note = "renamed to `colocated_roles`")]
+pub use crate::contract::colocated_roles as ensemble;
+#[allow(deprecated, reason = "the former name")]
+pub use crate::contract::process::Seat;
+#[deprecated(note = "renamed to `record_mux`")]
+pub use crate::contract::record_mux as numbering;
+#[cfg(feature = "mutants")]
+pub use crate::protocols::mutants;
+#[doc(hidden)]
+pub use crate::{base::sorted, protocols::directory};
+pub use crate::{
+    base::{
+        clocks, codec,
+        interface::{Argument, Form, Interface, Operation},
+        msgpack, phi_accrual, table,
+        time::{Time, WallTime},
+    },
+    contract::{
+        colocated_roles,
+        error::{Outcome, RecoverError, SubmitError, TransferError},
+        log::{Decided, Index},
+        membership::{
+            Membership,
+            change::{CONTACT_BYTES_MAX, Change, ChangeError, MEMBERS_MAX},
+            voters::{InvalidNodeId, Members, NodeId},
+        },
+        process::{
+            Address, Effect, Effects, GroupId, Input, Process, RoleId, Status, Submission, Ticket,
+            Token,
+        },
+        quorum,
+        read::{CommitToken, InvalidCommitToken, Read, ReadLevel},
+        record_mux, role,
+    },
+    protocols::{
+        atomic_commit, decisions, eventual,
+        log_protocol::{LogConfig, LogProtocol, StoredLog},
+        multi_paxos, pbft, raft, saga,
+        single_decree::{fast_paxos, paxos},
+    },
+    state::{
+        divergence,
+        fields::{encoded_fields, is_default},
+        keyed::{ForKey, Keyed, STATE_KEY_BYTES_MAX},
+        releases, replica,
+        state_machine::{Cx, Key, StateError, StateMachine, operation_name, read_state},
+        transaction,
+    },
+    storage::{identity, journal, snapshot},
+};

@@ -1,0 +1,93 @@
+//! The members of the cluster follow those of its groups, and the directory's own log follows the
+//! members of the cluster.
+
+use super::{Command, Directory};
+use crate::contract::membership::{
+    Membership, Parts,
+    change::{Change, ChangeError},
+    voters::NodeId,
+};
+
+/// Returns the members of the cluster, as the groups of one node have them. A node votes if it does
+/// in all groups that have it. It is removed once no group has it.
+///
+/// Returns `None` while a group changes its voters, since that change may be undone.
+pub fn members_of_groups(groups: &[Membership]) -> Option<Membership> {
+    let mut all = Parts::default();
+    for group in groups {
+        if group.is_joint() {
+            return None;
+        }
+        let Parts { voters, learners, witnesses, retired, contacts, .. } = group.parts();
+        voters.voters().for_each(|node| all.voters.insert(node));
+        all.learners.extend(learners);
+        all.witnesses.extend(witnesses);
+        all.retired.extend(retired);
+        all.contacts.extend(contacts.clone());
+    }
+    all.learners.iter().for_each(|node| all.voters.remove(*node));
+    all.retired.retain(|node| !all.voters.is_voter(*node) && !all.learners.contains(node));
+    (!all.voters.is_empty()).then(|| Membership::of(all))
+}
+
+impl Directory {
+    /// Returns the members after [`Command::Follow`]. An outdated view undoes no addition and no
+    /// removal, so the views of two nodes never take turns.
+    pub(super) fn followed(&self, view: &Membership) -> Membership {
+        let mut parts = self.members.parts().clone();
+        parts.retired.extend(view.retired());
+        parts.witnesses.extend(&view.parts().witnesses);
+        parts.learners.extend(view.members());
+        for (node, contact) in &view.parts().contacts {
+            parts.contacts.entry(*node).or_insert_with(|| contact.clone());
+        }
+        let Parts { voters, learners, witnesses, retired, contacts, .. } = &mut parts;
+        let stays = |node: &NodeId| !retired.contains(node);
+        *voters = voters.voters().chain(view.voters().voters()).filter(stays).collect();
+        learners.retain(|node| stays(node) && !voters.is_voter(*node));
+        witnesses.retain(stays);
+        contacts.retain(|node, _| stays(node));
+        if voters.is_empty() { self.members.clone() } else { Membership::of(parts) }
+    }
+
+    /// Returns the command that takes over the members of the groups, if they have changed.
+    pub fn follow(&self, view: Membership) -> Option<Command> {
+        (!self.members.is_empty() && self.followed(&view) != self.members)
+            .then_some(Command::Follow(view))
+    }
+
+    /// Returns the command for an operator's change, unless the members already include it.
+    ///
+    /// # Errors
+    /// [`ChangeError`] if the change is invalid.
+    pub fn change(&self, change: &Change) -> Result<Option<Command>, ChangeError> {
+        let target = change.apply(&self.members)?;
+        if let Change::Demote { node } = change {
+            return Ok((target != self.members).then_some(Command::Demote(*node)));
+        }
+        let joining = target.joining().map(|(node, _)| node).collect();
+        Ok(self.follow(target.with_promoted(&joining)?))
+    }
+
+    /// Returns the next change of the directory's own log, whose members are `log`.
+    ///
+    /// A removed node stays a learner for as long as the directory needs its votes as an acceptor.
+    pub fn next_change(&self, log: &Membership) -> Option<Change> {
+        let wanted = &self.members;
+        let add = wanted.members().filter(|node| !log.is_member(*node)).map(|node| {
+            Change::AddLearner { node, contact: wanted.contact(node).unwrap_or_default().into() }
+        });
+        // The state may be older than the log, and then does not know its newest members.
+        let known = log.members().filter(|it| wanted.is_member(*it) || wanted.is_retired(*it));
+        let votes = known.filter_map(|node| match (log.is_voter(node), wanted.is_voter(node)) {
+            (false, true) => Some(Change::Promote { node }),
+            (true, false) => Some(Change::Demote { node }),
+            (false, false) | (true, true) => None,
+        });
+        let is_needed = |node: NodeId| self.acceptors.awaited().any(|it| it == node);
+        let left = log.members().filter(|node| wanted.is_retired(*node) && !is_needed(*node));
+        let remove = left.map(|node| Change::Remove { node });
+        let steps: [Vec<Change>; 3] = [add.collect(), votes.collect(), remove.collect()];
+        steps.into_iter().find(|step| !step.is_empty()).map(Change::All)
+    }
+}

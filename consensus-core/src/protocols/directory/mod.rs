@@ -1,0 +1,228 @@
+//! The directory: the state of a small Raft group that every node of a cluster runs.
+//!
+//! It stores the members of the cluster, the first members of each group, and the acceptors of
+//! decisions and Paxos Commit. So nothing depends on the nodes that founded the cluster.
+//!
+//! * `founding.rs`: how the nodes agree on the first members of the directory itself.
+//! * `members.rs`: how the members follow those of the groups.
+//! * `acceptors.rs`: how one set of acceptors replaces another.
+//!
+//! Until a founder knows of the directory, it starts a new group with the founders. Then it stops
+//! doing so, and *enrolls*: it lists the groups that it knows. The directory names the first
+//! members of a group only after all nodes have enrolled. So no group has two origins.
+//!
+//! This module is for the framework's host. Programs do not use it.
+
+mod acceptors;
+mod founding;
+mod members;
+mod mutant;
+mod votes;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use acceptors::{Acceptors, ReportPart};
+pub use founding::Founding;
+pub use members::members_of_groups;
+#[cfg(not(feature = "mutants"))]
+pub(crate) use mutant::Mutant;
+#[cfg(feature = "mutants")]
+pub use mutant::Mutant;
+use serde::{Deserialize, Serialize};
+pub use votes::{CommitVote, DecisionVote, Rank, Votes, Voting, pick_values};
+
+use crate::{
+    base::{bug_switch::Bugs, interface::Interface},
+    contract::{
+        membership::{
+            Membership, Parts,
+            change::Change,
+            voters::{Members, NodeId},
+        },
+        process::GroupId,
+    },
+    state::state_machine::{Cx, StateMachine},
+};
+
+/// The first members of a group. They never change. All later members start without a membership.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Origin {
+    /// The nodes that founded the cluster.
+    Founders,
+    /// The members that the cluster had when the group was added.
+    Members(Membership),
+}
+
+/// The state of the directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Directory {
+    /// Empty until the first node has enrolled.
+    members: Membership,
+    /// The first members of the directory that have neither enrolled nor left.
+    unenrolled: BTreeSet<NodeId>,
+    groups: BTreeMap<GroupId, Origin>,
+    acceptors: Acceptors,
+    #[serde(skip)]
+    bugs: Bugs<Mutant>,
+}
+
+/// A command of the directory. It has no effect unless it fits the present state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Command {
+    /// A node no longer starts new groups with the founders.
+    Enroll {
+        /// The node.
+        node: NodeId,
+        /// The members that the cluster had when the directory was founded.
+        first: Membership,
+        /// The founders of the cluster, if the node is one of them.
+        founders: Members,
+        /// The groups of which the node knows that they began with the founders.
+        groups: Vec<GroupId>,
+    },
+    /// Names the first members of new groups, each with whether its protocol has witnesses.
+    AddGroups(Vec<(GroupId, bool)>),
+    /// Takes over the additions, promotions and removals of a membership.
+    Follow(Membership),
+    /// Makes a voter a learner.
+    Demote(NodeId),
+    /// Stores a part of the votes of a sealed acceptor.
+    Report(ReportPart),
+    /// Replaces the set of acceptors with this number, although too few of them are left.
+    AcceptLoss(u64),
+}
+
+impl Directory {
+    /// Puts a known bug back, for tests that must find it.
+    #[cfg(feature = "mutants")]
+    #[must_use]
+    pub fn with_mutant(self, mutant: Mutant) -> Self {
+        Self { bugs: Bugs::only(mutant), ..self }
+    }
+
+    /// Returns the members of the cluster.
+    pub fn members(&self) -> &Membership {
+        &self.members
+    }
+
+    /// Returns the origin of a group, unless the group is new.
+    pub fn origin(&self, group: GroupId) -> Option<&Origin> {
+        self.groups.get(&group)
+    }
+
+    /// Returns the acceptors of decisions and Paxos Commit.
+    pub fn acceptors(&self) -> &Acceptors {
+        &self.acceptors
+    }
+
+    /// Returns whether a node has yet to enroll.
+    pub fn awaits(&self, node: NodeId) -> bool {
+        self.members.is_empty() || self.unenrolled.contains(&node)
+    }
+
+    /// Returns whether all nodes have enrolled.
+    pub fn is_complete(&self) -> bool {
+        !self.members.is_empty() && self.unenrolled.is_empty()
+    }
+
+    /// Returns whether the acceptors cannot be replaced without the votes of removed nodes.
+    pub fn lacks_acceptors(&self) -> bool {
+        self.acceptors.is_closed()
+            && self.acceptors.awaited().all(|node| !self.members.is_member(node))
+    }
+
+    /// Returns the command for those new groups that a majority of the voters hosts. Other groups
+    /// could not begin, and so could not follow later changes of the members.
+    pub fn add_groups(
+        &self,
+        mut groups: Vec<(GroupId, bool)>,
+        is_hosted: impl Fn(GroupId, NodeId) -> bool,
+    ) -> Option<Command> {
+        let voters = self.members.voters();
+        groups.retain(|(group, _)| {
+            voters.voters().filter(|node| is_hosted(*group, *node)).count() >= voters.majority()
+        });
+        (self.is_complete() && !groups.is_empty()).then_some(Command::AddGroups(groups))
+    }
+
+    /// Applies a command.
+    pub fn execute(&mut self, command: Command) {
+        match command {
+            Command::Enroll { node, first, founders, groups } => {
+                self.on_enroll(node, first, groups);
+                self.acceptors.set_founders(founders);
+            }
+            // The members are unknown until the first node has enrolled.
+            _ if self.members.is_empty() => return,
+            Command::AddGroups(groups) => self.on_add_groups(groups),
+            Command::Follow(view) => self.members = self.followed(&view),
+            Command::Demote(node) => {
+                if let Ok(members) = (Change::Demote { node }).apply(&self.members) {
+                    self.members = members;
+                }
+            }
+            Command::Report(part) => {
+                self.acceptors.on_report(part, self.members.voters(), self.bugs);
+            }
+            Command::AcceptLoss(set) => {
+                if set == self.acceptors.number() && self.lacks_acceptors() {
+                    self.acceptors.replace(self.members.voters(), self.bugs);
+                }
+            }
+        }
+        self.unenrolled.retain(|node| self.members.is_member(*node));
+        // If no founder is left, the first set stays unknown.
+        let is_known = !self.acceptors.members().is_empty() || self.is_complete();
+        if is_known && self.acceptors.members() != self.members.voters() {
+            self.acceptors.close();
+        }
+    }
+
+    fn on_enroll(&mut self, node: NodeId, first: Membership, groups: Vec<GroupId>) {
+        if self.members.is_empty() {
+            self.unenrolled = first.members().collect();
+            self.members = first;
+        }
+        self.unenrolled.remove(&node);
+        for group in groups {
+            self.groups.entry(group).or_insert(Origin::Founders);
+        }
+    }
+
+    fn on_add_groups(&mut self, groups: Vec<(GroupId, bool)>) {
+        if !self.is_complete() && !self.bugs.has(Mutant::GroupAddedEarly) {
+            return;
+        }
+        for (group, has_witnesses) in groups {
+            if self.bugs.has(Mutant::OriginReplaced) {
+                self.groups.remove(&group);
+            }
+            let members =
+                if has_witnesses { self.members.clone() } else { without_witnesses(&self.members) };
+            self.groups.entry(group).or_insert(Origin::Members(members));
+        }
+    }
+}
+
+/// Returns a membership in which the witnesses store the state, like all other members.
+pub fn without_witnesses(members: &Membership) -> Membership {
+    Membership::of(Parts { witnesses: BTreeSet::new(), ..members.parts().clone() })
+}
+
+impl StateMachine for Directory {
+    type Command = Command;
+    type Reply = ();
+    type Query = ();
+    type Answer = ();
+
+    const INTERFACE: Interface = Interface { commands: &[], queries: &[] };
+
+    fn apply(&mut self, _: &mut Cx, command: Command) {
+        self.execute(command);
+    }
+
+    fn answer(&self, (): ()) {}
+}

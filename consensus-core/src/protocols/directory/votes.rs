@@ -1,0 +1,124 @@
+//! The votes that sealed acceptors report, and the results that follow from them.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Mutant;
+use crate::{
+    base::bug_switch::Bugs,
+    contract::membership::voters::NodeId,
+    protocols::{
+        decisions::Decides,
+        single_decree::{fast_paxos, paxos},
+    },
+    state::transaction::TransactionId,
+};
+
+/// All that a node knows of the instances of one set of acceptors.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Votes {
+    /// Whether the node makes decisions by Fast Paxos.
+    pub is_fast: bool,
+    /// The last vote for each decision.
+    pub decisions: Vec<DecisionVote>,
+    /// The last vote for each participant of each transaction.
+    pub commits: Vec<CommitVote>,
+}
+
+/// The order of votes: that of their rounds. A result that is known to be chosen comes last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Rank(u64, u64, bool);
+
+impl Rank {
+    /// The rank of a result that is known to be chosen. No ballot has this round.
+    pub const CHOSEN: Self = Self(u64::MAX, 0, false);
+
+    pub(super) fn is_chosen(self) -> bool {
+        self == Self::CHOSEN
+    }
+}
+
+impl From<paxos::Ballot> for Rank {
+    fn from(ballot: paxos::Ballot) -> Self {
+        fast_paxos::Round::classic(ballot).into()
+    }
+}
+
+impl From<fast_paxos::Round> for Rank {
+    fn from(round: fast_paxos::Round) -> Self {
+        Self(round.ballot.round.0, round.ballot.node.number(), !round.is_fast())
+    }
+}
+
+/// A vote for the value of a decision.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DecisionVote {
+    /// The name of the decision.
+    pub name: String,
+    /// The round of the vote.
+    pub rank: Rank,
+    /// The value.
+    pub value: Bytes,
+}
+
+/// The vote of a participant, as an acceptor has accepted it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CommitVote {
+    pub(crate) id: TransactionId,
+    pub(crate) participant: NodeId,
+    /// The ballot, and whether the participant is prepared; `None` if no vote was accepted.
+    pub(crate) accepted: Option<(Rank, bool)>,
+}
+
+/// A protocol for decisions whose acceptors can be replaced.
+pub trait Voting: Decides {
+    /// Returns the vote of an acceptor, or the value of a learner, if the record has one.
+    fn vote_in(record: &Self::Record) -> Option<(Rank, Bytes)>;
+}
+
+impl Voting for paxos::Role {
+    fn vote_in(record: &paxos::Record) -> Option<(Rank, Bytes)> {
+        match record {
+            paxos::Record::Accepted(it) => Some((it.ballot.into(), it.value.clone())),
+            paxos::Record::Chosen(it) => Some((Rank::CHOSEN, it.value.clone())),
+            paxos::Record::Round(_) | paxos::Record::Promised(_) => None,
+        }
+    }
+}
+
+impl Voting for fast_paxos::Role {
+    fn vote_in(record: &fast_paxos::Record) -> Option<(Rank, Bytes)> {
+        match record {
+            fast_paxos::Record::Voted(it) => Some((it.round.into(), it.value.clone())),
+            fast_paxos::Record::Chosen(it) => Some((Rank::CHOSEN, it.value.clone())),
+            fast_paxos::Record::Round(_) | fast_paxos::Record::Promised(_) => None,
+        }
+    }
+}
+
+/// Returns for each decision the value with the most votes in the highest round. If the votes are
+/// those of a quorum, no other value can be chosen.
+pub fn pick_values(mut votes: Vec<DecisionVote>) -> Vec<(String, Bytes)> {
+    votes.sort_unstable();
+    let pick = |votes: &[DecisionVote]| {
+        let counted = votes.chunk_by(|a, b| a == b).filter_map(<[_]>::split_first);
+        let (vote, _) = counted.max_by_key(|(vote, equal)| (vote.rank, equal.len()))?;
+        Some((vote.name.clone(), vote.value.clone()))
+    };
+    votes.chunk_by(|a, b| a.name == b.name).filter_map(pick).collect()
+}
+
+/// Returns the transactions in which the last vote of each participant is `Prepared`.
+pub(super) fn pick_committed(mut votes: Vec<CommitVote>, bugs: Bugs<Mutant>) -> Vec<TransactionId> {
+    votes.sort_unstable();
+    let is_prepared = |votes: &[CommitVote]| match votes.last().and_then(|vote| vote.accepted) {
+        Some((rank, _)) if !rank.is_chosen() && bugs.has(Mutant::OpenCommitsAborted) => false,
+        Some((_, is_prepared)) => is_prepared,
+        None => bugs.has(Mutant::MissingVoteCommits),
+    };
+    let pick = |votes: &[CommitVote]| {
+        let mut participants = votes.chunk_by(|a, b| a.participant == b.participant);
+        participants.all(is_prepared).then_some(votes.first()?.id)
+    };
+    votes.chunk_by(|a, b| a.id == b.id).filter_map(pick).collect()
+}

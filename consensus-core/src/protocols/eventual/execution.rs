@@ -1,0 +1,312 @@
+//! Admits calls, and runs them on this replica's records.
+
+use bytes::Bytes;
+use twox_hash::{XxHash3_64, XxHash3_128};
+
+use super::{
+    call::{Action, Answered, Failure, KEY_BYTES_MAX, Level, RECORD_BYTES_MAX, Request},
+    counting::Repeat,
+    field::Edit,
+    host::Effect,
+    mutant::Mutant,
+    record::{Item, Record},
+    repeats::{Attempt, attempts},
+    replica::Replica,
+    store::{ATTEMPT, STATE, key_of},
+};
+use crate::{
+    base::{clocks::HybridTime, codec::to_compact, time::Time},
+    contract::{log::Index, process::Ticket},
+    state::{
+        dot::{Dot, Writer},
+        replica::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
+        state_machine::Cx,
+    },
+};
+
+/// The maximum number of calls in progress.
+const CALLS_MAX: usize = 16_384;
+
+/// A longer reply is not kept for a repeat of its command.
+const KEPT_REPLY_BYTES_MAX: usize = 16 << 10;
+
+/// The maximum number of additions under idempotency keys that a record keeps as items of their own.
+const KEYED_ADDITIONS_MAX: usize = 32;
+
+/// The reply to a delete: `()` in MessagePack.
+const NIL: Bytes = Bytes::from_static(&[0xc0]);
+
+/// A call in progress.
+#[derive(Clone, Debug)]
+pub(super) struct Call {
+    pub(super) ticket: Ticket,
+    pub(super) request: Request,
+    /// The key in the store.
+    pub(super) key: Bytes,
+    pub(super) deadline: Time,
+    /// When the peers are asked next for the changes of its session token.
+    ask_at: Time,
+    /// Whether it has merged as many replicas as its level says.
+    pub(super) has_read: bool,
+}
+
+/// A command that has run.
+struct Ran {
+    answered: Answered,
+    /// The last dot of its change.
+    dot: Option<Dot>,
+    in_runs: Vec<(Bytes, Repeat)>,
+}
+
+impl Replica {
+    pub(super) fn on_calls(&mut self, calls: Vec<(Ticket, Request)>, out: &mut Vec<Effect>) {
+        for (ticket, request) in calls {
+            self.calls += 1;
+            let (key, deadline) =
+                (key_of(STATE, request.key.as_bytes()), self.now + request.timeout);
+            let has_read = request.level == Level::One;
+            let call = Call { ticket, request, key, deadline, ask_at: self.now, has_read };
+            match self.admit(&call.request) {
+                Err(failure) => self.answer(ticket, Err(failure), out),
+                Ok(()) if self.is_behind(&call) => self.wait_for_token(call, out),
+                Ok(()) => self.start(call, out),
+            }
+        }
+    }
+
+    fn admit(&self, request: &Request) -> Result<(), Failure> {
+        let longest =
+            request.idempotency_key.iter().map(Bytes::len).fold(request.key.len(), usize::max);
+        if longest > KEY_BYTES_MAX {
+            return Err(Failure::TooLarge(format!(
+                "a key has {longest} bytes, but the limit is {KEY_BYTES_MAX}; use a shorter one"
+            )));
+        }
+        if !self.may_write() {
+            return Err(Failure::NoReplica);
+        }
+        if self.calls > CALLS_MAX { Err(Failure::Busy(CALLS_MAX)) } else { Ok(()) }
+    }
+
+    pub(super) fn may_write(&self) -> bool {
+        // A running writer is closed only if its node was out of the view. Its dots count as seen.
+        let is_closed = self.progress.rounds.closed.contains_key(&self.last.writer)
+            && !self.config.bugs.has(Mutant::ClosedWriterWrites);
+        !is_closed && self.progress.view.has(self.config.node)
+    }
+
+    fn is_behind(&self, call: &Call) -> bool {
+        let Some(after) = &call.request.after else { return false };
+        let (mut context, known) = (self.store.record(&call.key).context, self.stability());
+        context.add_stable(after, known.stable, known.closed);
+        !context.includes(after, known.closed) && !self.has_bug_in_outage(Mutant::TokenIgnored)
+    }
+
+    fn wait_for_token(&mut self, mut call: Call, out: &mut Vec<Effect>) {
+        if self.now >= call.deadline {
+            return self.answer(call.ticket, Err(Failure::Behind), out);
+        }
+        if self.now >= call.ask_at {
+            call.ask_at = self.now + self.config.retry_after;
+            self.fetch(&call, out);
+        }
+        self.behind.push(call);
+    }
+
+    pub(super) fn tick_behind(&mut self, out: &mut Vec<Effect>) {
+        std::mem::take(&mut self.behind).into_iter().for_each(|it| self.wait_for_token(it, out));
+    }
+
+    /// Starts the calls whose session tokens this replica has reached.
+    pub(super) fn start_caught_up(&mut self, out: &mut Vec<Effect>) {
+        if !std::mem::take(&mut self.reads.has_merged) {
+            return;
+        }
+        for call in std::mem::take(&mut self.behind) {
+            if self.is_behind(&call) { self.behind.push(call) } else { self.start(call, out) }
+        }
+    }
+
+    /// Runs a call, unless it must merge other replicas first.
+    pub(super) fn start(&mut self, call: Call, out: &mut Vec<Effect>) {
+        let result = match &call.request.action {
+            Action::Query(_) if call.has_read => return self.run_query(call, out),
+            Action::Query(_) => Ok(None),
+            Action::Command(command) => self.run_once(&call, Some(command), out),
+            Action::Delete => self.run_once(&call, None, out),
+        };
+        match result {
+            Ok(Some(answered)) => self.add_write(call, answered, out),
+            Ok(None) => self.add_read(call, out),
+            Err(failure) => self.answer(call.ticket, Err(failure), out),
+        }
+    }
+
+    /// Answers a query from this replica's record.
+    fn run_query(&mut self, call: Call, out: &mut Vec<Effect>) {
+        let Action::Query(query) = &call.request.action else { return };
+        let record = self.store.record(&call.key);
+        out.push(Effect::Ran(call.ticket, None));
+        match self.config.machine.answer(&record, query) {
+            Ok(reply) => self.answer_when_durable(&call, self.answered(&call, reply, record), out),
+            Err(failure) => self.answer(call.ticket, Err(failure), out),
+        }
+    }
+
+    /// Runs a command, or a delete, unless this replica has the change of an earlier attempt.
+    /// Returns `None` if the call must merge other replicas first.
+    fn run_once(
+        &mut self,
+        call: &Call,
+        command: Option<&Bytes>,
+        out: &mut Vec<Effect>,
+    ) -> Result<Option<Answered>, Failure> {
+        let Some(name) = call.request.idempotency_key.as_deref().map(unquoted) else {
+            return Ok(self.run(call, command, None, out)?.map(|ran| ran.answered));
+        };
+        let tag = XxHash3_128::oneshot(&to_compact(&(key_of(ATTEMPT, &name), &call.key, command)));
+        let key = self.attempt_key(&call.request.key, &name);
+        let mut attempts = self.store.record(&key);
+        if let Some(repeated) = self.find_attempt(call, &attempts, tag)? {
+            self.share(&key);
+            return Ok(Some(repeated));
+        }
+        if attempts.items.is_empty() && self.store.attempts >= self.config.keys_max {
+            return Err(Failure::TooManyKeys(self.config.keys_max));
+        }
+        let Some(Ran { answered, dot, in_runs }) = self.run(call, command, Some(tag), out)? else {
+            return Ok(None);
+        };
+        let reply = Some(answered.reply.clone()).filter(|it| it.len() <= KEPT_REPLY_BYTES_MAX);
+        let in_runs = (!in_runs.is_empty()).then(|| (call.key.clone(), in_runs));
+        // A clock that is behind must not make the key expire early.
+        let wall = self.agreed_time().map_or(self.wall, |agreed| agreed.max(self.wall));
+        let attempt = to_compact(&Attempt { tag, dot, reply, in_runs });
+        let item = Item::Timed(HybridTime { wall, counter: 0 }, attempt);
+        attempts.insert(Bytes::new(), self.last.advance(), item);
+        self.write_own(&key, attempts, out);
+        Ok(Some(answered))
+    }
+
+    /// Returns the key in the store for an idempotency key of a call to `state`.
+    fn attempt_key(&self, state: &str, name: &[u8]) -> Bytes {
+        let whole = key_of(ATTEMPT, name);
+        let scoped = key_of(ATTEMPT, &scoped_to_state(state.as_bytes(), name));
+        let has = |key| !self.store.record(key).items.is_empty();
+        // A key that an earlier version has stored counts for the whole group until it expires.
+        let is_raised = self.progress.framework >= SCOPED_KEYS_FROM;
+        if has(&scoped) || is_raised && !has(&whole) { scoped } else { whole }
+    }
+
+    /// Returns the answer to an earlier attempt of a call, if its change has arrived, too.
+    fn find_attempt(
+        &self,
+        call: &Call,
+        record: &Record,
+        tag: u128,
+    ) -> Result<Option<Answered>, Failure> {
+        let (same, others): (Vec<_>, Vec<_>) = attempts(record).partition(|it| it.tag == tag);
+        if same.is_empty() {
+            return if others.is_empty() { Ok(None) } else { Err(Failure::KeyReused) };
+        }
+        let record = self.store.record(&call.key);
+        let has_arrived = |it: &Attempt| it.dot.is_none_or(|dot| self.has_seen(&record, dot));
+        let Some(attempt) = same.into_iter().find(has_arrived) else { return Ok(None) };
+        Ok(Some(self.answered(call, attempt.reply.ok_or(Failure::ReplyDropped)?, record)))
+    }
+
+    /// Runs a command, or a delete. Returns `None`, and changes nothing, if the call must merge
+    /// other replicas first.
+    fn run(
+        &mut self,
+        call: &Call,
+        command: Option<&Bytes>,
+        tag: Option<u128>,
+        out: &mut Vec<Effect>,
+    ) -> Result<Option<Ran>, Failure> {
+        if !self.journal.has_room() {
+            let is_full = self.journal.is_full;
+            return Err(if is_full { Failure::StorageFull } else { Failure::Busy(self.calls) });
+        }
+        if !self.may_write() {
+            return Err(Failure::NoReplica);
+        }
+        let before = self.store.record(&call.key);
+        let is_crowded = tag.is_some()
+            && self.progress.framework >= SCOPED_KEYS_FROM
+            && before.keyed_additions() >= KEYED_ADDITIONS_MAX;
+        let (time, last) = (self.clock.tick(self.wall), self.last.advance());
+        let in_runs = is_crowded.then(Vec::new);
+        let (mut edit, mut cx) =
+            (Edit { record: before.clone(), last, time, tag, in_runs }, self.cx());
+        let reply = match command {
+            Some(command) => self.config.machine.apply(&mut edit, &mut cx, command)?,
+            None => {
+                cx.note_removal();
+                edit.record.remove_under(&[], &mut edit.last);
+                NIL
+            }
+        };
+        let Edit { mut record, last, in_runs, .. } = edit;
+        self.last = last;
+        let dot = (record.items != before.items).then_some(last);
+        // A command that changes nothing may have looked for something to remove.
+        let may_remove = cx.has_removed() || dot.is_none();
+        if may_remove && !call.has_read && !self.has_bug_in_outage(Mutant::RemovalWithoutRead) {
+            return Ok(None);
+        }
+        if dot.is_some() {
+            record.context.add(last);
+            check_size(&before, &record, last.writer)?;
+            if command.is_none() && self.has_bug_in_outage(Mutant::DeleteLeavesNoMark) {
+                record = Record::default();
+            }
+            self.write_own(&call.key, record.clone(), out);
+        }
+        out.push(Effect::Ran(call.ticket, dot));
+        let answered = self.answered(call, reply, record);
+        Ok(Some(Ran { answered, dot, in_runs: in_runs.unwrap_or_default() }))
+    }
+
+    /// Returns the answer to a call, with all changes that it is based on.
+    fn answered(&self, call: &Call, reply: Bytes, Record { mut context, .. }: Record) -> Answered {
+        call.request.after.iter().for_each(|after| context.merge(after));
+        // A stable delete has left no dots. Each member has finished the previous round, and so has
+        // that delete. An old disk image, or a removed node, has not.
+        if !self.config.bugs.has(Mutant::TokenWithoutRound) {
+            context.folded = context.folded.max(self.progress.stable.folded.saturating_sub(1));
+        }
+        Answered { reply, context }
+    }
+
+    fn cx(&self) -> Cx {
+        // Commands have no position, but their random numbers must differ.
+        let index = Index(XxHash3_64::oneshot_with_seed(
+            self.last.writer.0,
+            &self.last.number.to_le_bytes(),
+        ));
+        let cx = Cx::new(self.config.group, index, self.wall);
+        cx.with_version(self.progress.view.version).of_writer(self.last)
+    }
+
+    /// Stores a record that this replica has changed, and sends it to the others.
+    pub(super) fn write_own(&mut self, key: &Bytes, record: Record, out: &mut Vec<Effect>) {
+        self.seen.raise(self.last.writer, self.last.number);
+        self.write(key, record, out);
+        self.share(key);
+    }
+}
+
+/// Refuses a change that makes a record too large. A record that merges have made too large can
+/// still be made smaller, but no writer's part of it may grow beyond the limit.
+fn check_size(before: &Record, after: &Record, writer: Writer) -> Result<(), Failure> {
+    let fits = |of| after.live_bytes(of) <= RECORD_BYTES_MAX.max(before.live_bytes(of));
+    let new = after.live_bytes(None);
+    if new <= RECORD_BYTES_MAX || fits(None) && fits(Some(writer)) {
+        return Ok(());
+    }
+    Err(Failure::TooLarge(format!(
+        "the state of this key would take {new} bytes, but the limit is {RECORD_BYTES_MAX}; remove \
+         something, or spread the data over more keys"
+    )))
+}

@@ -1,0 +1,92 @@
+//! The known bugs of eventual groups.
+
+crate::base::bug_switch::mutants! {
+    pinned by test, "the test",
+        seldom LateMessageTaken | EarlierPullCounts | ClosedWriterWrites | TokenWithoutRound
+            | RepeatInRunCounts;
+    /// ABD-P04.
+    StoreAnsweredBeforeDurable = "eventual-store-answered-before-durable", "bugs_are_caught",
+        "a replica confirms a write only when it is durable";
+    /// A write at the level `one` would be in memory only.
+    OwnDiskAssumed = "eventual-own-disk-assumed", "bugs_are_caught",
+        "the node that runs a command counts itself only when the change is durable";
+    /// QRP-P02.
+    HintCountsAsReplica = "eventual-hint-counts-as-replica", "bugs_are_caught",
+        "a hint for a replica does not count for the level of a write";
+    /// QRP-P01.
+    TooFewMeansNotApplied = "eventual-too-few-means-not-applied", "bugs_are_caught",
+        "a command that ran and reached too few replicas has an unknown outcome";
+    /// Two quorums would not have to overlap.
+    ReadQuorumTooSmall = "eventual-read-quorum-too-small", "bugs_are_caught",
+        "a read merges as many replicas as its level says";
+    /// An empty replica would stand in for one that has the data.
+    NewReplicaCounts = "eventual-new-replica-counts", "bugs_are_caught",
+        "a new replica counts only after it has copied the data";
+    /// That one may lack the last writes.
+    CopiedFromOne = "eventual-copied-from-one", "bugs_are_caught",
+        "a new replica copies from a majority of the others";
+    /// The data that it stored alone would return.
+    RemovedNodeMerges = "eventual-removed-node-merges", "bugs_are_caught",
+        "replicas ignore a node that was removed";
+    /// EVC-P06.
+    WriterReused = "eventual-writer-reused", "bugs_are_caught",
+        "a node writes under a new identity after each start";
+    /// ABD-P07.
+    DeleteLeavesNoMark = "eventual-delete-leaves-no-mark", "bugs_are_caught",
+        "a delete keeps the dots that it has seen";
+    /// EVC-P04.
+    MarkDroppedEarly = "eventual-mark-dropped-early", "bugs_are_caught",
+        "the mark of a delete stays until it is stable";
+    /// A late message or an old disk would bring deleted items back.
+    StableDotsForgotten = "eventual-stable-dots-forgotten", "bugs_are_caught",
+        "a replica counts the stable dots as seen by all its records";
+    /// A replica that is down would miss what the others drop.
+    RoundEndsWithMajority = "eventual-round-ends-with-majority", "bugs_are_caught",
+        "a round needs all replicas";
+    /// The additions before a delete would return with the writer's next one.
+    ResetMarkDropped = "eventual-reset-mark-dropped", "bugs_are_caught",
+        "the mark of a reset stays while a run that it has shortened exists";
+    /// A delete that is concurrent with a fold would remove nothing.
+    SumSurvivesReset = "eventual-sum-survives-reset", "bugs_are_caught",
+        "a reset that has seen all parts of a sum removes the sum";
+    /// Its next addition would count the whole run again.
+    OpenRunFolded = "eventual-open-run-folded", "bugs_are_caught",
+        "a run is folded only when its writer is closed";
+    /// Additions would be in two sums.
+    EveryReplicaFolds = "eventual-every-replica-folds", "bugs_are_caught",
+        "only one replica folds counters";
+    /// A repeat at a node that was cut off would count again.
+    RepeatFoldedEarly = "eventual-repeat-folded-early", "bugs_are_caught",
+        "an addition keeps its idempotency key until all replicas have it";
+    /// A node that was away would acknowledge a delete that removes nothing.
+    RemovalWithoutRead = "eventual-removal-without-read", "bugs_are_caught",
+        "a removal merges as many replicas as its level says before it runs";
+    /// Callers would not read their own writes.
+    TokenIgnored = "eventual-token-ignored", "bugs_are_caught",
+        "a call waits for the changes that its session token names";
+    /// EVC-P01.
+    NoAntiEntropy = "eventual-no-anti-entropy", "bugs_are_caught",
+        "replicas compare hash trees, and pull what differs";
+    /// A restart would lose records.
+    CompactedBeforeRewritten = "eventual-compacted-before-rewritten", "bugs_are_caught",
+        "old journal records are released only when all keys are written again";
+    /// A change would appear after the changes that are concurrent with it have become stable.
+    #[doc(hidden)]
+    LateMessageTaken = "eventual-late-message-taken", "late_message_is_dropped",
+        "a replica drops a message that is two rounds old";
+    /// Dots would become stable although a replica lacks them.
+    #[doc(hidden)]
+    EarlierPullCounts = "eventual-earlier-pull-counts", "round_needs_its_own_pulls",
+        "a pull counts for the round in which the peer was";
+    /// The other replicas would take its changes for deleted ones.
+    #[doc(hidden)]
+    ClosedWriterWrites = "eventual-closed-writer-writes", "closed_writer_refuses_commands",
+        "a closed writer writes nothing";
+    /// The token of a deleted key would require nothing.
+    #[doc(hidden)]
+    TokenWithoutRound = "eventual-token-without-round", "token_outlives_the_mark",
+        "a session token has the round, which stands for the marks that are gone";
+    /// After many additions under keys, a repeat at a node that was cut off would count again.
+    RepeatInRunCounts = "eventual-repeat-in-run-counts", "repeats_count_once_after_a_long_cut",
+        "an addition that has run twice under one idempotency key is cancelled once";
+}

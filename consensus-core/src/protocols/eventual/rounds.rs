@@ -1,0 +1,308 @@
+//! Follows the views and rounds of the group's log, reports this replica's progress in them, and
+//! proposes the next ones.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{
+    call::Level,
+    host::Effect,
+    journal::Progress,
+    message::{Body, Report},
+    metadata::{Metadata, MetadataCommand},
+    mutant::Mutant,
+    replica::Replica,
+    view::{Members, View},
+};
+use crate::{
+    base::time::{Time, WallTime},
+    contract::membership::voters::NodeId,
+    state::dot::{Context, VersionVector, Writer},
+};
+
+/// Peers that are up have connected to a node this long after its start.
+const RECONNECT_TIME: Duration = Duration::from_secs(3);
+
+/// What this replica knows of a peer.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Peer {
+    /// The last pull from it that has ended.
+    pulled: Option<Pulled>,
+    /// Its last report, the view and the round of it, and when it came.
+    report: Option<(Report, (u64, u64), Time)>,
+}
+
+/// A peer's state at the beginning of a pull.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pulled {
+    pub(super) began: Time,
+    pub(super) view: u64,
+    pub(super) round: u64,
+    pub(super) is_counted: bool,
+}
+
+/// This process's part in the present view.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Round {
+    /// The number of rounds that it has finished in this view, and the last of them.
+    pub(super) finished: u64,
+    last_finished: Option<u64>,
+    /// The members of the group's log.
+    target: Members,
+    has_seed: bool,
+    report_at: Time,
+    propose_at: Time,
+}
+
+impl Replica {
+    pub(super) fn on_metadata(
+        &mut self,
+        metadata: Metadata,
+        target: Members,
+        out: &mut Vec<Effect>,
+    ) {
+        let Metadata { view, rounds, seed } = metadata;
+        self.round.target = target;
+        // An earlier release may have stored the founders for a group that never began with them.
+        let own = &mut self.progress.view;
+        if own.number == 0 && view.as_ref().is_some_and(|it| it != own && !it.voters.is_empty()) {
+            own.voters.clear();
+        }
+        view.into_iter().for_each(|view| self.adopt_view(view, out));
+        if rounds.number <= self.progress.rounds.number {
+            return;
+        }
+        self.progress.rounds = rounds;
+        // The seed is in the journal before the round, so a crash between them repeats this.
+        self.round.has_seed = !seed.is_empty();
+        for (key, record) in &seed {
+            self.merge_regardless_of_room(key, record, out);
+        }
+        self.persist_progress(out);
+        self.hasten_pulls();
+    }
+
+    pub(super) fn adopt_view(&mut self, view: View, out: &mut Vec<Effect>) {
+        let own = &self.progress.view;
+        if view.number <= own.number && !own.voters.is_empty() || view.voters.is_empty() {
+            return;
+        }
+        self.hints.retain(|peer, _| view.has(*peer));
+        self.peers.retain(|peer, _| view.has(*peer));
+        self.progress.view = view;
+        self.view_token = self.persist_progress(out);
+        (self.round.finished, self.round.last_finished) = (0, None);
+        self.hasten_pulls();
+    }
+
+    /// Returns the last pull from a peer, if it began in the present view.
+    fn pulled_from(&self, peer: NodeId) -> Option<Pulled> {
+        self.peers.get(&peer)?.pulled.filter(|it| it.view == self.progress.view.number)
+    }
+
+    /// Returns how many other voters there are, how many of them this replica has pulled from, and
+    /// how many of these counted.
+    fn pulled_voters(&self) -> (usize, usize, usize) {
+        let voters = self.progress.view.voters.keys().filter(|node| **node != self.config.node);
+        let pulled: Vec<Pulled> = voters.clone().filter_map(|it| self.pulled_from(*it)).collect();
+        (voters.count(), pulled.len(), pulled.iter().filter(|it| it.is_counted).count())
+    }
+
+    /// Returns a time since which this replica has pulled from enough peers to make a quorum.
+    pub(super) fn complete_until(&self) -> Option<Time> {
+        let began = |node: &NodeId| match *node == self.config.node {
+            true => self.is_counted().then_some(self.now),
+            false => self.pulled_from(*node).filter(|it| it.is_counted).map(|it| it.began),
+        };
+        let mut times: Vec<Time> = self.progress.view.voters.keys().filter_map(began).collect();
+        times.sort_unstable();
+        times.into_iter().nth_back(self.progress.view.needed(Level::Quorum) - 1)
+    }
+
+    /// Ends the catching up after a start. It does not wait for peers that cannot be reached, but
+    /// leaves them time to connect.
+    pub(super) fn review_catching_up(&mut self) {
+        let Some(since) = self.catching_up_since else { return };
+        let is_done = |peer: &NodeId| {
+            let is_down = self.suspected.contains(peer) && self.now >= since + RECONNECT_TIME;
+            is_down || self.pulled_from(*peer).is_some()
+        };
+        let view = &self.progress.view;
+        let mut peers = view.voters.keys().filter(|node| **node != self.config.node);
+        if view.has(self.config.node) && (self.complete_until().is_some() || peers.all(is_done)) {
+            self.catching_up_since = None;
+        }
+    }
+
+    pub(super) fn on_pulled(&mut self, peer: NodeId, source: Pulled, out: &mut Vec<Effect>) {
+        self.peers.entry(peer).or_default().pulled = Some(source);
+        self.review_pulls(out);
+    }
+
+    /// Lets this replica count, and finishes the round, if it has pulled from enough peers.
+    fn review_pulls(&mut self, out: &mut Vec<Effect>) {
+        let (others, pulled, counted) = self.pulled_voters();
+        let is_hasty = self.config.bugs.has(Mutant::CopiedFromOne) && pulled > 0;
+        let is_voter = self.progress.view.voters.contains_key(&self.config.node);
+        if is_voter && !self.is_counted() && (2 * counted > others || pulled == others || is_hasty)
+        {
+            self.progress.copied_in = self.progress.view.number;
+            self.view_token = self.persist_progress(out);
+        }
+        let (round, others) = (self.progress.rounds.number, self.others());
+        let any_round = self.config.bugs.has(Mutant::EarlierPullCounts);
+        let is_done = |peer: &&NodeId| {
+            self.pulled_from(**peer).is_some_and(|it| it.round == round || any_round)
+        };
+        if self.round.last_finished == Some(round)
+            || !self.are_enough(others.iter().filter(is_done).count() + 1)
+        {
+            return;
+        }
+        (self.round.finished, self.round.last_finished) = (self.round.finished + 1, Some(round));
+        let before = std::mem::replace(&mut self.progress.stable, self.progress.rounds.stable());
+        let Progress { stable, rounds, .. } = &self.progress;
+        self.seen.retain(|writer| rounds.closed.get(writer).is_none_or(|it| *it > stable.folded));
+        let is_new = |closed: &u64| (before.folded + 1..=stable.folded).contains(closed);
+        self.sweep.begin(rounds.closed.values().any(is_new));
+        self.persist_progress(out);
+        (self.round.report_at, self.reads.has_merged) = (self.now, true);
+    }
+
+    /// Returns whether so many replicas are enough for a round.
+    fn are_enough(&self, replicas: usize) -> bool {
+        let all = self.progress.view.replicas().count();
+        replicas >= all || self.config.bugs.has(Mutant::RoundEndsWithMajority) && 2 * replicas > all
+    }
+
+    fn report(&self) -> Report {
+        let (others, _, counted) = self.pulled_voters();
+        let stability = self.stability();
+        let seen = Context { vector: self.seen.clone(), folded: 0 };
+        Report {
+            writer: self.last.writer,
+            wall: self.wall,
+            version: self.config.machine.version.min(self.config.version_max),
+            pulled: self
+                .others()
+                .into_iter()
+                .filter(|it| self.pulled_from(*it).is_some())
+                .collect(),
+            is_synced: self.is_counted() && 2 * (counted + 1) > others + 1,
+            has_finished: self.round.last_finished == Some(self.progress.rounds.number),
+            wants_round: self.round.has_seed
+                || !self.store.pending.is_empty()
+                || !seen.dots().all(|dot| stability.has(dot)),
+            seen: seen.vector,
+        }
+    }
+
+    pub(super) fn on_report(&mut self, from: NodeId, sent_in: (u64, u64), report: Report) {
+        self.peers.entry(from).or_default().report = Some((report, sent_in, self.now));
+    }
+
+    pub(super) fn tick_rounds(&mut self, out: &mut Vec<Effect>) {
+        if !self.progress.view.has(self.config.node) {
+            return;
+        }
+        if self.now >= self.round.report_at {
+            self.review_pulls(out);
+            self.round.report_at = self.now + self.config.sync_every;
+            let (report, after) = (self.report(), self.journal.latest());
+            for peer in self.others() {
+                self.send_after(after, peer, Body::Report(report.clone()), out);
+            }
+        }
+        if self.now >= self.round.propose_at && self.is_first_trusted() {
+            self.propose(out);
+        }
+    }
+
+    /// Returns whether this replica has the lowest id among the voters that it trusts, and that are
+    /// still members of the group's log.
+    pub(super) fn is_first_trusted(&self) -> bool {
+        let Members { voters, learners } = &self.round.target;
+        let is_member = |node: &&NodeId| voters.contains(node) || learners.contains(node);
+        let mut voters = self.progress.view.voters.keys().filter(is_member);
+        voters.find(|node| !self.suspected.contains(node)) == Some(&self.config.node)
+    }
+
+    /// Proposes the next view or the end of the round, if the reports allow it.
+    fn propose(&mut self, out: &mut Vec<Effect>) {
+        let Progress { view, rounds, .. } = &self.progress;
+        let own = self.report();
+        let peers = self.peers.iter().filter_map(|(node, peer)| {
+            let (report, (sent_in, round), _) = peer.report.as_ref()?;
+            (*sent_in == view.number).then_some((*node, report, *round))
+        });
+        let reports: Vec<_> = peers.chain([(self.config.node, &own, rounds.number)]).collect();
+        let command = self.next_view(&reports).or_else(|| self.end_of_round(&reports));
+        // This replica's own progress must be durable, as that in the reports of its peers is.
+        if let Some(command) = command.filter(|_| self.progress_token <= self.journal.durable) {
+            self.round.propose_at = self.now + self.config.sync_every;
+            out.push(Effect::Propose(command));
+        }
+    }
+
+    fn next_view(&self, reports: &[(NodeId, &Report, u64)]) -> Option<MetadataCommand> {
+        let (view, target) = (&self.progress.view, &self.round.target);
+        let lowest = reports.iter().map(|(_, report, _)| report.version).min();
+        let common = lowest.filter(|_| reports.len() == view.replicas().count());
+        let version = common.map_or(view.version, |common| common.max(view.version));
+        let next = view.toward(target, version).filter(|_| !target.voters.is_empty())?;
+        let synced = reports.iter().filter(|(_, report, _)| report.is_synced).count();
+        // If a majority is removed, the voters that stay can only get what they have themselves.
+        let staying = || view.voters.keys().filter(|node| target.voters.contains(node));
+        let has_pulled = |node: &NodeId| {
+            let report = reports.iter().find(|(from, ..)| from == node);
+            report
+                .is_some_and(|(_, it, _)| staying().all(|of| of == node || it.pulled.contains(of)))
+        };
+        let is_settled = 2 * synced > view.voters.len() || staying().all(has_pulled);
+        is_settled.then_some(MetadataCommand::SetView(next))
+    }
+
+    fn end_of_round(&self, reports: &[(NodeId, &Report, u64)]) -> Option<MetadataCommand> {
+        let (view, round) = (self.progress.view.number, self.progress.rounds.number);
+        let finished = reports.iter().filter(|(_, it, of)| it.has_finished && *of == round);
+        let (mut seen, mut writers, mut count) =
+            (VersionVector::default(), BTreeSet::<Writer>::new(), 0);
+        let mut is_wanted = false;
+        for (_, report, _) in finished {
+            seen.merge(&report.seen);
+            writers.insert(report.writer);
+            (count, is_wanted) = (count + 1, is_wanted || report.wants_round);
+        }
+        // A writer that has ended is still to be closed.
+        let stable = self.progress.rounds.stable().vector;
+        is_wanted |= stable.iter().any(|(writer, _)| !writers.contains(writer));
+        let seen = Context { vector: seen, folded: 0 };
+        (is_wanted && self.are_enough(count)).then_some(MetadataCommand::EndRound {
+            view,
+            round,
+            seen,
+            writers,
+        })
+    }
+
+    /// Returns the wall time of each replica, as far as this one knows it.
+    fn clocks(&self) -> impl Iterator<Item = (NodeId, WallTime)> {
+        let peers = self.peers.iter().filter_map(|(node, peer)| {
+            let (report, _, received) = peer.report.as_ref()?;
+            Some((*node, report.wall + self.now.since(*received)))
+        });
+        peers.chain([(self.config.node, self.wall)])
+    }
+
+    /// Returns the latest time that the clocks of a majority have reached, if so many are known.
+    pub(super) fn agreed_time(&self) -> Option<WallTime> {
+        let mut times: Vec<WallTime> = self.clocks().map(|(_, time)| time).collect();
+        times.sort_unstable();
+        times.into_iter().nth_back(self.progress.view.replicas().count() / 2)
+    }
+
+    pub(super) fn clocks_ahead(&self) -> Vec<NodeId> {
+        let agreed = self.agreed_time().unwrap_or(self.wall);
+        let ahead = self.clocks().filter(|(_, it)| it.since(agreed) > self.config.clock_error_max);
+        ahead.map(|(node, _)| node).collect()
+    }
+}

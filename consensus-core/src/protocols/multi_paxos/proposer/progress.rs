@@ -1,0 +1,149 @@
+//! The messages that a leader has sent to one acceptor, and the answers.
+
+use std::collections::VecDeque;
+
+use super::batches::{Batch, Batches};
+use crate::{
+    base::time::Time,
+    contract::{
+        log::Index,
+        process::{Address, Effect, Effects},
+    },
+    protocols::multi_paxos::{Ballot, Config, Message, Role},
+};
+
+/// After how many heartbeat intervals an unanswered Accept is treated as lost.
+const LOST_AFTER: u64 = 2;
+
+/// A leader's view of one acceptor.
+#[derive(Clone, Debug)]
+pub(super) struct Progress {
+    to: Address,
+    /// The first slot that was not sent yet.
+    next: Index,
+    /// The unanswered Accepts, in the order in which they were sent.
+    unanswered: VecDeque<UnansweredAccept>,
+    unanswered_bytes: usize,
+    /// The last slot that it is known to have accepted.
+    accepted: Index,
+    /// The latest round of heartbeats that it has answered.
+    round: u64,
+    /// When its last message arrived.
+    last_message: Option<Time>,
+}
+
+#[derive(Clone, Debug)]
+struct UnansweredAccept {
+    first: Index,
+    last: Index,
+    bytes: usize,
+    /// The heartbeat interval in which it was sent.
+    interval: u64,
+}
+
+impl Progress {
+    pub(super) fn begin(to: Address, next: Index) -> Self {
+        Self {
+            to,
+            next,
+            unanswered: VecDeque::new(),
+            unanswered_bytes: 0,
+            accepted: Index::ZERO,
+            round: 0,
+            last_message: None,
+        }
+    }
+
+    /// Returns the latest round of heartbeats that it has answered.
+    pub(super) fn round(&self) -> u64 {
+        self.round
+    }
+
+    /// Returns the last slot that it is known to have accepted.
+    pub(super) fn accepted(&self) -> Index {
+        self.accepted
+    }
+
+    /// Returns when its last message arrived.
+    pub(super) fn last_message(&self) -> Option<Time> {
+        self.last_message
+    }
+
+    /// Notes that a message has arrived.
+    pub(super) fn note_message(&mut self, now: Time) {
+        self.last_message = Some(now);
+    }
+
+    /// Notes that it has answered a round of heartbeats.
+    pub(super) fn on_round(&mut self, round: u64) {
+        self.round = self.round.max(round);
+    }
+
+    /// Notes that it has accepted the slots from `first` to `last`.
+    pub(super) fn on_accepted(&mut self, first: Index, last: Index) {
+        self.accepted = self.accepted.max(last);
+        // Usually this is the oldest one, so the search ends at once.
+        let at = self.unanswered.iter().position(|it| it.first >= first && it.last <= last);
+        if let Some(unanswered) = at.and_then(|at| self.unanswered.remove(at)) {
+            self.unanswered_bytes -= unanswered.bytes;
+        }
+    }
+
+    /// Sends the values that were not sent yet, while there is space in the window.
+    pub(super) fn send(
+        &mut self,
+        (ballot, interval): (Ballot, u64),
+        batches: &Batches,
+        config: &Config,
+        out: &mut Effects<Role>,
+    ) {
+        // Chosen slots are not sent any more: the acceptor's learner requests them from other
+        // nodes.
+        let from = self.next.max(batches.chosen().next());
+        for batch in batches.from(from) {
+            if !self.has_room(config) {
+                return;
+            }
+            self.propose(ballot, interval, batch, batches.chosen(), out);
+        }
+    }
+
+    /// Sends values again that have been unanswered for too long and are not chosen.
+    pub(super) fn send_again(
+        &mut self,
+        (ballot, interval): (Ballot, u64),
+        batches: &Batches,
+        config: &Config,
+        out: &mut Effects<Role>,
+    ) {
+        let late = |unanswered: &mut UnansweredAccept| unanswered.interval + LOST_AFTER <= interval;
+        while let Some(unanswered) = self.unanswered.pop_front_if(late) {
+            self.unanswered_bytes -= unanswered.bytes;
+            if let Some(batch) = batches.unchosen(unanswered.first, config.needed_to_choose()) {
+                self.propose(ballot, interval, batch, batches.chosen(), out);
+            }
+        }
+    }
+
+    fn propose(
+        &mut self,
+        ballot: Ballot,
+        interval: u64,
+        batch: &Batch,
+        chosen: Index,
+        out: &mut Effects<Role>,
+    ) {
+        let Batch { first, last, values, bytes, .. } = batch;
+        let (first, last, bytes, values) = (*first, *last, *bytes, values.clone());
+        self.next = self.next.max(last.next());
+        self.unanswered.push_back(UnansweredAccept { first, last, bytes, interval });
+        self.unanswered_bytes += bytes;
+        let message = Message::Accept { ballot, first, values, chosen };
+        out.push(Effect::Send { to: self.to, message, after: None });
+    }
+
+    fn has_room(&self, config: &Config) -> bool {
+        self.unanswered.len() < config.accept_window()
+            && self.unanswered_bytes < config.accept_window_bytes()
+    }
+}

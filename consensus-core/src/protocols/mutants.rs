@@ -1,0 +1,187 @@
+//! The list of all known bugs that can be put back.
+//!
+//! Each release may add bugs, so programs must not match on them exhaustively. Bugs that were added
+//! after the first release are hidden from the documentation, and come last.
+
+use std::{fmt, str::FromStr};
+
+use crate::{
+    client,
+    protocols::{
+        atomic_commit, directory, eventual, multi_paxos, pbft, raft, saga,
+        single_decree::{fast_paxos, paxos},
+    },
+    state::{replica, transaction},
+    storage::{identity, snapshot},
+};
+
+/// Creates [`Bug`] from the parts that have known bugs. Each part names the function that returns
+/// the script or test for a rule.
+macro_rules! known_bugs {
+    ($($(#[$attribute:meta])* $part:ident($mutant:ty), $pinned_by:ident;)+) => {
+        /// A known bug of any part.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Bug {
+            $($(#[$attribute])* $part($mutant),)+
+        }
+
+        impl Bug {
+            /// Returns all bugs.
+            pub fn all() -> impl Iterator<Item = Self> {
+                let none = std::iter::empty();
+                $(let none = none.chain(<$mutant>::ALL.iter().copied().map(Self::$part));)+
+                none
+            }
+
+            /// Returns the name, which is unique.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$part(mutant) => mutant.name(),)+
+                }
+            }
+
+            /// Returns whether a few thousand random runs do not show the bug reliably.
+            pub fn is_seldom(self) -> bool {
+                match self {
+                    $(Self::$part(mutant) => mutant.is_seldom(),)+
+                }
+            }
+
+            /// Returns the rule that is broken.
+            pub fn rule(self) -> &'static str {
+                match self {
+                    $(Self::$part(mutant) => mutant.rule(),)+
+                }
+            }
+
+            /// Returns the golden script or the test that checks the rule.
+            pub fn pinned_by(self) -> &'static str {
+                match self {
+                    $(Self::$part(mutant) => mutant.$pinned_by(),)+
+                }
+            }
+        }
+    };
+}
+
+known_bugs! {
+    /// Of Raft.
+    Raft(raft::Mutant), script;
+    /// Of the replica, which applies commands.
+    Replica(replica::Mutant), test;
+    /// Of the client, which sends commands.
+    Client(client::Mutant), test;
+    /// Of the storage of snapshots.
+    Snapshot(snapshot::Mutant), test;
+    /// Of Paxos.
+    Paxos(paxos::Mutant), script;
+    /// Of Multi-Paxos.
+    MultiPaxos(multi_paxos::Mutant), script;
+    /// Of Fast Paxos.
+    FastPaxos(fast_paxos::Mutant), script;
+    /// Of sagas.
+    Saga(saga::Mutant), test;
+    /// Of the checks of a node's identity.
+    #[doc(hidden)]
+    Identity(identity::Mutant), test;
+    /// Of transactions across groups.
+    #[doc(hidden)]
+    Transaction(transaction::Mutant), test;
+    /// Of Paxos Commit.
+    #[doc(hidden)]
+    PaxosCommit(atomic_commit::paxos_commit::Mutant), test;
+    /// Of three-phase commit.
+    #[doc(hidden)]
+    ThreePhaseCommit(atomic_commit::three_phase::Mutant), test;
+    /// Of PBFT.
+    #[doc(hidden)]
+    Pbft(pbft::Mutant), test;
+    /// Of eventual groups.
+    #[doc(hidden)]
+    Eventual(eventual::Mutant), test;
+    /// Of the directory.
+    #[doc(hidden)]
+    Directory(directory::Mutant), test;
+}
+
+impl Bug {
+    /// Returns the bugs that a group under Raft can show: those of Raft, the replica, the client,
+    /// snapshots and identities.
+    pub fn of_raft() -> impl Iterator<Item = Self> {
+        let raft = raft::Mutant::ALL.iter().copied().map(Self::Raft);
+        let replica = replica::Mutant::ALL.iter().copied().map(Self::Replica);
+        let client = client::Mutant::ALL.iter().copied().map(Self::Client);
+        let snapshot = snapshot::Mutant::ALL.iter().copied().map(Self::Snapshot);
+        let identity = identity::Mutant::ALL.iter().copied().map(Self::Identity);
+        raft.chain(replica).chain(client).chain(snapshot).chain(identity)
+    }
+
+    /// Returns the bugs in how hosts handle releases, clocks and disks, with any protocol.
+    pub fn of_hosts() -> impl Iterator<Item = Self> {
+        use replica::Mutant;
+        let replica = [
+            Mutant::UnreadableSkipped,
+            Mutant::OlderProgramGoesOn,
+            Mutant::OwnVersionUsed,
+            Mutant::RaisedTooEarly,
+            Mutant::ProposedUnchecked,
+            Mutant::SnapshotUnreadable,
+            Mutant::OwnClockStamped,
+        ];
+        let disk = Self::Identity(identity::Mutant::OldDiskAccepted);
+        replica.into_iter().map(Self::Replica).chain([disk])
+    }
+
+    /// Returns the bugs that a decision by Paxos can show.
+    pub fn of_paxos() -> impl Iterator<Item = Self> {
+        paxos::Mutant::ALL.iter().copied().map(Self::Paxos)
+    }
+
+    /// Returns the bugs that only a group under Multi-Paxos can show.
+    pub fn of_multi_paxos() -> impl Iterator<Item = Self> {
+        multi_paxos::Mutant::ALL.iter().copied().map(Self::MultiPaxos)
+    }
+
+    /// Returns the bugs that a decision by Fast Paxos can show.
+    pub fn of_fast_paxos() -> impl Iterator<Item = Self> {
+        fast_paxos::Mutant::ALL.iter().copied().map(Self::FastPaxos)
+    }
+
+    /// Returns the bugs that transactions can show.
+    pub fn of_transactions() -> impl Iterator<Item = Self> {
+        transaction::Mutant::ALL.iter().copied().map(Self::Transaction)
+    }
+
+    /// Returns the bugs that an eventual group can show.
+    pub fn of_eventual() -> impl Iterator<Item = Self> {
+        eventual::Mutant::ALL.iter().copied().map(Self::Eventual)
+    }
+
+    /// Returns the bugs that sagas can show.
+    pub fn of_sagas() -> impl Iterator<Item = Self> {
+        saga::Mutant::ALL.iter().copied().map(Self::Saga)
+    }
+}
+
+impl fmt::Display for Bug {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+/// No known bug has the requested name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no known bug is called {name:?}")]
+pub struct UnknownBug {
+    /// The name.
+    pub name: String,
+}
+
+impl FromStr for Bug {
+    type Err = UnknownBug;
+
+    fn from_str(name: &str) -> Result<Self, UnknownBug> {
+        let bug = Self::all().find(|bug| bug.name() == name);
+        bug.ok_or_else(|| UnknownBug { name: name.to_owned() })
+    }
+}

@@ -1,0 +1,84 @@
+//! Which requests and batches a replica accepts. The primary and the backups use the same checks,
+//! so a client cannot make a correct primary propose what backups refuse (PBFT-P14).
+
+use std::{collections::BTreeSet, time::Duration};
+
+use super::{
+    mutant::Mutant,
+    request::{Batch, REQUEST_BYTES_MAX, Request},
+    state::State,
+};
+use crate::state::{
+    replica,
+    replica::{BodyRef, EnvelopeRef, GroupCommand, KEY_BYTES_MAX},
+};
+
+/// The highest number of a request in a session. It leaves room to count on.
+const REQUEST_ID_MAX: u64 = u64::MAX / 2;
+
+impl State {
+    /// Keeps a client's request until it is executed. A repeated one starts no timer (PBFT-P17).
+    pub(super) fn on_request(&mut self, request: Request) {
+        if self.clients.is_fresh(&request.body)
+            && self.pool.has_room_for(&request)
+            && self.is_valid_request(&request)
+        {
+            self.pool.add(request, self.now);
+        }
+    }
+
+    fn is_valid_request(&self, request: &Request) -> bool {
+        let (config, body) = (&self.config, &request.body);
+        let is_replica = config.keyring().is_replica(body.client.key);
+        let has_valid_commands = || {
+            body.commands.iter().all(|entry| self.is_allowed(entry, is_replica))
+                && (body.commands.is_empty() || (config.byzantine.can_read)(&body.commands))
+        };
+        body.size() <= REQUEST_BYTES_MAX
+            && (is_replica || !body.wants_checkpoint)
+            && (config.verifier().is_signed_request(request)
+                || config.has_bug(Mutant::RequestsUnchecked))
+            && (has_valid_commands() || config.has_bug(Mutant::CommandsUnchecked))
+    }
+
+    /// Returns whether a correct primary may propose this batch now.
+    pub(super) fn is_valid_batch(&mut self, batch: &Batch) -> bool {
+        let Batch { time, requests } = batch;
+        let Some(own) = self.wall_time() else { return false };
+        let error = Duration::from_millis(own.0.abs_diff(time.0));
+        if error > self.config.byzantine.clock_error_max
+            && !self.config.has_bug(Mutant::TimeUnchecked)
+        {
+            tracing::warn!(
+                ?error,
+                "a proposal is late, or the primary's clock or this one is wrong"
+            );
+            self.on_wrong_time();
+            return false;
+        }
+        let ids: BTreeSet<_> = requests.iter().map(|it| (it.body.client, it.body.number)).collect();
+        (1..=REQUEST_BYTES_MAX).contains(&batch.size())
+            && ids.len() == requests.len()
+            && requests.iter().all(|it| self.pool.contains(it) || self.is_valid_request(it))
+    }
+
+    /// Returns whether a client may put this entry into the log. No single replica may move the
+    /// group's time or make it skip an entry.
+    pub(super) fn is_allowed(&self, entry: &[u8], is_replica: bool) -> bool {
+        let is_in_range = EnvelopeRef::read(entry).is_ok_and(|envelope| match envelope.body {
+            BodyRef::Open => true,
+            BodyRef::InSession { request, low, .. } => request.max(low).0 <= REQUEST_ID_MAX,
+            // A key in quotes may have each byte escaped.
+            BodyRef::Keyed { key, .. } => key.len() <= 2 * KEY_BYTES_MAX + 2,
+        });
+        // Only a leader's check keeps commands that read their index out of batches.
+        is_in_range
+            && (replica::Batch::in_entry(entry).is_none()
+                || self.config.has_bug(Mutant::EntryShared))
+            && match GroupCommand::in_entry(entry) {
+                None => true,
+                Some(GroupCommand::Raise { .. } | GroupCommand::Transaction(_)) => is_replica,
+                Some(GroupCommand::Advance { .. } | GroupCommand::PassOver { .. }) => false,
+            }
+    }
+}

@@ -1,0 +1,47 @@
+//! The settings that a host adds for a protocol whose replicas may lie.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::signing::Signer;
+use crate::state::{replica::StateType, state_machine::StateMachine};
+
+/// The keys and checks of a replica that does not trust the others.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ByzantineConfig {
+    /// The replica's key.
+    pub signer: Signer,
+    /// How far the time of a proposal may be from a backup's clock.
+    pub clock_error_max: Duration,
+    /// After how many batches the watermarks move, from 1 to 16. All replicas use the same value.
+    pub watermark_every: u64,
+    /// Returns whether this program can read all these entries.
+    pub can_read: fn(&[Bytes]) -> bool,
+}
+
+/// The default and maximum of `watermark_every`. It keeps a new view within one frame.
+pub(super) const WATERMARK_EVERY: u64 = 16;
+
+impl ByzantineConfig {
+    /// Returns the defaults for a replica of the state machine `S`.
+    pub fn new<S: StateMachine>(signer: Signer) -> Self {
+        Self::of_type(StateType::of::<S>(), signer)
+    }
+
+    /// Returns the same as [`Self::new`], for any type.
+    pub fn of_type(state: &StateType, signer: Signer) -> Self {
+        Self { can_read: state.can_read, ..Self::accepting_all(signer) }
+    }
+
+    /// Returns the defaults for a tool that reads a log and votes for nothing.
+    pub fn accepting_all(signer: Signer) -> Self {
+        Self {
+            signer,
+            clock_error_max: Duration::from_secs(10),
+            watermark_every: WATERMARK_EVERY,
+            can_read: |_| true,
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! Checkpoints: a quorum confirms a snapshot, and the log before it is removed (section 4.3).
+//!
+//! A replica whose log has grown requests a checkpoint through the log, so all replicas take their
+//! snapshots at the same position. Each reads its snapshot back, and signs the digest.
+
+use super::{
+    Pbft,
+    client_table::ClientTable,
+    evidence::Evidence,
+    message::{Checkpoint, Message, Sequence, Signed, StableCheckpoint},
+    mutant::Mutant,
+    part_digests::PartDigests,
+    record::Record,
+    request::Batch,
+    state::State,
+};
+use crate::{
+    base::{sorted::SortedMap, time::Time},
+    contract::{
+        membership::voters::NodeId,
+        process::{Effect, Effects},
+    },
+    storage::snapshot::{Cut, Order, SnapshotId},
+};
+
+/// The maximum number of snapshots that are written at once. A busy replica skips a checkpoint.
+const SAVING_MAX: usize = 2;
+
+/// The number of checkpoints of each replica that are kept while they are not stable.
+const UNSTABLE_MAX: usize = 3;
+
+/// The approximate memory of a decision without its batch.
+const DECISION_BYTES: usize = 1_024;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Checkpoints {
+    /// The checkpoint at which this replica's log begins.
+    pub(super) stable: StableCheckpoint,
+    /// The latest stable checkpoint. This replica may lack its snapshot.
+    pub(super) latest: StableCheckpoint,
+    pub(super) votes: SortedMap<NodeId, SortedMap<Sequence, Signed<Checkpoint>>>,
+    /// The positions whose snapshots are being written or read back.
+    pub(super) saving: Vec<Sequence>,
+    /// The client table at each checkpoint that is not stable yet.
+    tables: SortedMap<Sequence, ClientTable>,
+    /// The snapshots on this replica's disk.
+    pub(super) snapshots: SortedMap<SnapshotId, PartDigests>,
+    pub(super) host_state: HostState,
+    /// The commands and bytes since the last checkpoint.
+    growth: (u64, usize),
+    /// Whether the host has requested a checkpoint.
+    pub(super) is_wanted: bool,
+    next_request: Time,
+}
+
+/// Whether the host has the state on which the next batch is executed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum HostState {
+    #[default]
+    Present,
+    /// The host reads the snapshot after a restart.
+    Loading,
+    /// The state is missing or wrong. A snapshot must replace it.
+    Lost,
+}
+
+impl Checkpoints {
+    pub(super) fn has_state(&self) -> bool {
+        self.host_state == HostState::Present
+    }
+
+    pub(super) fn count_batch(&mut self, batch: &Batch) {
+        self.growth.0 += batch.requests.iter().map(|it| it.body.commands.len() as u64).sum::<u64>();
+        self.growth.1 += batch.size() + DECISION_BYTES;
+    }
+
+    pub(super) fn votes_of(&self, replica: NodeId) -> impl Iterator<Item = &Signed<Checkpoint>> {
+        self.votes.get(&replica).into_iter().flat_map(SortedMap::values)
+    }
+
+    pub(super) fn keep_vote(&mut self, vote: Signed<Checkpoint>) {
+        let votes = self.votes.entry(vote.signer).or_default();
+        votes.insert(vote.body.sequence(), vote);
+        if votes.len() > UNSTABLE_MAX {
+            votes.pop_first();
+        }
+    }
+}
+
+impl State {
+    /// Returns whether this replica's next request asks for a checkpoint.
+    pub(super) fn request_checkpoint_if_due(&mut self) -> bool {
+        let Checkpoints { growth: (commands, bytes), is_wanted, next_request, saving, .. } =
+            &self.checkpoints;
+        let limits = &self.config.log;
+        let is_due =
+            (*is_wanted || *commands >= limits.snapshot_entries || *bytes >= limits.snapshot_bytes)
+                && saving.is_empty()
+                && self.now >= *next_request
+                && self.wall_time().is_some_and(|time| self.clients.allows_checkpoint(time));
+        if is_due {
+            self.checkpoints.next_request = self.now + self.config.request_timeout();
+        }
+        is_due
+    }
+
+    /// Takes a snapshot after the last executed batch.
+    pub(super) fn take_checkpoint(&mut self, out: &mut Effects<Pbft>) {
+        let checkpoints = &mut self.checkpoints;
+        checkpoints.growth = (0, 0);
+        if checkpoints.saving.len() >= SAVING_MAX || self.executed < checkpoints.latest.sequence() {
+            return;
+        }
+        checkpoints.is_wanted = false;
+        checkpoints.saving.push(self.executed);
+        checkpoints.tables.insert(self.executed, self.clients.clone());
+        if checkpoints.tables.len() > UNSTABLE_MAX {
+            checkpoints.tables.pop_first();
+            tracing::warn!(
+                "no quorum has signed the last checkpoints, so the log keeps growing; check that \
+                 the state encodes to the same bytes on all nodes"
+            );
+        }
+        let membership = self.config.snapshot_membership();
+        out.push(Effect::Snapshot(Order::Take(Cut {
+            index: self.index,
+            term: self.executed.0,
+            membership,
+        })));
+    }
+
+    /// Handles that the digest of a snapshot is known. The replica signs it if it has taken it.
+    pub(super) fn on_snapshot_hashed(&mut self, snapshot: SnapshotId, out: &mut Effects<Pbft>) {
+        let (sequence, checkpoints) = (Sequence(snapshot.term), &mut self.checkpoints);
+        let is_own = checkpoints.saving.contains(&sequence);
+        checkpoints.saving.retain(|saving| *saving != sequence);
+        // After a restart with another release, the digest may differ from the one that was signed.
+        let is_new =
+            checkpoints.votes_of(self.config.id()).all(|own| own.body.sequence() < sequence);
+        if is_own
+            && is_new
+            && let Some(state) = checkpoints.snapshots.get(&snapshot).and_then(PartDigests::root)
+            && let Some(clients) = checkpoints.tables.get(&sequence).map(ClientTable::digest)
+        {
+            let vote = self.config.sign(Checkpoint { snapshot, state, clients });
+            self.persist(Record::Checkpoint(vote.clone()), out);
+            self.send_all(&Message::Checkpoint(vote.clone()), out);
+            self.checkpoints.keep_vote(vote);
+        }
+        self.count_checkpoints(sequence, out);
+        self.prune_snapshots(out);
+    }
+
+    pub(super) fn on_checkpoint(&mut self, vote: Signed<Checkpoint>, out: &mut Effects<Pbft>) {
+        let sequence = vote.body.sequence();
+        let known =
+            self.checkpoints.votes_of(vote.signer).find(|it| it.body.sequence() == sequence);
+        match known.cloned() {
+            Some(known) if known.body == vote.body => {}
+            Some(known) => self.on_evidence(Evidence::Checkpoints(known, vote), out),
+            None if sequence > self.checkpoints.latest.sequence()
+                && self.config.is_signed(&vote) =>
+            {
+                self.checkpoints.keep_vote(vote);
+                self.count_checkpoints(sequence, out);
+            }
+            None => {}
+        }
+    }
+
+    fn count_checkpoints(&mut self, sequence: Sequence, out: &mut Effects<Pbft>) {
+        let needed =
+            if self.config.has_bug(Mutant::CheckpointOfOne) { 1 } else { self.config.quorum() };
+        let Checkpoints { votes, tables, latest, .. } = &mut self.checkpoints;
+        let votes = || votes.values().filter_map(|votes| votes.get(&sequence));
+        let equal = |body: Checkpoint| votes().filter(move |it| it.body == body).take(needed);
+        if sequence > latest.sequence()
+            && let Some(vote) = votes().find(|vote| equal(vote.body).count() == needed)
+            && let Some(clients) =
+                tables.get(&sequence).filter(|it| it.digest() == vote.body.clients)
+        {
+            *latest = StableCheckpoint {
+                checkpoints: equal(vote.body).cloned().collect(),
+                clients: clients.clone(),
+            };
+        }
+        self.adopt_latest(out);
+    }
+
+    pub(super) fn on_stable(&mut self, proof: StableCheckpoint, out: &mut Effects<Pbft>) {
+        if proof.sequence() > self.checkpoints.latest.sequence()
+            && (self.config.proves_checkpoint(&proof)
+                || self.config.has_bug(Mutant::CheckpointUnproven))
+        {
+            self.checkpoints.latest = proof;
+            self.adopt_latest(out);
+        }
+    }
+
+    /// Begins the log at the latest stable checkpoint, once this replica has its snapshot.
+    pub(super) fn adopt_latest(&mut self, out: &mut Effects<Pbft>) {
+        let checkpoints = &self.checkpoints;
+        let Some(proven) = checkpoints.latest.checkpoint().copied() else { return };
+        let (sequence, is_lost) = (proven.sequence(), checkpoints.host_state == HostState::Lost);
+        let digest = checkpoints.snapshots.get(&proven.snapshot).and_then(PartDigests::root);
+        if digest != Some(proven.state) || sequence == checkpoints.stable.sequence() && !is_lost {
+            return;
+        }
+        let is_other =
+            |own: &Signed<Checkpoint>| own.body.sequence() == sequence && own.body != proven;
+        let differs = checkpoints.votes_of(self.config.id()).any(is_other);
+        if differs {
+            tracing::warn!(
+                position = sequence.0,
+                "this replica's state differs from that of a quorum, and is replaced; unless the \
+                 nodes run different releases, a command is not deterministic"
+            );
+        }
+        self.set_stable(checkpoints.latest.clone());
+        if is_lost || differs || self.executed < sequence {
+            out.push(Effect::Snapshot(Order::Restore(proven.snapshot)));
+            self.checkpoints.host_state = HostState::Present;
+            self.checkpoints.saving.clear();
+            self.reset_to_stable();
+            self.remove_stale_requests(out);
+        }
+        self.write_retained(out);
+        self.execute(out);
+    }
+
+    /// Forgets what is before a checkpoint. The last decisions are kept for slow replicas.
+    pub(super) fn set_stable(&mut self, proof: StableCheckpoint) {
+        let tail = self.config.window().min(self.config.log.tail_entries);
+        let kept = Sequence(proof.sequence().0.saturating_sub(tail)).next();
+        self.decisions = self.decisions.split_off(&kept);
+        self.batches = self.batches.split_off(&kept);
+        self.checkpoints.tables.retain(|sequence, _| *sequence > proof.sequence());
+        (self.checkpoints.latest, self.checkpoints.stable) = (proof.clone(), proof);
+    }
+
+    /// Continues the execution from the stable checkpoint.
+    pub(super) fn reset_to_stable(&mut self) {
+        let stable = &self.checkpoints.stable;
+        self.index =
+            stable.checkpoint().map_or(self.config.log.restored_index, |it| it.snapshot.index);
+        (self.executed, self.clients) = (stable.sequence(), stable.clients.clone());
+    }
+
+    /// Removes old snapshots, unless the durable records may still begin at one of them.
+    pub(super) fn prune_snapshots(&mut self, out: &mut Effects<Pbft>) {
+        if self.records.compaction.is_some() && !self.config.has_bug(Mutant::PrunedEarly) {
+            return;
+        }
+        let Checkpoints { stable, latest, snapshots, saving, .. } = &mut self.checkpoints;
+        let unstable =
+            snapshots.keys().rev().filter(|id| id.term > latest.sequence().0).take(UNSTABLE_MAX);
+        let unhashed = snapshots.keys().filter(|id| saving.contains(&Sequence(id.term)));
+        let proven =
+            [&*stable, &*latest].into_iter().filter_map(|it| Some(&it.checkpoint()?.snapshot));
+        let used: Vec<SnapshotId> = proven.chain(unstable).chain(unhashed).copied().collect();
+        snapshots.retain(|id, _| used.contains(id));
+        out.push(Effect::Snapshot(Order::Prune { used }));
+    }
+}

@@ -1,0 +1,156 @@
+//! The configuration of a replica.
+
+use std::time::Duration;
+
+use super::{
+    byzantine_config::{ByzantineConfig, WATERMARK_EVERY},
+    keyring::Keyring,
+    message::{Signable, Signed, View},
+    mutant::Mutant,
+    request::{ClientId, REQUEST_BYTES_MAX},
+    signing::{Signer, Verifier},
+};
+use crate::{
+    base::bug_switch::Bugs,
+    contract::membership::{
+        Membership,
+        voters::{Members, NodeId},
+    },
+    protocols::log_protocol::LogConfig,
+};
+
+/// The configuration of one replica. Every `Config` is valid.
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub(super) log: LogConfig,
+    pub(super) byzantine: ByzantineConfig,
+    bugs: Bugs<Mutant>,
+}
+
+/// The rule that a configuration breaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfigError {
+    /// There are no keys.
+    #[error("pbft needs keys")]
+    NoKeys,
+    /// The members and the replicas of the keyring differ.
+    #[error("the public keys must list exactly the nodes that founded the cluster")]
+    OtherMembers,
+    /// The replica's key is not the one in the keyring.
+    #[error("the node's secret key does not belong to its public key")]
+    WrongKey,
+    /// The interval of the watermarks is out of range.
+    #[error("the watermarks must move after 1 to {WATERMARK_EVERY} batches")]
+    WatermarkInterval,
+}
+
+impl Config {
+    /// Checks the values, and creates the configuration.
+    ///
+    /// # Errors
+    /// [`ConfigError`] with the rule that the values break.
+    pub fn new(log: &LogConfig) -> Result<Self, ConfigError> {
+        let mut log = log.clone();
+        let byzantine = log.byzantine.take().ok_or(ConfigError::NoKeys)?;
+        let keyring = byzantine.signer.verifier().keyring();
+        if !keyring.replicas().eq(log.membership.members()) {
+            return Err(ConfigError::OtherMembers);
+        }
+        if keyring.replica(log.id) != Some(&byzantine.signer.public()) {
+            return Err(ConfigError::WrongKey);
+        }
+        if !(1..=WATERMARK_EVERY).contains(&byzantine.watermark_every) {
+            return Err(ConfigError::WatermarkInterval);
+        }
+        #[cfg(feature = "mutants")]
+        if let Some(crate::protocols::mutants::Bug::Pbft(mutant)) = log.bug {
+            return Ok(Self { log, byzantine, bugs: Bugs::only(mutant) });
+        }
+        Ok(Self { log, byzantine, bugs: Bugs::default() })
+    }
+
+    /// Returns the replica.
+    pub fn id(&self) -> NodeId {
+        self.log.id
+    }
+
+    /// Returns the replica's signer.
+    pub fn signer(&self) -> &Signer {
+        &self.byzantine.signer
+    }
+
+    pub(super) fn verifier(&self) -> &Verifier {
+        self.signer().verifier()
+    }
+
+    pub(super) fn keyring(&self) -> &Keyring {
+        self.verifier().keyring()
+    }
+
+    /// Returns the identity under which this process sends the calls of its callers.
+    pub(super) fn client(&self) -> ClientId {
+        ClientId { key: self.signer().public().id(), instance: self.log.reads_from }
+    }
+
+    /// Returns the other replicas.
+    pub(super) fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.keyring().replicas().filter(|replica| *replica != self.id())
+    }
+
+    /// Returns the members for snapshots. It has no addresses, which may differ between nodes.
+    pub(super) fn snapshot_membership(&self) -> Membership {
+        self.keyring().replicas().collect::<Members>().into()
+    }
+
+    /// Returns how many replicas are a quorum.
+    pub fn quorum(&self) -> usize {
+        match self.has_bug(Mutant::QuorumOfThreeFPlusOne) {
+            true => 2 * self.keyring().faulty_max() + 1,
+            false => self.keyring().quorum(),
+        }
+    }
+
+    /// Returns the primary of a view.
+    pub fn primary(&self, view: View) -> NodeId {
+        let mut replicas = self.keyring().replicas();
+        let at = view.0 % replicas.len() as u64;
+        replicas.nth(at as usize).expect("the remainder is below the number of replicas")
+    }
+
+    /// Returns how many positions after its low watermark a replica accepts.
+    pub(super) fn window(&self) -> u64 {
+        self.byzantine.watermark_every * 4
+    }
+
+    /// Returns how many positions after its low watermark a primary uses. It is half of what
+    /// backups accept, since their watermark may be older (PBFT-P08).
+    pub(super) fn proposal_window(&self) -> u64 {
+        self.window() / 2
+    }
+
+    /// Returns the size at which a request or a batch is full.
+    pub(super) fn batch_bytes(&self) -> usize {
+        self.log.append_bytes_max.min(REQUEST_BYTES_MAX)
+    }
+
+    /// Returns how long a request may wait before the primary is suspected.
+    pub(super) fn request_timeout(&self) -> Duration {
+        self.log.election_timeout
+    }
+
+    /// Returns whether this known bug was put back.
+    pub(super) fn has_bug(&self, mutant: Mutant) -> bool {
+        self.bugs.has(mutant)
+    }
+
+    /// Signs a statement of this replica.
+    pub fn sign<T: Signable>(&self, body: T) -> Signed<T> {
+        self.signer().sign(self.id(), body)
+    }
+
+    /// Returns whether a statement is signed by the replica that it names.
+    pub(super) fn is_signed<T: Signable>(&self, signed: &Signed<T>) -> bool {
+        self.has_bug(Mutant::SignatureUnchecked) || self.verifier().is_signed(signed)
+    }
+}

@@ -1,0 +1,141 @@
+//! Executes decided batches in order: turns their requests into entries for the replica.
+
+use bytes::Bytes;
+
+use super::{
+    Pbft,
+    mutant::Mutant,
+    replies::FIRST_REMOTE_TICKET,
+    request::{Batch, ClientId, Request},
+    state::{Notice, State},
+};
+use crate::{
+    base::{codec::Encode, hash::keyed_digest},
+    contract::{
+        log::Decided,
+        process::{Effect, Effects, Ticket},
+    },
+    state::replica::{BodyRef, Envelope, EnvelopeRef, GroupCommand, SessionId},
+};
+
+/// The id of no session: ids are indexes, which begin at 1.
+const UNKNOWN_SESSION: SessionId = SessionId(0);
+
+impl State {
+    /// Executes the decided batches that follow.
+    pub(super) fn execute(&mut self, out: &mut Effects<Pbft>) {
+        let before = self.executed;
+        while self.checkpoints.has_state()
+            && let Some(digest) = self.decided(self.executed.next())
+        {
+            let batch = self.batch(self.executed.next(), digest).cloned();
+            if batch.is_none() && digest != Batch::null() {
+                break;
+            }
+            self.executed = self.executed.next();
+            if let Some(batch) = batch {
+                self.execute_batch(&batch, out);
+            }
+        }
+        if self.executed > before {
+            self.remove_stale_requests(out);
+        }
+        self.report_executed(out);
+    }
+
+    fn execute_batch(&mut self, batch: &Batch, out: &mut Effects<Pbft>) {
+        self.clients.time = self.clients.time.max(batch.time);
+        self.checkpoints.count_batch(batch);
+        let mut wants_checkpoint = false;
+        for request in &batch.requests {
+            if self.clients.is_fresh(&request.body) || self.config.has_bug(Mutant::RequestReplayed)
+            {
+                self.clients.record(&request.body);
+                self.pool.on_served(request.body.client.key, self.now);
+                wants_checkpoint |= request.body.wants_checkpoint;
+                self.execute_request(request, out);
+            }
+        }
+        if wants_checkpoint && self.clients.allows_checkpoint(batch.time) {
+            self.clients.record_checkpoint(batch.time);
+            // With an entry of its own, each snapshot has another index.
+            self.index = self.index.next();
+            out.push(Effect::Apply(vec![Decided {
+                index: self.index,
+                command: None,
+                ticket: None,
+            }]));
+            self.take_checkpoint(out);
+        }
+    }
+
+    fn execute_request(&mut self, request: &Request, out: &mut Effects<Pbft>) {
+        let own = self.calls.in_flight.take_if(|own| own.request == *request);
+        let signed_at = own.as_ref().map(|own| own.signed_at);
+        let (commands, reads) =
+            own.map_or_else(|| self.remote_tickets(request), |own| (own.commands, own.reads));
+        let mut tickets = commands.into_iter();
+        let mut entries = Vec::with_capacity(request.body.commands.len());
+        for command in &request.body.commands {
+            match (self.entry_of(request.body.client, command), tickets.next()) {
+                (Some(entry), ticket) => {
+                    self.index = self.index.next();
+                    let command = Some(Envelope::stamped(entry, self.clients.time));
+                    entries.push(Decided { index: self.index, command, ticket });
+                }
+                (None, Some(ticket)) => out.push(Effect::Done { ticket }),
+                (None, None) => {}
+            }
+        }
+        if !entries.is_empty() {
+            out.push(Effect::Apply(entries));
+        }
+        reads.into_iter().for_each(|ticket| out.push(Effect::ReadReady { ticket, at: self.index }));
+        self.calls.confirmed = signed_at.map(|at| (at, self.index)).or(self.calls.confirmed);
+    }
+
+    /// Returns tickets for the commands and the queries of a remote client. Another replica needs
+    /// no answers, so it gets none.
+    fn remote_tickets(&mut self, request: &Request) -> (Vec<Ticket>, Vec<Ticket>) {
+        let body = &request.body;
+        if self.config.keyring().is_replica(body.client.key) {
+            return (Vec::new(), Vec::new());
+        }
+        let first = FIRST_REMOTE_TICKET + self.remote_operations;
+        self.remote_operations += (body.commands.len() + body.queries.len()) as u64;
+        self.notices.push(Notice::RemoteRequest(request.clone(), Ticket(first)));
+        let mut tickets = (first..).map(Ticket);
+        (
+            tickets.by_ref().take(body.commands.len()).collect(),
+            tickets.take(body.queries.len()).collect(),
+        )
+    }
+
+    /// Returns the next entry for a client's command, without the claims that the client could lie
+    /// about. Returns `None` for a command to raise the versions that too few replicas have sent.
+    fn entry_of(&mut self, client: ClientId, entry: &Bytes) -> Option<Bytes> {
+        let Ok(mut envelope) = EnvelopeRef::read(entry) else { return Some(entry.clone()) };
+        if let Some(raise @ GroupCommand::Raise { .. }) = GroupCommand::in_entry(entry)
+            && self.clients.vote_for_raise(client.key, &raise.encoded())
+                < self.config.keyring().one_correct()
+            && !self.config.has_bug(Mutant::RaiseOfOne)
+        {
+            return None;
+        }
+        match &mut envelope.body {
+            BodyRef::Open => self.clients.add_session(client, self.index.next().0),
+            BodyRef::InSession { session, .. } => {
+                if self.clients.has_session(client, session.0)
+                    || self.config.has_bug(Mutant::SessionOfOther)
+                {
+                    return Some(entry.clone());
+                }
+                *session = UNKNOWN_SESSION;
+            }
+            BodyRef::Keyed { .. } if self.config.has_bug(Mutant::KeyDigestTrusted) => {}
+            // With the digest of another command, that command's caller would get this one's reply.
+            BodyRef::Keyed { digest, command, .. } => *digest = keyed_digest(command),
+        }
+        Some(envelope.encoded().into())
+    }
+}

@@ -1,0 +1,243 @@
+//! The invariants of correct replicas, checked from their records and messages after each step.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::{
+    Pbft, describe,
+    evidence::Evidence,
+    keys::Digest,
+    message::{Checkpoint, Commit, Message, PrePrepare, Sequence, Signed, View},
+    record::Record,
+    state::State,
+};
+use crate::{
+    base::{sorted::SortedMap, time::Time},
+    contract::{
+        membership::{Membership, voters::NodeId},
+        process::{Effect, Token},
+    },
+    protocols::sim_hooks::log::{Broken, Judge},
+};
+
+/// Watches the correct replicas of a group.
+#[derive(Clone, Debug, Default)]
+pub struct Observer {
+    membership: Membership,
+    replicas: SortedMap<NodeId, DiskMirror>,
+    /// The decision at each position, in the earliest view that has made it.
+    decided: BTreeMap<Sequence, PrePrepare>,
+    /// The commits in the proofs of these decisions.
+    commits: BTreeMap<Sequence, Vec<Signed<Commit>>>,
+    checkpoints: BTreeMap<Sequence, Checkpoint>,
+}
+
+/// What a replica has made durable, even if it was compacted since.
+#[derive(Clone, Debug, Default)]
+struct DiskMirror {
+    unsynced: VecDeque<(Token, Fact)>,
+    view: View,
+    accepted: BTreeMap<(Sequence, View), Digest>,
+    prepared: BTreeMap<Sequence, View>,
+    last_decided: Sequence,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fact {
+    View(View),
+    Accepted(PrePrepare),
+    Prepared(PrePrepare),
+    Decided(Sequence),
+}
+
+fn require(holds: bool, what: impl FnOnce() -> String) -> Result<(), Broken> {
+    if holds { Ok(()) } else { Err(Broken { what: what(), evidence: Vec::new() }) }
+}
+
+impl Observer {
+    /// Checks a new record. Returns the facts in it.
+    fn check_record(&mut self, state: &State, record: &Record) -> Result<Vec<Fact>, Broken> {
+        let node = state.config.id();
+        match record {
+            Record::Accepted(proposed) => return Ok(vec![Fact::Accepted(proposed.body)]),
+            Record::ViewChange(own) => return Ok(vec![Fact::View(own.body.view)]),
+            Record::Stable(proof) => return Ok(vec![Fact::Decided(proof.sequence())]),
+            Record::NewView(begun) => {
+                let accepted = begun.body.pre_prepares.iter().map(|it| Fact::Accepted(it.body));
+                return Ok([Fact::View(begun.body.view)].into_iter().chain(accepted).collect());
+            }
+            Record::Prepared(proof) => return Ok(vec![Fact::Prepared(proof.pre_prepare.body)]),
+            Record::Decided(proof) => {
+                let Some(proposal) = proof.proposal() else { return Ok(Vec::new()) };
+                self.check_decision(node, *proposal, &proof.commits)?;
+                return Ok(vec![Fact::Decided(proposal.sequence)]);
+            }
+            Record::Batch(_, batch) => {
+                let is_signed =
+                    batch.requests.iter().all(|it| state.config.verifier().is_signed_request(it));
+                require(is_signed, || {
+                    format!("{node} accepts a request that no client has signed")
+                })?;
+            }
+            Record::Checkpoint(own) => {
+                let known = self.checkpoints.entry(own.body.sequence()).or_insert(own.body);
+                require(*known == own.body, || {
+                    format!("the state of {node} at {} differs from another's", own.body.snapshot)
+                })?;
+            }
+            Record::Watermark(proof) => {
+                let is_decided =
+                    proof.votes.is_empty() || self.decided.contains_key(&proof.sequence());
+                require(is_decided, || format!("the watermark of {node} is beyond all decisions"))?;
+            }
+            Record::Evidence(evidence) => {
+                let is_faulty = !self.replicas.contains_key(&evidence.replica());
+                require(is_faulty, || format!("a correct replica is accused: {evidence}"))?;
+            }
+            Record::Keyring(_) => {}
+        }
+        Ok(Vec::new())
+    }
+
+    /// Checks agreement. If it is broken, the two proofs show which replicas have lied.
+    fn check_decision(
+        &mut self,
+        node: NodeId,
+        proposal: PrePrepare,
+        commits: &[Signed<Commit>],
+    ) -> Result<(), Broken> {
+        let known = self.decided.entry(proposal.sequence).or_insert(proposal);
+        let earlier = self.commits.entry(proposal.sequence).or_insert_with(|| commits.to_vec());
+        if known.digest == proposal.digest {
+            known.view = known.view.min(proposal.view);
+            return Ok(());
+        }
+        let contradiction = |vote: &Signed<Commit>| {
+            let first = earlier
+                .iter()
+                .find(|it| it.signer == vote.signer && it.body.0.view == proposal.view)?;
+            Some(Evidence::Commits(first.clone(), vote.clone()).to_string())
+        };
+        let (new, known) = (describe::proposal(&proposal), describe::proposal(known));
+        let what = format!("{node} decides {new}, but another replica has decided {known}");
+        Err(Broken { what, evidence: commits.iter().filter_map(contradiction).collect() })
+    }
+}
+
+impl DiskMirror {
+    fn add(&mut self, node: NodeId, fact: Fact) -> Result<(), Broken> {
+        match fact {
+            Fact::View(view) => self.view = self.view.max(view),
+            Fact::Decided(sequence) => self.last_decided = self.last_decided.max(sequence),
+            Fact::Prepared(proposal) => {
+                self.prepared.insert(proposal.sequence, proposal.view);
+            }
+            Fact::Accepted(proposal) => {
+                let known = self
+                    .accepted
+                    .entry((proposal.sequence, proposal.view))
+                    .or_insert(proposal.digest);
+                require(*known == proposal.digest && proposal.view == self.view, || {
+                    format!(
+                        "{node} accepts {} after another batch or view",
+                        describe::proposal(&proposal)
+                    )
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn has_accepted(&self, proposal: PrePrepare) -> bool {
+        self.accepted.get(&(proposal.sequence, proposal.view)) == Some(&proposal.digest)
+    }
+}
+
+impl Judge<Pbft> for Observer {
+    fn recovered(&mut self, Pbft { state, .. }: &Pbft) -> Result<(), Broken> {
+        let node = state.config.id();
+        self.membership = state.config.log.membership.clone();
+        self.durable(node, state.records.last)?;
+        let disk = self.replicas.entry(node).or_default();
+        disk.unsynced.clear();
+        let mut prepared = disk.prepared.range(state.watermark.sequence().next()..);
+        let has_votes = prepared.all(|(sequence, view)| {
+            state.slots.get(sequence).is_some_and(|slot| slot.prepared_in() == Some(*view))
+        });
+        require(state.view == disk.view && has_votes, || {
+            format!("{node} has forgotten its view or a vote")
+        })
+    }
+
+    fn stepped(
+        &mut self,
+        Pbft { state, .. }: &Pbft,
+        effects: &[Effect<Pbft>],
+    ) -> Result<(), Broken> {
+        for effect in effects {
+            if let Effect::Persist { token, record } = effect {
+                let facts = self.check_record(state, record)?;
+                let disk = self.replicas.entry(state.config.id()).or_default();
+                disk.unsynced.extend(facts.into_iter().map(|fact| (*token, fact)));
+            }
+        }
+        Ok(())
+    }
+
+    fn leased(&mut self, _: NodeId, _: Time, _: Option<Time>) -> Result<(), Broken> {
+        Ok(())
+    }
+
+    fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    fn pending(&self) -> Vec<Membership> {
+        Vec::new()
+    }
+
+    fn durable(&mut self, node: NodeId, upto: Token) -> Result<(), Broken> {
+        let disk = self.replicas.entry(node).or_default();
+        while let Some((_, fact)) = disk.unsynced.pop_front_if(|(token, _)| *token <= upto) {
+            disk.add(node, fact)?;
+            if let Fact::Accepted(new) = fact
+                && let Some(old) = self.decided.get(&new.sequence)
+            {
+                require(new.view <= old.view || new.digest == old.digest, || {
+                    let (new, old) = (describe::proposal(&new), describe::proposal(old));
+                    format!("{node} accepts {new}, although {old} was decided")
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn sent(&mut self, from: NodeId, _: NodeId, message: &Message) -> Result<(), Broken> {
+        let disk = self.replicas.entry(from).or_default();
+        let is_durable = match message {
+            Message::PrePrepare(proposed, _) => disk.has_accepted(proposed.body),
+            Message::Prepare(vote) => disk.has_accepted(vote.body.0),
+            Message::Commit(vote) => {
+                disk.prepared.get(&vote.body.0.sequence) >= Some(&vote.body.0.view)
+            }
+            Message::Executed(vote) => disk.last_decided >= vote.body.0,
+            Message::ViewChange(change) => change.signer != from || disk.view >= change.body.view,
+            Message::NewView(begun) => disk.view >= begun.body.view,
+            Message::Request(_)
+            | Message::Checkpoint(_)
+            | Message::Stable(_)
+            | Message::Progress(_)
+            | Message::Watermark(_)
+            | Message::Suspect(_)
+            | Message::FetchDecisions(_)
+            | Message::Decisions(_)
+            | Message::FetchBatch(..)
+            | Message::Batch(..)
+            | Message::FetchState(..)
+            | Message::StatePart(_)
+            | Message::Evidence(_) => true,
+        };
+        require(is_durable, || {
+            format!("{from} sends {} before it is durable", describe::message(message))
+        })
+    }
+}

@@ -1,0 +1,159 @@
+//! Implements [`LogProtocol`] for PBFT.
+
+use std::error::Error;
+
+use super::{
+    Control, Pbft, checkpoints::HostState, config::Config, describe, faulty_replica::Liar,
+    invariants::Observer, message::Message, record::Record, state::State, wire::FIRST_TAG,
+};
+use crate::{
+    base::time::{Time, WallTime},
+    client::Admin,
+    contract::{
+        error::RecoverError,
+        membership::voters::NodeId,
+        process::{Effect, Effects, Input, Status, Ticket, Token},
+        read::Read,
+        role::{Seated, Step},
+    },
+    protocols::{
+        log_protocol::{LogConfig, LogProtocol, StoredLog},
+        sim_hooks::{
+            fault::{Fault, Faults, Profile},
+            incident::Incident,
+            log::FaultyReplica,
+        },
+    },
+    storage::snapshot::Cut,
+};
+
+impl LogProtocol for Pbft {
+    type Judge = Observer;
+
+    const BYZANTINE: bool = true;
+
+    fn faults() -> Faults {
+        // PBFT has no leases, witnesses, idle groups, priorities, transfers or changes of members.
+        let lacks = [
+            Fault::Temptation,
+            Fault::WitnessLetGo,
+            Fault::Rest,
+            Fault::Unrest,
+            Fault::Takeover,
+            Fault::DiskStall,
+            Fault::Transfer,
+            Fault::MembershipChange,
+        ];
+        let faults: Faults =
+            Profile::All.faults().iter().filter(|it| !lacks.contains(it)).collect();
+        // PBFT joins requests itself, so the server sends no batches.
+        [Incident::KeyLimit, Incident::WritePause, Incident::Digest, Incident::LentState]
+            .into_iter()
+            .fold(faults.union(Faults::lies()), Faults::with_incident)
+    }
+
+    #[cfg(feature = "mutants")]
+    fn bugs() -> Vec<crate::protocols::mutants::Bug> {
+        super::Mutant::ALL.iter().copied().map(crate::protocols::mutants::Bug::Pbft).collect()
+    }
+
+    fn faulty_replica(
+        config: &Config,
+        faulty: &[NodeId],
+        lies: Faults,
+    ) -> Option<Box<dyn FaultyReplica<Message>>> {
+        Some(Box::new(Liar::new(config.clone(), faulty, lies)))
+    }
+
+    fn configure(config: &LogConfig) -> Result<Config, Box<dyn Error + Send + Sync>> {
+        Ok(Config::new(config)?)
+    }
+
+    fn tick(wall_clock: impl FnOnce() -> WallTime) -> Input<Self> {
+        Input::Control(Control::Clock(wall_clock()))
+    }
+
+    fn read(reads: Vec<Read>) -> Input<Self> {
+        Input::Control(Control::Read(reads))
+    }
+
+    fn admin(ticket: Ticket, _: Admin) -> Input<Self> {
+        Input::Control(Control::Admin(ticket))
+    }
+
+    fn resign(ticket: Ticket) -> Input<Self> {
+        Input::Control(Control::Resign(ticket))
+    }
+
+    fn storage_full(full: bool) -> Input<Self> {
+        Input::Control(Control::StorageFull(full))
+    }
+
+    fn behind(behind: bool) -> Input<Self> {
+        Input::Control(Control::Behind(behind))
+    }
+
+    fn presence(node: NodeId, present: bool) -> Input<Self> {
+        Input::Control(Control::Presence(node, present))
+    }
+
+    fn take_snapshot() -> Input<Self> {
+        Input::Control(Control::Checkpoint)
+    }
+
+    fn make_room() -> Input<Self> {
+        Input::Control(Control::Checkpoint)
+    }
+
+    fn has_written(record: &[u8]) -> bool {
+        record.first().is_some_and(|tag| *tag >= FIRST_TAG)
+    }
+
+    fn lease_until(&self) -> Option<Time> {
+        None
+    }
+
+    fn is_at_rest(&self) -> bool {
+        false
+    }
+
+    fn stored_log(
+        config: Config,
+        records: Vec<(Token, Record)>,
+    ) -> Result<StoredLog, RecoverError> {
+        let mut state = State::recover(config, Time::ZERO, records)?;
+        let mut log = StoredLog {
+            after: state.index,
+            snapshot_term: state.executed.0,
+            ..StoredLog::default()
+        };
+        let mut out = Effects::default();
+        state.checkpoints.host_state = HostState::Present;
+        state.execute(&mut out);
+        for effect in out.drain() {
+            if let Effect::Apply(entries) = effect {
+                log.entries.extend(entries.into_iter().map(|entry| entry.command));
+            }
+        }
+        log.unusable = state.decisions.range(state.executed.next()..).count();
+        Ok(log)
+    }
+
+    fn snapshot(&self) -> Option<Cut> {
+        let snapshot = self.state.stable().checkpoint()?.snapshot;
+        let membership = self.state.config.snapshot_membership();
+        Some(Cut { index: snapshot.index, term: snapshot.term, membership })
+    }
+
+    fn status(&self) -> Status {
+        <Self as Seated>::status(&self.state, self.role.name())
+    }
+
+    fn describe_message(message: &Message) -> String {
+        describe::message(message)
+    }
+
+    fn describe_record(record: &Record) -> String {
+        describe::record(record)
+    }
+}

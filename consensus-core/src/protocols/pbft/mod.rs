@@ -1,0 +1,288 @@
+//! Practical Byzantine Fault Tolerance (Castro and Liskov, OSDI 1999), the version with signatures.
+//!
+//! With `3f + 1` replicas, up to `f` may do anything: lie, forge, replay, and work together. The
+//! others still execute the same commands in the same order.
+//!
+//! In each view one replica is the [`Primary`], and the others are its [`Backup`]s. The primary
+//! proposes batches of requests. A batch is *prepared* once a quorum has accepted it, and *decided*
+//! once a quorum knows that it is prepared. If a request waits too long, the replicas change to the
+//! next view ([`ViewChanging`]). All that may have been decided is proposed there again.
+//!
+//! Every replica verifies the requests of clients, and signs what it states. So it can prove to
+//! others what it has seen.
+//!
+//! # Deviations from the paper
+//!
+//! * Replicas write what they sign to disk first. So a replica that restarts is not faulty.
+//! * A replica that missed votes gets the proof of the decision instead. This works in any view.
+//! * The watermarks move without a snapshot (`watermarks.rs`). So checkpoints are as rare as the
+//!   snapshots of other protocols, and a slow snapshot delays no request.
+//! * A replica leaves its view only together with others (`suspicion.rs`).
+//! * A request has all calls that wait at its client, so that they share one signature.
+//! * A node answers its own callers from its own state (`local_calls.rs`). Only remote clients
+//!   compare replies (`remote_client.rs`).
+//! * A batch has a time, which backups compare with their clocks. Commands see that time.
+//! * A primary uses half of the window that backups accept (PBFT-P08).
+
+mod admission;
+mod agreement;
+mod backup;
+mod byzantine_config;
+mod checkpoints;
+mod client_table;
+mod config;
+mod describe;
+mod evidence;
+mod executing;
+mod faulty_replica;
+mod forgeries;
+mod invariants;
+mod keyring;
+mod keys;
+mod local_calls;
+mod log_protocol;
+mod message;
+mod mutant;
+mod new_view;
+mod part_digests;
+mod primary;
+mod proofs;
+mod record;
+mod recovery;
+mod remote_client;
+mod replies;
+mod request;
+mod request_pool;
+mod retransmission;
+mod signing;
+mod slots;
+mod state;
+mod state_transfer;
+mod suspicion;
+mod view_changing;
+mod watermarks;
+mod wire;
+
+pub use backup::Backup;
+pub use byzantine_config::ByzantineConfig;
+pub use client_table::{ClientTable, INSTANCES_MAX, REQUEST_LIFETIME};
+pub use config::{Config, ConfigError};
+pub use evidence::Evidence;
+pub use invariants::Observer;
+pub use keyring::{CLIENTS_MAX, Keyring, KeyringError, REPLICAS_MAX};
+pub use keys::{Digest, KeyId, PublicKey, SecretKey, Signature};
+pub use message::{
+    Checkpoint, Commit, CommitProof, Connect, Decision, Executed, Message, NewView, PrePrepare,
+    Prepare, PreparedProof, Progress, Reply, Sequence, Signable, Signed, StableCheckpoint,
+    StatePart, Suspect, View, ViewChange, Watermark,
+};
+#[cfg(feature = "mutants")]
+pub use mutant::Mutant;
+pub use primary::Primary;
+pub use record::Record;
+pub use remote_client::RemoteClient;
+pub use replies::Replies;
+pub use request::{Batch, ClientId, REQUEST_BYTES_MAX, Request, RequestBody};
+pub use signing::{Counters, Signer, Verifier};
+pub use state::{Notice, State};
+pub use view_changing::ViewChanging;
+
+use crate::{
+    base::time::{Time, WallTime},
+    contract::{
+        error::{RecoverError, SubmitError},
+        membership::voters::NodeId,
+        process::{Effect, Effects, Input, Process, Status, Ticket, Token},
+        read::Read,
+        role,
+        role::{Next, Seated},
+    },
+};
+
+/// Inputs that only this protocol has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Control {
+    /// A tick, with the wall clock of this node.
+    Clock(WallTime),
+    /// Reads of this node's callers.
+    Read(Vec<Read>),
+    /// The request of a remote client.
+    Request(Request),
+    /// An operator's request to move the primary or to change the members. It is refused.
+    Admin(Ticket),
+    /// The node shuts down. A primary ends its view.
+    Resign(Ticket),
+    /// The disk is full, or has space again.
+    StorageFull(bool),
+    /// The host has too many entries to apply, or can take more again.
+    Behind(bool),
+    /// A peer is reachable, or is not.
+    Presence(NodeId, bool),
+    /// The host wants a checkpoint.
+    Checkpoint,
+}
+
+/// A replica: the state that all roles share, and the current role.
+#[derive(Clone, Debug)]
+pub struct Pbft {
+    state: State,
+    role: Role,
+}
+
+/// The roles. A replica has one at a time.
+#[derive(Clone, Debug)]
+pub enum Role {
+    /// Accepts the proposals of the primary.
+    Backup(Backup),
+    /// Proposes batches.
+    Primary(Primary),
+    /// Waits for the next view.
+    ViewChanging(ViewChanging),
+}
+
+impl Pbft {
+    /// Returns the state that all roles share.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Returns the role.
+    pub fn role(&self) -> &Role {
+        &self.role
+    }
+}
+
+impl Process for Pbft {
+    type Config = Config;
+    type Message = Message;
+    type Record = Record;
+    type Control = Control;
+
+    fn recover(
+        config: Config,
+        now: Time,
+        records: impl IntoIterator<Item = (Token, Record)>,
+    ) -> Result<Self, RecoverError> {
+        let state = State::recover(config, now, records)?;
+        Ok(Self { role: state.role(), state })
+    }
+
+    fn step(&mut self, now: Time, input: Input<Self>, out: &mut Effects<Self>) {
+        if let Some(successor) = role::advance(&mut self.role, &mut self.state, now, input, out) {
+            self.role = successor;
+        }
+    }
+}
+
+impl Seated for Pbft {
+    type State = State;
+    type Role = Role;
+
+    fn into_parts(self) -> (State, Role) {
+        (self.state, self.role)
+    }
+
+    /// Changes the role only after an input: each role handles the inputs that end it.
+    fn preempt(
+        state: &mut State,
+        now: Time,
+        _: &Input<Self>,
+        _: &mut Effects<Self>,
+    ) -> Option<Role> {
+        state.now = now;
+        None
+    }
+
+    fn status(state: &State, role: &'static str) -> Status {
+        let snapshot = state.stable().checkpoint().map(|it| it.snapshot.index).unwrap_or_default();
+        Status {
+            role,
+            leader: (state.has_begun() && state.reaches_quorum()).then(|| state.primary()),
+            term: state.view.0,
+            committed: state.index,
+            last: state.index,
+            snapshot,
+            first: snapshot.next(),
+            membership: state.config.log.membership.clone(),
+            ..Status::default()
+        }
+    }
+}
+
+role::exclusive_roles!(Pbft, Role { Backup, Primary, ViewChanging });
+
+impl State {
+    /// Handles what is the same in all roles. Returns the next role if a view begins.
+    fn step_any_role(&mut self, input: Input<Pbft>, out: &mut Effects<Pbft>) -> Option<Next<Pbft>> {
+        match input {
+            Input::Tick => self.on_tick(out),
+            Input::Submit(submissions) => self.on_submit(submissions, out),
+            Input::Persisted { upto } => self.on_persisted(upto, out),
+            Input::Snapshot(report) => self.on_snapshot_report(report, out),
+            Input::Control(control) => self.on_control(control, out),
+            Input::Receive { from, .. }
+                if self.is_paused() || self.config.keyring().replica(from).is_none() => {}
+            Input::Receive { from, message } => {
+                if let Some(next) = self.on_message(from, message, out) {
+                    return Some(next);
+                }
+            }
+        }
+        self.update_route(out);
+        self.send_own_request(out);
+        None
+    }
+
+    fn on_control(&mut self, control: Control, out: &mut Effects<Pbft>) {
+        match control {
+            Control::Clock(wall) => {
+                self.clock = Some((self.now, wall));
+                self.on_tick(out);
+            }
+            Control::Read(reads) => reads.into_iter().for_each(|read| self.on_read(read, out)),
+            Control::Request(request) => self.on_request(request),
+            Control::Admin(ticket) => {
+                out.push(Effect::Answer { ticket, error: SubmitError::Unsupported })
+            }
+            Control::Resign(ticket) => out.push(Effect::Done { ticket }),
+            Control::StorageFull(full) => self.is_storage_full = full,
+            Control::Behind(behind) => self.is_behind = behind,
+            Control::Presence(peer, present) => self.on_presence(peer, present),
+            Control::Checkpoint => self.checkpoints.is_wanted = true,
+        }
+    }
+
+    fn on_message(
+        &mut self,
+        from: NodeId,
+        message: Message,
+        out: &mut Effects<Pbft>,
+    ) -> Option<Next<Pbft>> {
+        match message {
+            Message::Request(request) => self.on_request(request),
+            // Only backups accept proposals.
+            Message::PrePrepare(..) => {}
+            Message::Prepare(vote) => self.on_prepare(vote, out),
+            Message::Commit(vote) => self.on_commit(vote, out),
+            Message::Executed(vote) => self.on_executed(vote, out),
+            Message::Watermark(proof) => self.on_watermark(proof, out),
+            Message::Checkpoint(vote) => self.on_checkpoint(vote, out),
+            Message::Stable(proof) => self.on_stable(proof, out),
+            Message::Suspect(suspect) => self.on_suspect(suspect),
+            Message::ViewChange(change) => self.on_view_change(change),
+            Message::NewView(new_view) => return self.on_new_view(&new_view, out),
+            Message::Progress(progress) => self.on_progress(from, progress, out),
+            Message::FetchDecisions(after) => self.on_fetch_decisions(from, after, out),
+            Message::Decisions(decisions) => self.on_decisions(from, decisions, out),
+            Message::FetchBatch(sequence, digest) => {
+                self.on_fetch_batch(from, sequence, digest, out)
+            }
+            Message::Batch(sequence, batch) => self.on_batch(sequence, batch, out),
+            Message::FetchState(snapshot, part) => self.on_fetch_state(from, snapshot, part, out),
+            Message::StatePart(part) => self.on_state_part(from, part, out),
+            Message::Evidence(evidence) => self.on_evidence(evidence, out),
+        }
+        None
+    }
+}

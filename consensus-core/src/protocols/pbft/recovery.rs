@@ -1,0 +1,129 @@
+//! Restores a replica from its records, and writes again what it needs of old ones.
+
+use super::{
+    Pbft,
+    checkpoints::HostState,
+    config::Config,
+    message::{Commit, PrePrepare, Prepare, Sequence, Signed},
+    mutant::Mutant,
+    record::Record,
+    state::State,
+};
+use crate::{
+    base::time::Time,
+    contract::{
+        error::RecoverError,
+        process::{Effects, Token},
+    },
+};
+
+impl State {
+    /// Restores the state. The decisions after the stable checkpoint are executed again later.
+    pub(super) fn recover(
+        config: Config,
+        now: Time,
+        records: impl IntoIterator<Item = (Token, Record)>,
+    ) -> Result<Self, RecoverError> {
+        let mut state = Self::blank(config, now);
+        for (token, record) in records {
+            state.records.last = token;
+            state.restore(record)?;
+        }
+        state.records.durable = state.records.last;
+        state.reset_to_stable();
+        // Signatures are deterministic, so these are the votes that the replica has sent.
+        let config = &state.config;
+        for slot in state.slots.values_mut() {
+            if let Some(proposed) = slot.accepted.as_ref().filter(|it| it.signer != config.id()) {
+                slot.add_prepare(config.sign(Prepare(proposed.body)));
+            }
+            if let Some(proof) = &slot.prepared {
+                slot.add_commit(config.sign(Commit(proof.pre_prepare.body)));
+            }
+        }
+        Ok(state)
+    }
+
+    /// Restores a record. It may repeat an earlier one.
+    fn restore(&mut self, record: Record) -> Result<(), RecoverError> {
+        match record {
+            Record::Keyring(digest) if digest == self.config.keyring().digest() => {}
+            Record::Keyring(_) => return Err(RecoverError::OtherKeys),
+            Record::Batch(sequence, batch) => {
+                self.batches.entry(sequence).or_default().insert(batch.digest(), batch);
+            }
+            Record::Accepted(proposed) => self.restore_accepted(proposed),
+            Record::Prepared(proof) => {
+                if let Some(slot) = self.slot(proof.pre_prepare.body.sequence) {
+                    slot.prepared = Some(proof);
+                }
+            }
+            Record::Decided(proof) => {
+                if let Some(proposal) = proof.proposal() {
+                    self.decisions.insert(proposal.sequence, proof);
+                }
+            }
+            Record::Checkpoint(own) => self.checkpoints.keep_vote(own),
+            Record::ViewChange(own) => {
+                self.set_view(own.body.view);
+                self.view_changes.insert(self.config.id(), own);
+            }
+            Record::NewView(new_view) if self.awaits(new_view.body.view) => {
+                self.set_new_view(&new_view);
+                new_view.body.pre_prepares.into_iter().for_each(|it| self.restore_accepted(it));
+            }
+            Record::NewView(_) => {}
+            Record::Watermark(proof) => self.set_watermark(proof),
+            Record::Stable(proof) => {
+                self.set_stable(proof);
+                self.checkpoints.host_state = HostState::Loading;
+            }
+            Record::Evidence(evidence) => self.keep_evidence(evidence),
+        }
+        Ok(())
+    }
+
+    fn restore_accepted(&mut self, proposed: Signed<PrePrepare>) {
+        if proposed.body.view == self.view
+            && let Some(slot) = self.slot(proposed.body.sequence)
+        {
+            slot.accepted = Some(proposed);
+        }
+    }
+
+    /// Does what the restored records allow without any message.
+    pub(super) fn resume_after_restart(&mut self, out: &mut Effects<Pbft>) {
+        let open: Vec<Sequence> = self.slots.keys().copied().collect();
+        for sequence in open {
+            self.check_prepared(sequence, out);
+            self.check_decided(sequence, out);
+        }
+        self.execute(out);
+    }
+
+    /// Writes again what is needed from old records, so that the host can remove them.
+    pub(super) fn write_retained(&mut self, out: &mut Effects<Pbft>) {
+        let (id, after) = (self.config.id(), self.stable().sequence().next());
+        let mut records =
+            vec![Record::Stable(self.stable().clone()), Record::Watermark(self.watermark.clone())];
+        records.extend(match self.has_begun() {
+            true => self.new_view.clone().map(Record::NewView),
+            false => self.view_changes.get(&id).cloned().map(Record::ViewChange),
+        });
+        records.extend(self.checkpoints.votes_of(id).last().cloned().map(Record::Checkpoint));
+        records.extend(self.evidence().cloned().map(Record::Evidence));
+        for (sequence, batches) in self.batches.range(after..) {
+            records.extend(batches.values().map(|batch| Record::Batch(*sequence, batch.clone())));
+        }
+        for slot in self.slots.values().filter(|_| !self.config.has_bug(Mutant::VotesNotRetained)) {
+            records.extend(slot.accepted.clone().map(Record::Accepted));
+            records.extend(slot.prepared.clone().map(Record::Prepared));
+        }
+        records.extend(self.decisions.range(after..).map(|(_, it)| Record::Decided(it.clone())));
+        let first = self.persist(Record::Keyring(self.config.keyring().digest()), out);
+        for record in records {
+            self.persist(record, out);
+        }
+        self.records.compaction = Some((self.records.last, first));
+    }
+}

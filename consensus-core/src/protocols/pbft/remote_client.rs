@@ -1,0 +1,166 @@
+//! A client that trusts no single replica (section 4.1).
+//!
+//! It takes the attempts of a [`Client`](crate::client::Client), signs them as one request, and
+//! accepts a reply that `f + 1` replicas have signed. Queries of all levels go through the log.
+
+use std::{collections::VecDeque, time::Duration};
+
+use super::{
+    keys::Digest,
+    message::{Reply, Signed},
+    mutant::Mutant,
+    request::{ClientId, REQUEST_BYTES_MAX, Request, RequestBody, count_fitting},
+    signing::Signer,
+};
+use crate::{
+    base::{
+        bug_switch::Bugs,
+        codec::Decode,
+        sorted::SortedMap,
+        time::{Time, WallTime},
+    },
+    client,
+    client::{Attempt, Attempted, Failure, Response},
+    contract::{error::SubmitError, membership::voters::NodeId},
+};
+
+/// The time after which a request is sent again.
+const REPEAT_AFTER: Duration = Duration::from_millis(500);
+
+/// How often a request is sent before its calls go into a new one. Replicas that have restored a
+/// snapshot lack the reply. It doubles with each request in a row that is given up.
+const SENDS_MIN: u32 = 4;
+const SENDS_MAX: u32 = 64;
+
+/// Signs the requests of a remote client, and verifies the replies.
+#[derive(Clone, Debug)]
+pub struct RemoteClient {
+    signer: Signer,
+    id: ClientId,
+    number: u64,
+    waiting: VecDeque<Attempted>,
+    in_flight: Option<PendingRequest>,
+    sends: u32,
+    bugs: Bugs<Mutant>,
+}
+
+#[derive(Clone, Debug)]
+struct PendingRequest {
+    request: Request,
+    digest: Digest,
+    attempts: Vec<Attempt>,
+    replies: SortedMap<NodeId, Reply>,
+    sent: u32,
+    due: Time,
+}
+
+impl RemoteClient {
+    /// Creates a client. `instance` must be random.
+    pub fn new(signer: Signer, instance: u64) -> Self {
+        let id = ClientId { key: signer.public().id(), instance };
+        Self {
+            signer,
+            id,
+            number: 0,
+            waiting: VecDeque::new(),
+            in_flight: None,
+            sends: SENDS_MIN,
+            bugs: Bugs::default(),
+        }
+    }
+
+    /// Puts a known bug back, for tests that must find it.
+    #[cfg(feature = "mutants")]
+    #[must_use]
+    pub fn with_mutant(self, mutant: Mutant) -> Self {
+        Self { bugs: Bugs::only(mutant), ..self }
+    }
+
+    /// Returns whether all attempts are answered.
+    pub fn is_idle(&self) -> bool {
+        self.in_flight.is_none() && self.waiting.is_empty()
+    }
+
+    /// Adds an attempt to the next request.
+    pub fn push(&mut self, attempted: Attempted) {
+        self.waiting.push_back(attempted);
+    }
+
+    /// Returns the request to send to all replicas now, if there is one. Adds the attempts that
+    /// have failed to `out`.
+    pub fn poll(&mut self, now: Time, wall: WallTime, out: &mut Vec<Response>) -> Option<&Request> {
+        if let Some(lost) = self.in_flight.take_if(|it| now >= it.due && it.sent >= self.sends) {
+            self.sends = SENDS_MAX.min(self.sends * 2);
+            out.extend(
+                lost.attempts.into_iter().map(|it| refused(it, SubmitError::LeadershipLost)),
+            );
+        }
+        if self.in_flight.is_none() {
+            self.in_flight = self.next_request(wall, out);
+        }
+        let pending = self.in_flight.as_mut().filter(|pending| now >= pending.due)?;
+        (pending.sent, pending.due) = (pending.sent + 1, now + REPEAT_AFTER);
+        Some(&pending.request)
+    }
+
+    fn next_request(&mut self, wall: WallTime, out: &mut Vec<Response>) -> Option<PendingRequest> {
+        let count =
+            count_fitting(self.waiting.iter().map(|it| it.request.size()), REQUEST_BYTES_MAX);
+        let mut body = RequestBody::new(self.id, self.number + 1, wall);
+        let (mut attempts, mut reads) = (Vec::new(), Vec::new());
+        for Attempted { attempt, request } in
+            self.waiting.drain(..count.max(1).min(self.waiting.len()))
+        {
+            match request {
+                client::Request::Propose(command) => {
+                    attempts.push(attempt);
+                    body.commands.push(command);
+                }
+                client::Request::Query { query, .. } => {
+                    reads.push(attempt);
+                    body.queries.push(query);
+                }
+                client::Request::Admin(_) => out.push(refused(attempt, SubmitError::Unsupported)),
+            }
+        }
+        attempts.extend(reads);
+        if attempts.is_empty() {
+            return None;
+        }
+        self.number += 1;
+        let (digest, request) = (body.digest(), self.signer.sign_request(body));
+        Some(PendingRequest {
+            request,
+            digest,
+            attempts,
+            replies: SortedMap::new(),
+            sent: 0,
+            due: Time::ZERO,
+        })
+    }
+
+    /// Counts a reply. Adds the answers to `out` once enough replicas agree.
+    pub fn on_reply(&mut self, reply: &Signed<Reply>, out: &mut Vec<Response>) {
+        let verifier = self.signer.verifier();
+        let Some(pending) = &mut self.in_flight else { return };
+        if reply.body.request != pending.digest || !verifier.is_signed(reply) {
+            return;
+        }
+        pending.replies.insert(reply.signer, reply.body.clone());
+        let equal = pending.replies.values().filter(|other| **other == reply.body).count();
+        if equal < verifier.keyring().one_correct() && !self.bugs.has(Mutant::ReplyOfOne) {
+            return;
+        }
+        out.extend(pending.attempts.iter().zip(&reply.body.responses).map(|(attempt, bytes)| {
+            match Response::decode_all(bytes.clone()) {
+                Ok(response) => Response { attempt: *attempt, ..response },
+                Err(_) => refused(*attempt, SubmitError::LeadershipLost),
+            }
+        }));
+        (self.in_flight, self.sends) = (None, SENDS_MIN);
+    }
+}
+
+fn refused(attempt: Attempt, error: SubmitError) -> Response {
+    Response { attempt, result: Err(Failure::Refused(error)) }
+}

@@ -1,0 +1,219 @@
+//! Lost messages: each replica tells the others from time to time what it has, and they answer with
+//! what it lacks.
+
+use std::mem;
+
+use super::{
+    Pbft,
+    keys::Digest,
+    message::{Decision, Message, PrePrepare, Progress, Sequence},
+    mutant::Mutant,
+    request::{Batch, REQUEST_BYTES_MAX},
+    state::State,
+};
+use crate::{
+    base::time::Time,
+    contract::{membership::voters::NodeId, process::Effects},
+};
+
+/// A replica that waits for nothing tells its progress once in so many retries.
+const IDLE_RETRIES: u64 = 8;
+
+/// The maximum number of decisions in a message. Their verification must not take long.
+const DECISIONS_MAX: usize = 64;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct RetryTimer {
+    due: Time,
+    count: u64,
+    /// The last executed position at the last retry.
+    executed: Sequence,
+    /// When requests may be sent again.
+    requests_due: Time,
+}
+
+impl State {
+    /// Repeats what may have been lost, once in each heartbeat interval (PBFT-P10).
+    pub(super) fn on_tick(&mut self, out: &mut Effects<Pbft>) {
+        if self.now < self.retry.due {
+            return;
+        }
+        self.retry.due = self.now + self.config.log.heartbeat;
+        if self.retry.count == 0 {
+            self.resume_after_restart(out);
+        }
+        let is_stalled = mem::replace(&mut self.retry.executed, self.executed) == self.executed;
+        let next = self.executed.next();
+        let waits =
+            !self.pool.is_empty() || self.slots.range(next..).any(|(_, it)| it.accepted.is_some());
+        let lags = !self.has_begun() || self.executed < self.watermark.sequence();
+        if waits && is_stalled || lags || self.retry.count.is_multiple_of(IDLE_RETRIES) {
+            self.send_all(&Message::Progress(self.progress()), out);
+        }
+        self.retry.count += 1;
+        self.fetch_missing_batch(next, out);
+        self.retry_transfer(is_stalled, out);
+        self.repeat_requests(out);
+    }
+
+    pub(super) fn fetch_missing_batch(&self, sequence: Sequence, out: &mut Effects<Pbft>) {
+        if let Some(digest) =
+            self.decided(sequence).filter(|it| self.batch(sequence, *it).is_none())
+        {
+            self.send_all(&Message::FetchBatch(sequence, digest), out);
+        }
+    }
+
+    fn progress(&self) -> Progress {
+        Progress {
+            view: self.view,
+            has_begun: self.has_begun(),
+            executed: self.executed,
+            watermark: self.watermark.sequence(),
+            stable: self.checkpoints.latest.sequence(),
+        }
+    }
+
+    /// Sends this replica's late request to all replicas, so that they watch the primary, too. The
+    /// late request of another client goes to the primary, which may never have got it.
+    fn repeat_requests(&mut self, out: &mut Effects<Pbft>) {
+        let pause = self.config.request_timeout() / 4;
+        if self.now < self.retry.requests_due {
+            return;
+        }
+        let own =
+            self.calls.in_flight.as_ref().filter(|own| self.now.since(own.signed_at) >= pause);
+        let own = own.map(|own| &own.request);
+        let other = self.pool.overdue(self.now, pause).filter(|request| Some(*request) != own);
+        if let Some(own) = own {
+            self.send_all(&Message::Request(own.clone()), out);
+        }
+        if let Some(other) = other {
+            self.send_to_primary(other, out);
+        }
+        if own.or(other).is_some() {
+            self.retry.requests_due = self.now + pause;
+        }
+    }
+
+    /// Sends a replica what it lacks.
+    pub(super) fn on_progress(&self, to: NodeId, theirs: Progress, out: &mut Effects<Pbft>) {
+        let id = self.config.id();
+        if theirs.watermark < self.watermark.sequence() {
+            self.send(to, Message::Watermark(self.watermark.clone()), out);
+        }
+        if let Some(own) = self.executed_votes.get(&id).filter(|it| it.body.0 > theirs.watermark) {
+            self.send(to, Message::Executed(own.clone()), out);
+        }
+        if theirs.view < self.view || theirs.view == self.view && !theirs.has_begun {
+            self.send_view(to, theirs, out);
+        }
+        if theirs.stable < self.stable().sequence() {
+            self.send(to, Message::Stable(self.stable().clone()), out);
+        }
+        for own in self.checkpoints.votes_of(id).filter(|it| it.body.sequence() > theirs.stable) {
+            self.send(to, Message::Checkpoint(own.clone()), out);
+        }
+        self.on_fetch_decisions(to, theirs.executed, out);
+        if theirs.has_begun && theirs.view == self.view {
+            self.send_votes(to, theirs.executed.max(self.executed), out);
+        }
+    }
+
+    /// Sends how the present view begins: the message of its primary, or this replica's own.
+    fn send_view(&self, to: NodeId, theirs: Progress, out: &mut Effects<Pbft>) {
+        if let Some(new_view) = self.new_view.as_ref().filter(|_| self.has_begun()) {
+            return self.send(to, Message::NewView(new_view.clone()), out);
+        }
+        for suspect in self.suspicion.wanting(theirs.view.next()) {
+            self.send(to, Message::Suspect(suspect.clone()), out);
+        }
+        if let Some(change) = self.view_changes.get(&self.config.id()) {
+            self.send(to, Message::ViewChange(change.clone()), out);
+        }
+    }
+
+    fn send_votes(&self, to: NodeId, after: Sequence, out: &mut Effects<Pbft>) {
+        for (sequence, slot) in self.slots.range(after.next()..) {
+            let Some(proposed) = &slot.accepted else { continue };
+            let has_voted = slot.votes_of(to).0.is_some_and(|vote| vote.body.0 == proposed.body);
+            if self.is_primary() && !has_voted {
+                let batch = self.batch(*sequence, proposed.body.digest).cloned();
+                self.send(to, Message::PrePrepare(proposed.clone(), batch), out);
+            }
+            let (prepare, commit) = slot.votes_of(self.config.id());
+            let votes =
+                [prepare.cloned().map(Message::Prepare), commit.cloned().map(Message::Commit)];
+            votes.into_iter().flatten().for_each(|vote| self.send(to, vote, out));
+        }
+    }
+
+    pub(super) fn on_fetch_decisions(
+        &self,
+        to: NodeId,
+        mut after: Sequence,
+        out: &mut Effects<Pbft>,
+    ) {
+        let (mut decisions, mut bytes) = (Vec::new(), 0);
+        while decisions.len() < DECISIONS_MAX
+            && bytes < REQUEST_BYTES_MAX
+            && let Some(proof) = self.decisions.get(&after.next())
+        {
+            after = after.next();
+            let batch = proof.proposal().and_then(|it| self.batch(after, it.digest));
+            bytes += batch.map_or(0, Batch::size);
+            decisions.push(Decision { proof: proof.clone(), batch: batch.cloned() });
+        }
+        if !decisions.is_empty() {
+            self.send(to, Message::Decisions(decisions), out);
+        }
+    }
+
+    /// Adopts decisions that this replica has missed, and asks for more while it lags.
+    pub(super) fn on_decisions(
+        &mut self,
+        from: NodeId,
+        decisions: Vec<Decision>,
+        out: &mut Effects<Pbft>,
+    ) {
+        let before = self.executed;
+        for Decision { proof, batch } in decisions.into_iter().take(DECISIONS_MAX) {
+            let Some(PrePrepare { sequence, .. }) = proof.proposal().copied() else { break };
+            if sequence > self.executed && !self.decisions.contains_key(&sequence) {
+                if !self.config.proves_decision(&proof) {
+                    break;
+                }
+                self.store_decision(sequence, proof, out);
+            }
+            batch.into_iter().for_each(|batch| self.on_batch(sequence, batch, out));
+        }
+        self.execute(out);
+        if self.executed > before && self.executed < self.watermark.sequence() {
+            self.send(from, Message::FetchDecisions(self.executed), out);
+        }
+    }
+
+    pub(super) fn on_fetch_batch(
+        &self,
+        to: NodeId,
+        sequence: Sequence,
+        digest: Digest,
+        out: &mut Effects<Pbft>,
+    ) {
+        if let Some(batch) = self.batch(sequence, digest) {
+            self.send(to, Message::Batch(sequence, batch.clone()), out);
+        }
+    }
+
+    /// Stores a batch if it is the decided one.
+    pub(super) fn on_batch(&mut self, sequence: Sequence, batch: Batch, out: &mut Effects<Pbft>) {
+        let missing = self.decided(sequence).filter(|it| self.batch(sequence, *it).is_none());
+        let is_right = |digest: &Digest| {
+            *digest == batch.digest() || self.config.has_bug(Mutant::BatchUnchecked)
+        };
+        if let Some(digest) = missing.filter(is_right) {
+            self.store_batch(sequence, digest, batch, out);
+            self.execute(out);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! When a replica suspects its primary, and when it leaves its view (section 4.5.2).
+//!
+//! A replica cannot return to a view that it has left. So a replica whose timer expires only tells
+//! the others, and still votes. It leaves once `f + 1` replicas want to, and passes their
+//! statements on, so that all correct replicas leave with it.
+
+use std::time::Duration;
+
+use super::{
+    Pbft,
+    message::{Message, Signed, Suspect, View},
+    mutant::Mutant,
+    state::State,
+};
+use crate::{
+    base::{sorted::SortedMap, time::Time},
+    contract::{membership::voters::NodeId, process::Effects},
+};
+
+/// The longest timeout is the request timeout times two to this power: by default, 18 hours.
+const DOUBLINGS_MAX: u32 = 16;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Suspicion {
+    /// The latest statement of each replica, and when it was last sent or received.
+    suspects: SortedMap<NodeId, (Signed<Suspect>, Time)>,
+    /// The peers that the host does not reach, and since when.
+    absent: SortedMap<NodeId, Time>,
+    /// Grows with each view change, and shrinks with each quick decision.
+    pub(super) failed_views: u32,
+    /// The last view in which each primary proposed a time that is far from this replica's clock.
+    wrong_times: SortedMap<NodeId, View>,
+}
+
+impl Suspicion {
+    /// Returns the statements that want this view or a later one.
+    pub(super) fn wanting(&self, view: View) -> impl Iterator<Item = &Signed<Suspect>> {
+        self.suspects.values().map(|(suspect, _)| suspect).filter(move |it| it.body.0 >= view)
+    }
+}
+
+impl State {
+    /// Returns how long to wait for a view to begin, and in it for a request. It doubles with each
+    /// failed view, so it becomes long enough for any network.
+    pub(super) fn view_timeout(&self) -> Duration {
+        let doublings = self.suspicion.failed_views.saturating_sub(1).min(DOUBLINGS_MAX);
+        self.config.request_timeout().saturating_mul(1 << doublings)
+    }
+
+    /// Notes that the time of a proposal was refused. If that happens with more than `f` primaries in
+    /// turn, the views fail because of clocks. A longer timeout would then only delay the first view
+    /// after the clocks are corrected.
+    pub(super) fn on_wrong_time(&mut self) {
+        let (primary, view, keyring) = (self.primary(), self.view, self.config.keyring());
+        let Suspicion { wrong_times, failed_views, .. } = &mut self.suspicion;
+        wrong_times.insert(primary, view);
+        wrong_times.retain(|_, at| view.0.saturating_sub(at.0) < keyring.replicas().len() as u64);
+        if wrong_times.len() > keyring.faulty_max() {
+            *failed_views = 0;
+        }
+    }
+
+    /// Halves the timeout if a decision took a small part of it.
+    pub(super) fn adapt_timeout(&mut self, took: Duration) {
+        if took < self.view_timeout() / 4 {
+            self.suspicion.failed_views = self.suspicion.failed_views.saturating_sub(1);
+        }
+    }
+
+    pub(super) fn on_presence(&mut self, peer: NodeId, present: bool) {
+        if present {
+            self.suspicion.absent.remove(&peer);
+        } else if self.config.keyring().replica(peer).is_some() {
+            self.suspicion.absent.entry(peer).or_insert(self.now);
+        }
+    }
+
+    pub(super) fn reaches_quorum(&self) -> bool {
+        self.suspicion.absent.len() + self.config.quorum() <= self.config.keyring().replicas().len()
+    }
+
+    /// Suspects the primary of a view that has begun, if a request has waited too long.
+    pub(super) fn watch_requests(&mut self, out: &mut Effects<Pbft>) {
+        // The request may be in a batch that this replica has yet to execute.
+        if self.is_paused()
+            || !self.checkpoints.has_state()
+            || self.executed < self.watermark.sequence()
+        {
+            self.pool.restart_timer(self.now);
+        }
+        self.watch_primary(self.pool.overdue(self.now, self.view_timeout()).is_some(), out);
+    }
+
+    /// Suspects the primary if it is late, unreachable, or proven to be faulty.
+    pub(super) fn watch_primary(&mut self, is_late: bool, out: &mut Effects<Pbft>) {
+        let (primary, id, wanted) = (self.primary(), self.config.id(), Suspect(self.view.next()));
+        let absent_for = self.suspicion.absent.get(&primary).map(|since| self.now.since(*since));
+        let is_absent = absent_for.is_some_and(|time| time >= self.config.request_timeout() / 2);
+        // With evidence against more than `f` replicas, the views might change without end.
+        let is_faulty = self.evidence.contains_key(&primary)
+            && self.evidence.len() <= self.config.keyring().faulty_max();
+        if !(is_late || is_absent || is_faulty) || !self.reaches_quorum() {
+            return;
+        }
+        let suspect = match self.suspicion.suspects.get(&id).filter(|(own, _)| own.body == wanted) {
+            Some((_, sent)) if self.now.since(*sent) < self.config.log.heartbeat => return,
+            Some((own, _)) => own.clone(),
+            None => self.config.sign(wanted),
+        };
+        self.send_all(&Message::Suspect(suspect.clone()), out);
+        self.suspicion.suspects.insert(id, (suspect, self.now));
+    }
+
+    pub(super) fn on_suspect(&mut self, suspect: Signed<Suspect>) {
+        let known = self.suspicion.suspects.get(&suspect.signer).map(|(known, _)| known);
+        if suspect.body.0 > self.view
+            && known.is_none_or(|known| suspect.body.0 >= known.body.0)
+            && (known == Some(&suspect) || self.config.is_signed(&suspect))
+        {
+            self.suspicion.suspects.insert(suspect.signer, (suspect, self.now));
+        }
+    }
+
+    /// Returns the latest view that a correct replica wants, if it is later than this replica's
+    /// (PBFT-P22). A suspicion that is not repeated expires.
+    pub(super) fn view_to_join(&self) -> Option<View> {
+        let wanted_by = |replica: NodeId| {
+            let suspect = self.suspicion.suspects.get(&replica);
+            let suspect = suspect.filter(|(_, at)| self.now.since(*at) < self.view_timeout());
+            let changed = self.view_changes.get(&replica).map(|change| change.body.view);
+            changed.max(suspect.map(|(it, _)| it.body.0)).filter(|view| *view > self.view)
+        };
+        let mut wanted: Vec<View> =
+            self.config.keyring().replicas().filter_map(wanted_by).collect();
+        wanted.sort_unstable();
+        let faulty = match self.config.has_bug(Mutant::OneViewChangeJoined) {
+            true => 0,
+            false => self.config.keyring().faulty_max(),
+        };
+        wanted.into_iter().nth_back(faulty)
+    }
+}

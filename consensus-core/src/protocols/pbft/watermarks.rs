@@ -1,0 +1,62 @@
+//! The watermarks, between which replicas vote (section 4.3).
+//!
+//! The low watermark moves when a quorum has executed a position. A correct replica of that quorum
+//! can prove all decisions up to there, so a view change need not mention them (PBFT-P20).
+
+use super::{
+    Pbft,
+    message::{Executed, Message, Sequence, Signed, Watermark},
+    record::Record,
+    state::State,
+};
+use crate::contract::process::Effects;
+
+impl State {
+    /// Tells the others how far this replica has executed, once in each interval.
+    pub(super) fn report_executed(&mut self, out: &mut Effects<Pbft>) {
+        let reached =
+            Sequence(self.executed.0 - self.executed.0 % self.config.byzantine.watermark_every);
+        let own = self.executed_votes.get(&self.config.id());
+        if reached > self.watermark.sequence() && own.is_none_or(|own| reached > own.body.0) {
+            let vote = self.config.sign(Executed(reached));
+            self.send_all(&Message::Executed(vote.clone()), out);
+            self.count_executed(vote, out);
+        }
+    }
+
+    pub(super) fn on_executed(&mut self, vote: Signed<Executed>, out: &mut Effects<Pbft>) {
+        let known = self.executed_votes.get(&vote.signer).map(|known| known.body.0);
+        let is_new = vote.body.0 > self.watermark.sequence().max(known.unwrap_or_default());
+        if is_new && self.config.is_signed(&vote) {
+            self.count_executed(vote, out);
+        }
+    }
+
+    fn count_executed(&mut self, vote: Signed<Executed>, out: &mut Effects<Pbft>) {
+        self.executed_votes.insert(vote.signer, vote);
+        let mut votes: Vec<_> = self.executed_votes.values().cloned().collect();
+        votes.sort_by_key(|vote| vote.body.0);
+        if let Some(slower) = votes.len().checked_sub(self.config.quorum()) {
+            self.raise_watermark(Watermark { votes: votes.split_off(slower) }, out);
+        }
+    }
+
+    pub(super) fn on_watermark(&mut self, proof: Watermark, out: &mut Effects<Pbft>) {
+        if proof.sequence() > self.watermark.sequence() && self.config.proves_watermark(&proof) {
+            self.raise_watermark(proof, out);
+        }
+    }
+
+    /// Adopts a proven watermark, even if this replica has not executed so far.
+    pub(super) fn raise_watermark(&mut self, proof: Watermark, out: &mut Effects<Pbft>) {
+        if proof.sequence() > self.watermark.sequence() {
+            self.persist(Record::Watermark(proof.clone()), out);
+            self.set_watermark(proof);
+        }
+    }
+
+    pub(super) fn set_watermark(&mut self, proof: Watermark) {
+        self.slots = self.slots.split_off(&proof.sequence().next());
+        self.watermark = proof;
+    }
+}

@@ -1,0 +1,57 @@
+//! Whether a leader still has a majority that follows it (dissertation 6.2).
+
+use std::{
+    collections::BTreeSet,
+    hash::{Hash, Hasher},
+    time::Duration,
+};
+
+use crate::{
+    base::time::Time,
+    contract::membership::{Membership, voters::NodeId},
+};
+
+/// The followers that have answered the leader since its last check.
+#[derive(Clone, Debug)]
+pub(super) struct CheckQuorum {
+    answered: BTreeSet<NodeId>,
+    due: Time,
+}
+
+impl CheckQuorum {
+    /// Starts to record answers. The first check is due after `period`.
+    pub(super) fn begin(now: Time, period: Duration) -> Self {
+        Self { answered: BTreeSet::new(), due: now + period }
+    }
+
+    /// Notes that a follower answered.
+    pub(super) fn note_answer(&mut self, follower: NodeId) {
+        self.answered.insert(follower);
+    }
+
+    /// Returns the time of the last check, for a known bug.
+    pub(super) fn last_check(&self, period: Duration) -> Time {
+        self.due - period
+    }
+
+    /// Checks, if due, whether a majority under `membership` has answered since the last check.
+    /// Returns false if not. The leader counts itself if it is a voter.
+    pub(super) fn has_majority(
+        &mut self,
+        now: Time,
+        period: Duration,
+        (leader, membership): (NodeId, &Membership),
+    ) -> bool {
+        if now < self.due {
+            return true;
+        }
+        self.due = now + period;
+        let answered = std::mem::take(&mut self.answered);
+        membership.reached_by_majority(|node| node == leader || answered.contains(&node))
+    }
+
+    pub(super) fn fingerprint(&self, name: &impl Fn(NodeId) -> NodeId, out: &mut impl Hasher) {
+        let Self { answered, due: _ } = self;
+        answered.iter().copied().map(name).collect::<BTreeSet<_>>().hash(out);
+    }
+}

@@ -1,0 +1,126 @@
+//! How a leader serves reads: its own, and those of followers that request a read index (8;
+//! dissertation 6.4).
+
+use super::{
+    Raft, leader::Leader, message::Message, mutant::Mutant, progress::Progress, state::State,
+};
+use crate::{
+    base::time::Time,
+    contract::{
+        error::SubmitError,
+        log::Index,
+        membership::voters::NodeId,
+        process::{Effect, Effects},
+        read::{Read, ReadLevel},
+    },
+    protocols::leadership::ReadState,
+};
+
+impl Leader {
+    /// Answers reads from a lease, or starts to confirm them by a majority.
+    pub(super) fn on_read(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        reads: Vec<Read>,
+        out: &mut Effects<Raft>,
+    ) {
+        self.quiescence.note_activity();
+        let limit = state.config.proposals_max();
+        let asked = reads.iter().any(|read| state.allows_lease(read.level));
+        let from_lease = asked && self.can_answer_from_lease(state, now);
+        for read in reads {
+            let Some(Read { ticket, level }) = state.try_local_read(now, read, out) else {
+                continue;
+            };
+            if from_lease && state.allows_lease(level) {
+                out.push(Effect::ReadReady { ticket, at: state.committed() });
+                continue;
+            }
+            if self.reads.len() >= limit {
+                out.push(Effect::Answer { ticket, error: SubmitError::Busy { limit } });
+            } else if state.has_bug(Mutant::ReadUnconfirmed) && state.committed() >= self.noop {
+                out.push(Effect::ReadReady { ticket, at: state.committed() });
+            } else if state.has_bug(Mutant::ReadJoinsRunningRound) {
+                self.reads.join(ticket);
+            } else {
+                self.reads.push(ticket);
+            }
+        }
+        self.advance_reads(state, now, out);
+    }
+
+    /// Answers reads that a majority has confirmed, and starts a round for those that wait.
+    pub(super) fn advance_reads(&mut self, state: &mut State, now: Time, out: &mut Effects<Raft>) {
+        // Until an entry of this term is committed, the commit index may be too low (RAFT-P16).
+        if state.committed() < self.noop && !state.has_bug(Mutant::ReadBeforeFirstCommit) {
+            return;
+        }
+        let reuses_round = state.has_bug(Mutant::ReadRoundReused);
+        loop {
+            let quorum = state.quorum(Mutant::ReadQuorumOffByOne);
+            let round = quorum.reached(|node| {
+                if node == state.id() {
+                    return self.reads.round();
+                }
+                self.progress.get(&node).map_or(0, Progress::round)
+            });
+            let Some((asked_at, at, reads)) = self.reads.confirmed(round) else {
+                if self.reads.start(now, state.committed(), reuses_round) {
+                    self.broadcast_heartbeat(state, now, out);
+                    // The only voter is a majority already, so the round is confirmed at once.
+                    continue;
+                }
+                return;
+            };
+            let late = state.has_bug(Mutant::StaleTimedAtReply);
+            state.confirm(if late { now } else { asked_at }, at);
+            for ticket in reads.tickets {
+                out.push(Effect::ReadReady { ticket, at });
+            }
+            for (follower, id) in reads.requests {
+                reply_read_index(state, follower, id, at, out);
+            }
+        }
+    }
+
+    /// Handles a follower's request for a read index.
+    pub(super) fn on_read_index(
+        &mut self,
+        state: &mut State,
+        now: Time,
+        follower: NodeId,
+        id: u64,
+        lease: bool,
+        out: &mut Effects<Raft>,
+    ) {
+        // The request does not count as an answer of the follower. Otherwise a steady stream of
+        // reads could keep a leader in place that no follower acknowledges (L5).
+        let is_first = state.committed() < self.noop;
+        let (early, unconfirmed) = (
+            is_first && state.has_bug(Mutant::ReadIndexBeforeFirstCommit),
+            !is_first && state.has_bug(Mutant::ReadIndexUnconfirmed),
+        );
+        // Reads that must not depend on clocks are sent in requests with `lease` unset.
+        let level = if lease { ReadLevel::Lease } else { ReadLevel::Linearizable };
+        let from_lease = state.allows_lease(level) && self.can_answer_from_lease(state, now);
+        if from_lease || early || unconfirmed {
+            reply_read_index(state, follower, id, state.committed(), out);
+            return;
+        }
+        self.reads.add_request(follower, id);
+        self.advance_reads(state, now, out);
+    }
+}
+
+/// Answers a follower's request with the index that its reads must see.
+fn reply_read_index(
+    state: &State,
+    follower: NodeId,
+    id: u64,
+    index: Index,
+    out: &mut Effects<Raft>,
+) {
+    let message = Message::ReadIndexReply { term: state.term(), id, index };
+    out.push(Effect::Send { to: state.config.peer(follower), message, after: None });
+}

@@ -1,0 +1,72 @@
+//! Raft's implementation of the read functions that protocols share.
+
+use super::{Raft, message::Message, mutant::Mutant, state::State};
+use crate::{
+    contract::{
+        log::Index,
+        membership::voters::NodeId,
+        process::{Effect, Effects},
+    },
+    protocols::leadership::{Confirmed, ReadBug, ReadSettings, ReadState},
+};
+
+impl ReadState for State {
+    type Process = Raft;
+
+    fn read_settings(&self) -> ReadSettings {
+        ReadSettings {
+            node: self.id(),
+            lease: self.config.lease(),
+            reads_max: self.config.proposals_max(),
+            give_up_after: self.config.election_timeout(),
+            repeat_after: self.config.heartbeat(),
+        }
+    }
+
+    fn leader(&self) -> Option<NodeId> {
+        self.leader
+    }
+
+    fn confirmed(&self) -> Option<Confirmed> {
+        self.confirmed
+    }
+
+    fn set_confirmed(&mut self, confirmed: Confirmed) {
+        self.confirmed = Some(confirmed);
+    }
+
+    fn next_read_id(&mut self) -> u64 {
+        if !self.has_bug(Mutant::ReadIdReused) {
+            self.read_id += 1;
+        }
+        self.read_id
+    }
+
+    fn send_read_index(&self, id: u64, lease: bool, out: &mut Effects<Raft>) {
+        let Some(leader) = self.leader else { return };
+        // The request contains the term, so only the term must be durable.
+        out.push(Effect::Send {
+            to: self.config.peer(leader),
+            message: Message::ReadIndex { term: self.term(), id, lease },
+            after: self.term_barrier(),
+        });
+    }
+
+    fn read_at(&self, index: Index) -> Index {
+        match self.has_bug(Mutant::FollowerReadsAtLogEnd) {
+            true => index.min(self.log.last_index()),
+            false => index,
+        }
+    }
+
+    fn has_read_bug(&self, bug: ReadBug) -> bool {
+        self.has_bug(match bug {
+            ReadBug::LagIgnored => Mutant::StaleLagIgnored,
+            ReadBug::ConfirmedNotApplied => Mutant::StaleReadNotApplied,
+            ReadBug::TokenIgnored => Mutant::TokenIgnored,
+            ReadBug::TimedAtReply => Mutant::StaleTimedAtReply,
+            ReadBug::JoinsRepeatedRequest => Mutant::ReadJoinsRepeatedRequest,
+            ReadBug::LeaseMixed => Mutant::LeaseRequestMixed,
+        })
+    }
+}

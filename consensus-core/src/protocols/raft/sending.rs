@@ -1,0 +1,28 @@
+//! How a replica sends answers, and what must be durable before.
+
+use super::{Raft, message::Message, state::State};
+use crate::contract::{
+    membership::voters::NodeId,
+    process::{Effect, Effects},
+};
+
+impl State {
+    /// Sends `message` once everything that it promises is durable.
+    pub(super) fn reply(&self, to: NodeId, message: Message, out: &mut Effects<Raft>) {
+        let after = self.barrier().filter(|_| !self.skips_durability(&message));
+        out.push(Effect::Send { to: self.config.peer(to), message, after });
+    }
+
+    /// Answers a heartbeat of the current term.
+    ///
+    /// The answer promises only the term. Even so, it is sent in order, after answers that wait for
+    /// the disk: otherwise the leader would assume that those were lost. The exception is a full
+    /// disk. It may delay answers for hours, and must not delay reads.
+    pub(super) fn reply_heartbeat(&self, to: NodeId, round: u64, out: &mut Effects<Raft>) {
+        let after = if self.storage_full() { self.term_barrier() } else { self.barrier() };
+        let (term, priority) = (self.term(), self.offered_priority());
+        let promise = self.promise();
+        let message = Message::HeartbeatReply { term, round, priority, promise };
+        out.push(Effect::Send { to: self.config.peer(to), message, after });
+    }
+}

@@ -1,0 +1,146 @@
+//! Finds a replica whose state differs from that of the others.
+//!
+//! Replicas compute digests at the same indexes, and send them to each other. Nothing is written
+//! to the log, and a lost digest only delays the check.
+
+mod digest;
+mod mutant;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::digest::StateDigest;
+#[cfg(feature = "mutants")]
+pub use self::mutant::Mutant;
+#[cfg(not(feature = "mutants"))]
+use self::mutant::Mutant;
+use crate::{
+    base::{bug_switch::Bugs, sorted::SortedMap},
+    contract::{
+        log::Index,
+        membership::{Membership, voters::NodeId},
+    },
+};
+
+/// How many reports of each member are kept.
+const REPORTS_MAX: usize = 4;
+
+/// The digest of a replica's state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// The last applied index.
+    pub index: u64,
+    /// A hash of the program's version and the state's type. Only equal ones are compared.
+    pub schema: u64,
+    /// The digest.
+    pub digest: StateDigest,
+}
+
+/// The result of a comparison.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The replica agrees with a majority.
+    Agrees,
+    /// Replicas differ in these fields, and no majority agrees so far.
+    Disputed(Vec<String>),
+    /// A majority of the voters agrees on other values of these fields.
+    Diverged(Vec<String>),
+}
+
+/// The latest reports of a group's members.
+#[derive(Clone, Debug, Default)]
+pub struct Reports {
+    by_node: SortedMap<NodeId, BTreeMap<u64, Report>>,
+    bugs: Bugs<Mutant>,
+}
+
+impl Reports {
+    /// Keeps a member's report.
+    pub fn record(&mut self, node: NodeId, report: Report) {
+        let reports = self.by_node.entry(node).or_default();
+        reports.insert(report.index, report);
+        if reports.len() > REPORTS_MAX {
+            reports.pop_first();
+        }
+    }
+
+    /// Returns the latest report of a member.
+    pub fn latest(&self, node: NodeId) -> Option<&Report> {
+        self.by_node.get(&node)?.values().next_back()
+    }
+
+    /// Compares the state of `node` at `index` with the others. `None` if too few have reported.
+    pub fn verdict(&self, node: NodeId, index: Index, membership: &Membership) -> Option<Verdict> {
+        let report = |node| self.by_node.get(&node)?.get(&index.0);
+        let own = report(node)?;
+        let voters = || membership.voters().voters();
+        let comparable = || {
+            voters().filter_map(report).filter(|it| {
+                (it.schema, &it.digest.skipped) == (own.schema, &own.digest.skipped)
+                    || self.bugs.has(Mutant::OtherSchemaCompared)
+            })
+        };
+        let needed =
+            if self.bugs.has(Mutant::MinorityDecides) { 1 } else { voters().count() / 2 + 1 };
+        let differences = |other: &Report| own.digest.differences(&other.digest);
+        match comparable().find(|it| comparable().filter(|other| other == it).count() >= needed) {
+            Some(agreed) if agreed.digest == own.digest => Some(Verdict::Agrees),
+            Some(agreed) => Some(Verdict::Diverged(differences(agreed))),
+            None => comparable()
+                .find(|it| it.digest != own.digest)
+                .map(differences)
+                .map(Verdict::Disputed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::contract::membership::voters::Members;
+
+    /// Tries every mix of no report, two values and another schema on five voters.
+    fn stops_exactly_the_outvoted(bugs: Bugs<Mutant>) -> bool {
+        let nodes = [1, 2, 3, 4, 5].map(|id| NodeId::new(id).unwrap());
+        let membership = Members::new(nodes).unwrap().into();
+        (0..4_u64.pow(5)).all(|mix| {
+            let value = |node: &NodeId| mix >> (2 * (node.number() - 1)) & 3;
+            let mut reports = Reports { bugs, ..Reports::default() };
+            for node in nodes.iter().filter(|node| value(node) > 0) {
+                let digest = StateDigest::of(&value(node)).unwrap();
+                reports.record(*node, Report { index: 7, schema: value(node) / 3, digest });
+            }
+            nodes.iter().all(|node| {
+                let against = nodes.iter().filter(|other| value(node) * value(other) == 2).count();
+                matches!(reports.verdict(*node, Index(7), &membership), Some(Verdict::Diverged(_)))
+                    == (against >= 3)
+            })
+        })
+    }
+
+    // Goal: a release that puts a field under `trust` does not stop its first node.
+    #[test]
+    fn digests_of_other_fields_are_not_compared() {
+        #[derive(Serialize)]
+        struct State {
+            cache: u8,
+        }
+        let nodes = [1, 2, 3].map(|id| NodeId::new(id).unwrap());
+        let mut reports = Reports::default();
+        for (node, skipped) in nodes.into_iter().zip([&["cache"][..], &[], &[]]) {
+            let digest = StateDigest::without(&State { cache: 1 }, skipped).unwrap();
+            reports.record(node, Report { index: 7, schema: 0, digest });
+        }
+        assert_eq!(reports.verdict(nodes[0], Index(7), &Members::new(nodes).unwrap().into()), None);
+    }
+
+    // Goal: a correct replica never stops, and an outvoted one does. Method: all cases and bugs.
+    #[test]
+    fn only_an_outvoted_replica_diverges() {
+        assert!(stops_exactly_the_outvoted(Bugs::default()));
+        for mutant in Mutant::ALL {
+            assert!(!stops_exactly_the_outvoted(Bugs::only(*mutant)), "{}", mutant.name());
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Many states of the same type in one group, each with a key: one account for each owner.
+
+use std::{collections::BTreeMap, io::Read};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    base::{interface::Interface, time::WallTime},
+    contract::read::ReadLevel,
+    state::{
+        state_machine::{Cx, Key, StateError, StateMachine, read_state},
+        transaction::Parts,
+    },
+};
+
+/// The maximum length of the key of a new state. With each byte escaped, it still fits into a URL.
+pub const STATE_KEY_BYTES_MAX: usize = 16 << 10;
+
+/// The states of a group, by their keys. A key without a state has the default state.
+///
+/// Each command and query uses the state of one key, so a transaction locks only the keys that it
+/// uses.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent, bound(serialize = "S: Serialize", deserialize = "S: Deserialize<'de>"))]
+pub struct Keyed<S> {
+    states: BTreeMap<String, S>,
+    /// The key that the last command used. [`StateMachine::withhold`] concerns only its state.
+    #[serde(skip)]
+    last: Option<String>,
+}
+
+/// A command or query for the state of one key.
+///
+/// It is encoded as a list of two items, so the operation itself has the same encoding as without a
+/// key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForKey<T>(
+    /// The key.
+    pub String,
+    /// The command or query.
+    pub T,
+);
+
+/// Compares the states. The key that was used last does not matter.
+impl<S: PartialEq> PartialEq for Keyed<S> {
+    fn eq(&self, other: &Self) -> bool {
+        self.states == other.states
+    }
+}
+
+impl<S: Eq> Eq for Keyed<S> {}
+
+impl<S> Default for Keyed<S> {
+    fn default() -> Self {
+        Self { states: BTreeMap::new(), last: None }
+    }
+}
+
+impl<S> Keyed<S> {
+    /// Returns the states by their keys.
+    pub fn states(&self) -> &BTreeMap<String, S> {
+        &self.states
+    }
+}
+
+impl<S: StateMachine> StateMachine for Keyed<S> {
+    type Command = ForKey<S::Command>;
+    type Reply = S::Reply;
+    type Query = ForKey<S::Query>;
+    type Answer = S::Answer;
+
+    const INTERFACE: Interface = S::INTERFACE;
+    const VERSION: u32 = S::VERSION;
+    const FORM: u32 = S::FORM;
+    const FIELDS: &'static [&'static str] = S::FIELDS;
+    const IS_FAMILY: bool = true;
+
+    fn has_state(&self, key: &str) -> bool {
+        self.states.contains_key(key)
+    }
+
+    fn apply(&mut self, cx: &mut Cx, ForKey(key, command): Self::Command) -> S::Reply {
+        self.last = Some(key.clone());
+        self.states.entry(key).or_default().apply(cx, command)
+    }
+
+    fn answer(&self, ForKey(key, query): Self::Query) -> S::Answer {
+        match self.states.get(&key) {
+            Some(state) => state.answer(query),
+            None => S::default().answer(query),
+        }
+    }
+
+    fn read_level(query: &str) -> ReadLevel {
+        S::read_level(query)
+    }
+
+    fn may_batch(ForKey(_, command): &Self::Command) -> bool {
+        S::may_batch(command)
+    }
+
+    fn keys_kept(&self, now: WallTime) -> usize {
+        // Most states keep no keys, so their number is not counted each time.
+        let _ = now;
+        0
+    }
+
+    fn since(command: &str) -> u32 {
+        S::since(command)
+    }
+
+    fn field_since(field: &str) -> u32 {
+        S::field_since(field)
+    }
+
+    fn default_fields() -> Vec<&'static str> {
+        S::default_fields()
+    }
+
+    fn optional_arguments(operation: &str) -> &'static [&'static str] {
+        S::optional_arguments(operation)
+    }
+
+    fn restore(form: u32, state: &mut impl Read) -> Result<Self, StateError> {
+        let count = read_map_length(state)?;
+        let entry = |_| Ok((read_state::<String>(state)?, S::restore(form, state)?));
+        let states = (0..count).map(entry).collect::<Result<_, StateError>>()?;
+        Ok(Self { states, last: None })
+    }
+
+    fn withhold(&mut self, known: &[String]) {
+        match self.last.as_ref().and_then(|last| self.states.get_mut(last)) {
+            Some(state) => state.withhold(known),
+            None => self.states.values_mut().for_each(|state| state.withhold(known)),
+        }
+    }
+
+    fn command_key(ForKey(key, _): &Self::Command) -> Option<Key> {
+        Some(Key::new(key))
+    }
+
+    fn query_key(ForKey(key, _): &Self::Query) -> Option<Key> {
+        Some(Key::new(key))
+    }
+
+    fn is_transactional(command: &str) -> bool {
+        S::is_transactional(command)
+    }
+
+    fn refuses(reply: &S::Reply) -> bool {
+        S::refuses(reply)
+    }
+
+    fn copy_parts(&self, parts: &Parts) -> Self {
+        let Parts::Keys(keys) = parts else { return self.clone() };
+        let state = |key: &Key| Some((key.as_str().to_owned(), self.states.get(key.as_str())?));
+        let states = keys.iter().filter_map(state).map(|(key, state)| (key, state.clone()));
+        Self { states: states.collect(), last: None }
+    }
+}
+
+/// Reads the number of entries of a map in MessagePack.
+fn read_map_length(input: &mut impl Read) -> Result<u32, StateError> {
+    fn read<const LENGTH: usize>(input: &mut impl Read) -> Result<[u8; LENGTH], StateError> {
+        let mut bytes = [0; LENGTH];
+        input.read_exact(&mut bytes).map_err(StateError::InvalidDataRead)?;
+        Ok(bytes)
+    }
+    match read::<1>(input)? {
+        [marker @ 0x80..=0x8f] => Ok(u32::from(marker & 0x0f)),
+        [0xde] => read::<2>(input).map(|bytes| u32::from(u16::from_be_bytes(bytes))),
+        [0xdf] => read::<4>(input).map(u32::from_be_bytes),
+        [marker] => Err(StateError::Syntax(format!("a map was expected, not marker {marker:#x}"))),
+    }
+}
+
+/// Returns an operation without the key that [`ForKey`] adds. Other bytes are returned unchanged.
+pub(crate) fn without_key(encoded: &[u8]) -> &[u8] {
+    split_key(encoded).map_or(encoded, |(_, operation)| operation)
+}
+
+/// Returns the key and the operation of an encoded [`ForKey`].
+#[inline]
+pub(crate) fn split_key(encoded: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (marker, rest) = encoded.strip_prefix(&[0x92])?.split_first()?;
+    let (length, rest) = match marker {
+        0xa0..=0xbf => (usize::from(marker & 0x1f), rest),
+        0xd9 => rest.split_first().map(|(length, rest)| (usize::from(*length), rest))?,
+        0xda => {
+            let (length, rest) = rest.split_first_chunk()?;
+            (usize::from(u16::from_be_bytes(*length)), rest)
+        }
+        0xdb => {
+            let (length, rest) = rest.split_first_chunk()?;
+            (u32::from_be_bytes(*length) as usize, rest)
+        }
+        _ => return None,
+    };
+    rest.split_at_checked(length)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::state_machine::operation_name;
+
+    // Goal: the name of an operation is found behind a key of any length.
+    #[test]
+    fn operations_are_named_behind_their_keys() {
+        #[derive(Serialize)]
+        enum Operation {
+            Add { by: u64 },
+        }
+        for length in [0, 1, 31, 32, 255, 256, 65_535, 65_536] {
+            let operation = ForKey("k".repeat(length), Operation::Add { by: 3 });
+            let encoded = rmp_serde::to_vec_named(&operation).expect("it is encoded");
+            assert_eq!(operation_name(&encoded), Some("Add"), "{length}");
+        }
+        assert_eq!(without_key(&[0x92, 0xa5, b'a']), [0x92, 0xa5, b'a']);
+    }
+}

@@ -1,0 +1,10 @@
+//! The user's state machine, and the replica that applies a log to it.
+
+pub mod divergence;
+pub(crate) mod dot;
+pub(crate) mod fields;
+pub(crate) mod keyed;
+pub mod releases;
+pub mod replica;
+pub(crate) mod state_machine;
+pub mod transaction;

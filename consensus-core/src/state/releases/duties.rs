@@ -1,0 +1,179 @@
+//! What the host of a replica must do about releases: which commands it refuses, when it raises the
+//! group's versions as the leader, and when it transfers the leadership.
+
+use bytes::Bytes;
+
+use super::Releases;
+use crate::{
+    base::codec::Decode,
+    contract::membership::{Membership, voters::NodeId},
+    state::{
+        replica::{
+            AnyState, Batch, Commands, Decoded, EnvelopeRef, GroupCommand, Mutant, Replica, Typed,
+        },
+        state_machine::StateMachine,
+        transaction::Call,
+    },
+};
+
+/// The reason why a leader does not put an entry into the log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotAdmitted {
+    /// The leader's replica has stopped applying entries, so another member must lead.
+    #[error("this replica has stopped applying entries; another member must lead")]
+    Stopped,
+    /// Some replica could not apply the command.
+    #[error("{0}")]
+    Unreadable(String),
+}
+
+/// An action that is due for a leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Duty {
+    /// Put this command into the log, in its own session.
+    Raise(GroupCommand),
+    /// Transfer the leadership to this member.
+    HandOver(NodeId),
+}
+
+impl Releases {
+    /// Checks whether the group accepts a user's command. The node that a caller asks must do this
+    /// before it sends the command anywhere, since a leader of the first release does not check it.
+    ///
+    /// # Errors
+    /// The reason for the refusal, in words.
+    pub fn accept<S: AnyState + ?Sized>(
+        &self,
+        replica: &Replica<S>,
+        membership: impl FnOnce() -> Membership,
+        command: &[u8],
+    ) -> Result<(), String> {
+        if replica.bugs().has(Mutant::ProposedUnchecked) {
+            return Ok(());
+        }
+        check_each(command, |command| replica.check_version(command))?;
+        if !self.has_disputes() {
+            return Ok(());
+        }
+        let membership = membership();
+        let known = |command: &[u8]| self.check(command, members_with_commands(&membership));
+        check_each(command, known).map_err(|unknown| unknown.to_string())
+    }
+
+    /// Tells whether an entry may be sent to the leader. A leader of the first release puts every
+    /// entry into its log, and would pass over an entry that it cannot read.
+    ///
+    /// Call this each time that a command is sent. Another node may lead by then, and the
+    /// membership for which the command was accepted may never have been committed.
+    pub fn may_send(&self, leader: NodeId, entry: &Bytes) -> bool {
+        if !self.has_disputes() {
+            return true;
+        }
+        let Some(command) = EnvelopeRef::command(entry) else { return true };
+        check_each(&command, |command| self.check(command, std::iter::once(leader))).is_ok()
+    }
+
+    /// Checks whether the leader, which is this node, may put an entry into the log. All replicas
+    /// must be able to apply it. Returns the user's command, for [`Replica::apply_read`].
+    ///
+    /// # Errors
+    /// [`NotAdmitted`].
+    pub fn admit<S: StateMachine>(
+        &self,
+        replica: &Replica<S>,
+        (here, membership): (NodeId, impl FnOnce() -> Membership),
+        entry: &Bytes,
+    ) -> Result<Option<S::Command>, NotAdmitted> {
+        self.admit_decoded(replica, (here, membership), entry).map(Decoded::into_command)
+    }
+
+    /// Checks an entry as [`Self::admit`] does, and also returns the commands of a batch, for
+    /// [`Replica::apply_decoded`].
+    ///
+    /// # Errors
+    /// [`NotAdmitted`].
+    pub fn admit_decoded<S: StateMachine>(
+        &self,
+        replica: &Replica<S>,
+        (here, membership): (NodeId, impl FnOnce() -> Membership),
+        entry: &Bytes,
+    ) -> Result<Decoded<S::Command>, NotAdmitted> {
+        self.admit_commands(replica, here, membership, entry).map(Typed::<S>::decoded)
+    }
+
+    pub(crate) fn admit_commands<S: AnyState + ?Sized>(
+        &self,
+        replica: &Replica<S>,
+        here: NodeId,
+        membership: impl FnOnce() -> Membership,
+        entry: &Bytes,
+    ) -> Result<Option<Box<dyn Commands>>, NotAdmitted> {
+        let group_command = GroupCommand::in_entry(entry);
+        let passes_over = matches!(group_command, Some(GroupCommand::PassOver { .. }));
+        if self.own().is_stopped() && !passes_over {
+            return Err(NotAdmitted::Stopped);
+        }
+        if let Some(GroupCommand::Raise { to, .. }) = group_command {
+            let permitted =
+                self.permits(to, here, replica.versions(), members_with_commands(&membership()));
+            if !permitted && !replica.bugs().has(Mutant::RaisedTooEarly) {
+                let reason = "not all members run a release that supports these versions";
+                return Err(NotAdmitted::Unreadable(reason.to_owned()));
+            }
+            return replica.check_entry(entry).map_err(NotAdmitted::Unreadable);
+        }
+        if replica.bugs().has(Mutant::ProposedUnchecked) {
+            return Ok(None);
+        }
+        let read = replica.check_entry(entry).map_err(NotAdmitted::Unreadable)?;
+        if self.has_disputes()
+            && let Some(command) = EnvelopeRef::command(entry)
+        {
+            self.accept(replica, membership, &command).map_err(NotAdmitted::Unreadable)?;
+        }
+        Ok(read)
+    }
+
+    /// Returns the action that is due for the leader, which is this node. The leadership is only
+    /// transferred to members that are `reached`.
+    pub fn duty<S: AnyState + ?Sized>(
+        &self,
+        replica: &Replica<S>,
+        (here, membership): (NodeId, &Membership),
+        is_reached: impl Fn(NodeId) -> bool,
+    ) -> Option<Duty> {
+        if self.own().is_stopped() {
+            let voters = membership.voters().voters().filter(|it| !membership.is_witness(*it));
+            return self.successor(here, voters, is_reached).map(Duty::HandOver);
+        }
+        let is_early = replica.bugs().has(Mutant::RaisedTooEarly);
+        let members =
+            members_with_commands(membership).filter(|member| !is_early || *member == here);
+        self.raise(here, replica.versions(), members).map(Duty::Raise)
+    }
+}
+
+/// Checks a user's command, or each command of a transaction. Other commands of the framework need
+/// no check.
+fn check_each<E>(command: &[u8], mut check: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+    if !GroupCommand::is_encoded_in(command) {
+        return check(command);
+    }
+    if let Some(mut batch) = Batch::in_command(command) {
+        return batch.try_for_each(check);
+    }
+    let Ok(GroupCommand::Transaction(transaction)) =
+        GroupCommand::decode_all(Bytes::copy_from_slice(command))
+    else {
+        return Ok(());
+    };
+    transaction.calls().iter().try_for_each(|call| match call {
+        Call::Command(command) => check(command),
+        Call::Query(_) => Ok(()),
+    })
+}
+
+/// Returns the members that store commands.
+fn members_with_commands(membership: &Membership) -> impl Iterator<Item = NodeId> + '_ {
+    membership.members().filter(|member| !membership.is_witness(*member))
+}

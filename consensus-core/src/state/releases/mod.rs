@@ -1,0 +1,404 @@
+//! The releases that the members of a group run, and the features that the group can use.
+//!
+//! Each node reports what its program knows of a group: its versions, its commands and their
+//! arguments. The leader [raises](GroupCommand::Raise) the group's versions when all members know
+//! later ones. If a member that stores commands does not know a command, the node that takes the
+//! call refuses it.
+//!
+//! # How it works
+//!
+//! The members of a group may run two releases of a program, and of this framework. Nodes list the
+//! features that they know beyond version 3 of the wire protocol in their greetings and answers
+//! (`transport/features.rs`). They get no message that needs another feature.
+//!
+//! A replica stops at an entry that its program cannot read (`replica/stopped.rs`). Its state does
+//! not change any more, and later entries are kept within the limit of the backlog. The server hands
+//! over leadership and sends reads to the leader. It reports the missing feature in the log, in
+//! `status` and in `/readyz`. The replica continues after a restart with a program that can read
+//! the entry. A snapshot with an unreadable state stops it in the same way. The leader decodes each
+//! command before it proposes it, so an invalid request stops no replica.
+//!
+//! Each replica sends the others its program's version, commands and fields
+//! (`server/releases.rs`). A node of the first release sends nothing. To find out
+//! which commands it knows, other nodes send it a client's greeting for each command
+//! (`transport/probe.rs`). The node that takes a call refuses a command that some member does not
+//! know. When all members that store commands have announced a later version, the leader raises the
+//! group to it by a log entry. From that entry on `cx.version()` returns the new version on every
+//! replica, commands with a later `since` are accepted, and new fields change.
+//!
+//! Commands of the framework itself (`replica/group_command.rs`) are in the log like those of
+//! users, in a session or under a key. Their first byte is one that MessagePack never uses. One of
+//! them skips an entry that no release can read. Only a leader that has stopped at that entry
+//! accepts it. Replicas look for this command after the unreadable entry before they apply that
+//! entry. A replica that has already applied it discards its state, and installs a snapshot of
+//! another replica.
+
+mod duties;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::de::IgnoredAny;
+
+pub use self::duties::{Duty, NotAdmitted};
+use crate::{
+    base::{
+        codec::{Decode, DecodeError, Encode, put_bytes, put_u32, take_bool, take_bytes, take_u32},
+        msgpack::read_value,
+        sorted::SortedMap,
+    },
+    contract::membership::voters::NodeId,
+    state::{
+        keyed::without_key,
+        replica::{GroupCommand, Program, StateType, Versions},
+        state_machine::{StateMachine, operation_name},
+    },
+};
+
+/// The maximum number of commands, of arguments of a command, and of fields in a release.
+const NAMES_MAX: usize = 1 << 16;
+
+/// The version of the framework that every node with PBFT knows, whatever it reports.
+const BYZANTINE_FROM: u32 = 2;
+
+/// The versions, commands and fields that a node's program knows for a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Release {
+    versions: Versions,
+    /// The arguments of each command.
+    commands: BTreeMap<String, BTreeSet<String>>,
+    fields: Vec<String>,
+    /// Whether the node's replica has stopped at an entry or a snapshot that its program cannot
+    /// read.
+    is_stopped: bool,
+}
+
+impl Release {
+    /// Returns the release of this program for `S`.
+    pub fn of<S: StateMachine>(program: Program) -> Self {
+        Self::of_type(StateType::of::<S>(), program)
+    }
+
+    pub(crate) fn of_type(state: &StateType, program: Program) -> Self {
+        let known = state.interface.commands.iter().filter(|command| program.knows(command.name));
+        let commands = known.map(|command| {
+            let arguments = command.arguments.iter().map(|argument| argument.name.to_owned());
+            (command.name.to_owned(), arguments.collect())
+        });
+        Self {
+            versions: Versions::known(program.version()),
+            commands: commands.collect(),
+            fields: fields(state, program),
+            is_stopped: false,
+        }
+    }
+
+    /// Returns the assumed release of a node that does not report one, since it runs the first
+    /// release.
+    ///
+    /// `knows` returns whether its program has a command of `S`, with all arguments.
+    pub fn unsaid<S: StateMachine>(knows: impl Fn(&str) -> bool) -> Self {
+        Self::assumed(StateType::of::<S>(), knows)
+    }
+
+    /// Returns the same as [`Self::unsaid`], for any type.
+    pub fn assumed(state: &StateType, knows: impl Fn(&str) -> bool) -> Self {
+        let mut release = Self::of_type(state, state.program);
+        release.versions = Versions::FIRST;
+        release.fields.clear();
+        release.commands.retain(|command, _| knows(command));
+        release
+    }
+
+    /// Removes the arguments `lacks` of a command, which the node's program does not know.
+    #[must_use]
+    pub fn without_arguments(mut self, command: &str, lacks: &[&str]) -> Self {
+        if let Some(arguments) = self.commands.get_mut(command) {
+            arguments.retain(|argument| !lacks.contains(&&**argument));
+        }
+        self
+    }
+
+    /// Sets whether the node's replica has stopped.
+    #[must_use]
+    pub fn stopped(mut self, is_stopped: bool) -> Self {
+        self.is_stopped = is_stopped;
+        self
+    }
+
+    /// Returns the versions.
+    pub fn versions(&self) -> Versions {
+        self.versions
+    }
+
+    /// Returns whether the node's replica has stopped.
+    pub fn is_stopped(&self) -> bool {
+        self.is_stopped
+    }
+}
+
+/// The releases of a group's members, as far as one node knows them.
+#[derive(Clone, Debug)]
+pub struct Releases {
+    own: Release,
+    others: SortedMap<NodeId, Release>,
+    /// The highest program version to which the group may be raised.
+    limit: u32,
+    /// The commands of this node that some other node does not know, or knows with fewer arguments.
+    disputed: BTreeSet<String>,
+    /// How many members may lie about their releases.
+    faulty_max: usize,
+}
+
+/// A command is refused because a member does not know it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "{node} runs a release that does not know {what}; it is accepted once all members that store \
+     commands run a release that does"
+)]
+pub struct UnknownToMember {
+    /// The member.
+    pub node: NodeId,
+    /// The command, or an argument of it.
+    pub what: String,
+}
+
+impl Releases {
+    /// Starts with the release of this node's own program. The group is raised to program version
+    /// `limit` at most.
+    pub fn new(own: Release, limit: u32) -> Self {
+        Self { own, others: SortedMap::new(), limit, disputed: BTreeSet::new(), faulty_max: 0 }
+    }
+
+    /// Tolerates members that lie. So many of them can delay a later version of the program, but
+    /// cannot make this node refuse a command or reset a field.
+    #[must_use]
+    pub fn tolerating(self, faulty_max: usize) -> Self {
+        Self { faulty_max, ..self }
+    }
+
+    /// Returns the release that this node reports to the others.
+    pub fn own(&self) -> &Release {
+        &self.own
+    }
+
+    /// Sets whether this node's replica has stopped. Returns whether that has changed.
+    pub fn set_stopped(&mut self, is_stopped: bool) -> bool {
+        std::mem::replace(&mut self.own.is_stopped, is_stopped) != is_stopped
+    }
+
+    /// Returns the release of another node, if known.
+    pub fn of(&self, node: NodeId) -> Option<&Release> {
+        self.others.get(&node)
+    }
+
+    /// Notes the release of another node.
+    pub fn hear(&mut self, node: NodeId, release: Release) {
+        self.others.insert(node, release);
+        self.disputed =
+            self.own.commands.keys().filter(|it| self.is_disputed(it)).cloned().collect();
+    }
+
+    fn is_disputed(&self, command: &str) -> bool {
+        let own = self.own.commands.get(command);
+        // A stopped replica applies the command only after a restart with a program that knows it.
+        let lacking = self.others.values().filter(|other| !other.is_stopped).filter(|other| {
+            let theirs = other.commands.get(command);
+            !own.zip(theirs).is_some_and(|(own, theirs)| own.is_subset(theirs))
+        });
+        lacking.count() > self.faulty_max
+    }
+
+    /// Returns whether some other node lacks a command or an argument that this node knows.
+    pub fn has_disputes(&self) -> bool {
+        !self.disputed.is_empty()
+    }
+
+    /// Checks that all these members know a command. It ignores members whose replicas have
+    /// stopped, or whose release is unknown.
+    ///
+    /// # Errors
+    /// [`UnknownToMember`] with the first member that does not know it.
+    pub fn check(
+        &self,
+        command: &[u8],
+        members: impl Iterator<Item = NodeId>,
+    ) -> Result<(), UnknownToMember> {
+        if self.disputed.is_empty() {
+            return Ok(());
+        }
+        let Some(name) = operation_name(command).filter(|name| self.disputed.contains(*name))
+        else {
+            return Ok(());
+        };
+        let given = arguments(command);
+        let others = members.filter_map(|member| Some((member, self.others.get(&member)?)));
+        let running = others.filter(|(_, release)| !release.is_stopped);
+        let mut lacking = running.filter_map(|(node, release)| {
+            let Some(known) = release.commands.get(name) else {
+                return Some(UnknownToMember { node, what: format!("the command {name:?}") });
+            };
+            let unknown = given.iter().find(|argument| !known.contains(*argument))?;
+            Some(UnknownToMember { node, what: format!("the argument {unknown:?} of {name:?}") })
+        });
+        lacking.nth(self.faulty_max).map_or(Ok(()), Err)
+    }
+
+    /// Returns the command that raises the group from the versions `present` to those that all
+    /// `members` know. `None` if there are no later ones, or if the release of a member is unknown.
+    /// `members` are those that store commands.
+    pub fn raise(
+        &self,
+        here: NodeId,
+        present: Versions,
+        mut members: impl Iterator<Item = NodeId>,
+    ) -> Option<GroupCommand> {
+        let all = members.try_fold(self.own.versions, |known, member| {
+            Some(if member == here { known } else { known.and(self.versions_of(member)?) })
+        })?;
+        // Some member runs a release that cannot read the entry.
+        if all.framework == 0 {
+            return None;
+        }
+        let program = all.program.min(self.limit).max(present.program);
+        let to = Versions { framework: all.framework.max(present.framework), program };
+        if to == present {
+            return None;
+        }
+        let trusted = self.others.values().filter(|_| self.faulty_max == 0);
+        let releases = std::iter::once(&self.own).chain(trusted);
+        let fields = releases.filter(|it| it.versions.program == program).map(|it| &it.fields);
+        Some(GroupCommand::Raise { to, fields: fields.max().cloned().unwrap_or_default() })
+    }
+
+    /// Returns the versions that another member knows; `None` if they are unknown.
+    fn versions_of(&self, member: NodeId) -> Option<Versions> {
+        let reported = self.others.get(&member).map(Release::versions);
+        if self.faulty_max == 0 {
+            return reported;
+        }
+        let Versions { framework, program } = reported.unwrap_or(Versions::FIRST);
+        Some(Versions { framework: framework.max(BYZANTINE_FROM), program })
+    }
+
+    /// Returns whether the leader may raise the group from the versions `present` to the versions
+    /// `to`: all `members` know them, or the group uses them already.
+    pub fn permits(
+        &self,
+        to: Versions,
+        here: NodeId,
+        present: Versions,
+        members: impl Iterator<Item = NodeId>,
+    ) -> bool {
+        let is_known = |to: Versions| to.and(present) == to;
+        is_known(to)
+            || matches!(
+                self.raise(here, present, members),
+                Some(GroupCommand::Raise { to: known, .. }) if to.and(known) == to
+            )
+    }
+
+    /// Returns a member whose framework has an earlier version than `needed`, if one is known.
+    pub fn find_older(
+        &self,
+        needed: u32,
+        mut members: impl Iterator<Item = NodeId>,
+    ) -> Option<NodeId> {
+        members.find(|member| {
+            self.versions_of(*member).is_some_and(|versions| versions.framework < needed)
+        })
+    }
+
+    /// Returns whether a node can read snapshots of the group at the versions `present`.
+    pub fn reads_snapshots(&self, node: NodeId, present: Versions) -> bool {
+        self.others.get(&node).is_some_and(|release| release.versions.and(present) == present)
+    }
+
+    /// Returns whether the replicas of all `voters` are known to have stopped.
+    pub fn are_all_stopped(&self, here: NodeId, mut voters: impl Iterator<Item = NodeId>) -> bool {
+        voters.all(|voter| {
+            let release = if voter == here { Some(&self.own) } else { self.others.get(&voter) };
+            release.is_some_and(Release::is_stopped)
+        })
+    }
+
+    /// Returns a voter that can lead instead of this node, whose replica has stopped. `is_there`
+    /// must return true for it, and its own replica must not have stopped.
+    pub fn successor(
+        &self,
+        here: NodeId,
+        mut voters: impl Iterator<Item = NodeId>,
+        is_there: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        voters.find(|voter| {
+            let goes_on = self.others.get(voter).is_none_or(|release| !release.is_stopped);
+            *voter != here && goes_on && is_there(*voter)
+        })
+    }
+}
+
+/// Returns the names of the fields in the state of a program; empty if they are unknown.
+///
+/// A later version sets fields that are not in this list to their defaults. So the list must not
+/// contain declared names if fields are encoded under other ones: an old field would be treated as
+/// new.
+fn fields(state: &StateType, program: Program) -> Vec<String> {
+    let written = (state.default_fields)();
+    let is_same =
+        written.len() == state.fields.len() && written.iter().all(|it| state.fields.contains(it));
+    let known = if is_same { program.fields_of(state) } else { &[] };
+    known.iter().map(|field| (*field).to_owned()).collect()
+}
+
+/// Returns the names of the arguments in an encoded command.
+fn arguments(command: &[u8]) -> Vec<String> {
+    type Named = BTreeMap<String, BTreeMap<String, IgnoredAny>>;
+    let named = read_value::<Named>(without_key(command)).unwrap_or_default();
+    named.into_values().flat_map(BTreeMap::into_keys).collect()
+}
+
+fn put_names<'a>(out: &mut Vec<u8>, names: impl ExactSizeIterator<Item = &'a String>) {
+    put_u32(out, names.len() as u32);
+    names.for_each(|name| put_bytes(out, name.as_bytes()));
+}
+
+fn take_count(input: &mut Bytes) -> Result<usize, DecodeError> {
+    let count = take_u32(input)? as usize;
+    if count <= NAMES_MAX { Ok(count) } else { Err(DecodeError::Invalid("number of names")) }
+}
+
+fn take_name(input: &mut Bytes) -> Result<String, DecodeError> {
+    let name = take_bytes(input)?;
+    String::from_utf8(name.into()).map_err(|_| DecodeError::Invalid("name"))
+}
+
+impl Encode for Release {
+    fn encode(&self, out: &mut Vec<u8>) {
+        let Self { versions, commands, fields, is_stopped } = self;
+        put_u32(out, versions.framework);
+        put_u32(out, versions.program);
+        out.push(u8::from(*is_stopped));
+        put_names(out, fields.iter());
+        put_u32(out, commands.len() as u32);
+        for (command, arguments) in commands {
+            put_bytes(out, command.as_bytes());
+            put_names(out, arguments.iter());
+        }
+    }
+}
+
+impl Decode for Release {
+    /// Reads a release. Data that a later version has added at the end is left unread.
+    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        let versions = Versions { framework: take_u32(input)?, program: take_u32(input)? };
+        let is_stopped = take_bool(input)?;
+        let fields = (0..take_count(input)?).map(|_| take_name(input)).collect::<Result<_, _>>()?;
+        let mut commands = BTreeMap::new();
+        for _ in 0..take_count(input)? {
+            let command = take_name(input)?;
+            let arguments = (0..take_count(input)?).map(|_| take_name(input));
+            commands.insert(command, arguments.collect::<Result<_, _>>()?);
+        }
+        Ok(Self { versions, commands, fields, is_stopped })
+    }
+}

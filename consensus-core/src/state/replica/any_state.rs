@@ -1,0 +1,271 @@
+//! A state machine behind a trait object.
+//!
+//! This file has the code that is compiled for each state machine: it decodes, applies, answers,
+//! copies and encodes. The server, its hosts and the simulator use [`AnyReplica`], so they are
+//! compiled once.
+
+use std::{
+    any::Any,
+    io::{BufRead, Read, Write},
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use bytes::Bytes;
+
+use super::{
+    Program, Rejection, Replica, Reply, Versions,
+    commands::{Commands, Typed},
+    reply::{append_reply, encode_reply},
+};
+use crate::{
+    base::{
+        interface::Interface,
+        msgpack::{EncodeError, Nils, compare, is_reordered, locate, read_value, write_state},
+        time::WallTime,
+    },
+    contract::{process::GroupId, read::ReadLevel},
+    state::{
+        state_machine::{Cx, Key, StateError, StateMachine},
+        transaction::{Call, Parts},
+    },
+};
+
+/// A replica of any state machine.
+pub type AnyReplica = Replica<dyn AnyState>;
+
+/// The items of a [`StateMachine`] that need no state, as values.
+#[derive(Debug)]
+pub struct StateType {
+    /// [`StateMachine::INTERFACE`].
+    pub interface: Interface,
+    /// The program that has this state machine.
+    pub program: Program,
+    /// [`StateMachine::optional_arguments`].
+    pub optional_arguments: fn(&str) -> &'static [&'static str],
+    /// [`StateMachine::read_level`].
+    pub read_level: fn(&str) -> ReadLevel,
+    /// [`StateMachine::is_transactional`].
+    pub is_transactional: fn(&str) -> bool,
+    /// Returns whether the program can read entries. It does not depend on a group's state, so all
+    /// replicas of a release agree (PBFT-P14).
+    pub can_read: fn(&[Bytes]) -> bool,
+    pub(crate) fields: &'static [&'static str],
+    pub(crate) default_fields: fn() -> Vec<&'static str>,
+    pub(crate) field_since: fn(&str) -> u32,
+    pub(crate) key_of: fn(&Call) -> Option<Key>,
+    /// Adds to an error the field of an encoded state that cannot be read.
+    pub(crate) locate: fn(&mut dyn Read, StateError) -> StateError,
+    pub(crate) default: fn() -> Box<dyn AnyState>,
+    pub(super) is_family: bool,
+    pub(super) since: fn(&str) -> u32,
+    /// Creates the place for a single command, or for a batch of so many.
+    pub(super) commands: fn(Option<usize>) -> Box<dyn Commands>,
+}
+
+impl StateType {
+    /// Returns the type of `S`.
+    pub const fn of<S: StateMachine>() -> &'static Self {
+        &const {
+            Self {
+                interface: S::INTERFACE,
+                program: Program::of::<S>(),
+                optional_arguments: S::optional_arguments,
+                read_level: S::read_level,
+                is_transactional: S::is_transactional,
+                can_read: can_read::<S>,
+                fields: S::FIELDS,
+                default_fields: S::default_fields,
+                field_since: S::field_since,
+                key_of: |call| match call {
+                    Call::Command(bytes) => S::command_key(&read_value(bytes).ok()?),
+                    Call::Query(bytes) => S::query_key(&read_value(bytes).ok()?),
+                },
+                locate: locate::<S>,
+                default: || Box::new(S::default()),
+                is_family: S::IS_FAMILY,
+                since: S::since,
+                commands: |batch| Box::new(Typed::<S>::new(batch)),
+            }
+        }
+    }
+
+    /// Creates the replica of `group` before its first command.
+    pub fn replica(&'static self, group: GroupId) -> Box<AnyReplica> {
+        let mut replica = (self.default)().into_replica(Replica::without_state(self, group));
+        replica.update_kept_fields();
+        replica
+    }
+
+    /// Returns whether some command can be part of a transaction.
+    pub(crate) fn has_transactions(&self) -> bool {
+        self.interface.commands.iter().any(|command| (self.is_transactional)(command.name))
+    }
+
+    fn check_entries(&'static self, entries: &[Bytes]) -> bool {
+        let mut replica = self.replica(GroupId(0));
+        replica.set_versions(Versions::known(self.program.version()));
+        entries.iter().all(|entry| replica.check_entry(entry).is_ok())
+    }
+}
+
+fn can_read<S: StateMachine>(entries: &[Bytes]) -> bool {
+    StateType::of::<S>().check_entries(entries)
+}
+
+/// The methods of a [`StateMachine`] on encoded values. Every state machine implements it.
+///
+/// A panic of a command or a query is returned as [`Rejection::Panicked`]. With `is_checked`, a
+/// reply is refused if it would decode to another value.
+pub trait AnyState: Any + Send {
+    /// Returns the type.
+    fn state_type(&self) -> &'static StateType;
+    /// Removes and applies the first command, and appends its reply to `out`.
+    fn apply_first(
+        &mut self,
+        commands: &mut dyn Commands,
+        cx: &mut Cx,
+        is_checked: bool,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Rejection>;
+    /// Applies a command. Returns its reply, and whether that refuses a transaction.
+    fn apply_encoded(
+        &mut self,
+        command: &[u8],
+        cx: &mut Cx,
+        is_checked: bool,
+    ) -> Result<(Bytes, bool), Rejection>;
+    /// Answers a query, unless `is_locked` is true for the part that it reads.
+    fn answer_encoded(&self, query: &[u8], is_locked: Option<&dyn Fn(&Parts) -> bool>) -> Reply;
+    /// [`StateMachine::withhold`].
+    fn keep_fields(&mut self, kept: &[String]);
+    /// Returns how many idempotency keys the state itself stores.
+    fn own_keys(&self, now: WallTime) -> usize;
+    /// Returns whether the first command adds such a key.
+    fn gets_key(&self, commands: &dyn Commands) -> bool;
+    /// Returns whether a family has stored a state under this key.
+    fn contains(&self, key: &str) -> bool;
+    /// Prepares the state for a new cluster, whose log begins after this index.
+    fn enter_cluster(&mut self, first: u64);
+    /// Copies the state, or at least these parts of it.
+    fn copy(&self, parts: Option<&Parts>) -> Box<dyn AnyState>;
+    /// Swaps two states of one type.
+    fn exchange(&mut self, other: &mut dyn AnyState);
+    /// Puts the state into a replica.
+    fn into_replica(self: Box<Self>, replica: Replica<()>) -> Box<AnyReplica>;
+    /// Encodes the state.
+    fn write_to(&self, out: &mut dyn Write, nils: Nils) -> Result<Nils, EncodeError>;
+    /// Replaces the state by one that was encoded in this form.
+    fn read_from(&mut self, form: u32, input: &mut dyn Read) -> Result<(), StateError>;
+    /// Checks that the state has this encoding.
+    fn compare_to(&self, saved: &mut dyn BufRead, nils: &Nils) -> Result<(), EncodeError>;
+    /// Returns whether the state has this encoding, apart from the order of items.
+    fn is_reordering_of(&self, saved: &mut dyn Read, nils: &Nils) -> bool;
+}
+
+const SAME_TYPE: &str = "a group has one type of state";
+
+impl dyn AnyState {
+    /// Returns the state as its own type.
+    ///
+    /// # Panics
+    /// If it has another type.
+    pub fn typed<S: StateMachine>(&self) -> &S {
+        (self as &dyn Any).downcast_ref().expect(SAME_TYPE)
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<S: StateMachine> AnyState for S {
+    fn state_type(&self) -> &'static StateType {
+        StateType::of::<S>()
+    }
+
+    fn apply_first(
+        &mut self,
+        commands: &mut dyn Commands,
+        cx: &mut Cx,
+        is_checked: bool,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Rejection> {
+        let commands: &mut Typed<S> = (commands as &mut dyn Any).downcast_mut().expect(SAME_TYPE);
+        let command = commands.pop().ok_or(Rejection::Panicked)?;
+        catch_panic(|| append_reply(out, &self.apply(cx, command), is_checked))
+    }
+
+    fn apply_encoded(
+        &mut self,
+        command: &[u8],
+        cx: &mut Cx,
+        is_checked: bool,
+    ) -> Result<(Bytes, bool), Rejection> {
+        catch_panic(|| {
+            let reply = self.apply(cx, read_value(command).map_err(|_| Rejection::Malformed)?);
+            Ok((encode_reply(&mut Vec::new(), &reply, is_checked)?, S::refuses(&reply)))
+        })
+    }
+
+    fn answer_encoded(&self, query: &[u8], is_locked: Option<&dyn Fn(&Parts) -> bool>) -> Reply {
+        catch_panic(|| {
+            let query = read_value(query).map_err(|_| Rejection::Malformed)?;
+            if is_locked.is_some_and(|is_locked| is_locked(&Parts::of_key(S::query_key(&query)))) {
+                return Err(Rejection::Locked);
+            }
+            encode_reply(&mut Vec::new(), &self.answer(query), true)
+        })
+    }
+
+    fn keep_fields(&mut self, kept: &[String]) {
+        self.withhold(kept);
+    }
+
+    fn own_keys(&self, now: WallTime) -> usize {
+        self.keys_kept(now)
+    }
+
+    fn gets_key(&self, commands: &dyn Commands) -> bool {
+        let commands: &Typed<S> = (commands as &dyn Any).downcast_ref().expect(SAME_TYPE);
+        commands.first().is_some_and(|command| self.brings_key(command))
+    }
+
+    fn contains(&self, key: &str) -> bool {
+        self.has_state(key)
+    }
+
+    fn enter_cluster(&mut self, first: u64) {
+        self.on_new_cluster(first);
+    }
+
+    fn copy(&self, parts: Option<&Parts>) -> Box<dyn AnyState> {
+        Box::new(parts.map_or_else(|| self.clone(), |parts| self.copy_parts(parts)))
+    }
+
+    fn exchange(&mut self, other: &mut dyn AnyState) {
+        std::mem::swap(self, (other as &mut dyn Any).downcast_mut().expect(SAME_TYPE));
+    }
+
+    fn into_replica(self: Box<Self>, replica: Replica<()>) -> Box<AnyReplica> {
+        Box::new(replica.with_state(*self))
+    }
+
+    fn write_to(&self, out: &mut dyn Write, nils: Nils) -> Result<Nils, EncodeError> {
+        write_state(out, self, nils)
+    }
+
+    fn read_from(&mut self, form: u32, mut input: &mut dyn Read) -> Result<(), StateError> {
+        S::restore(form, &mut input).map(|state| *self = state)
+    }
+
+    fn compare_to(&self, mut saved: &mut dyn BufRead, nils: &Nils) -> Result<(), EncodeError> {
+        compare(self, &mut saved, nils)
+    }
+
+    fn is_reordering_of(&self, saved: &mut dyn Read, nils: &Nils) -> bool {
+        is_reordered(self, saved, nils)
+    }
+}
+
+/// After a panic the state is the same on every replica, so it is sound to continue with it.
+#[inline]
+fn catch_panic<T>(run: impl FnOnce() -> Result<T, Rejection>) -> Result<T, Rejection> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or(Err(Rejection::Panicked))
+}

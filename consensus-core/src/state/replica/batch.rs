@@ -1,0 +1,216 @@
+//! Batches: several commands of one client in one entry of the log.
+//!
+//! A batch is one request of its session. So it has one number, one time, one deadline and one
+//! stored reply, and it is applied once as any command is. Its commands share the index of the
+//! entry, so only those that [never read it](crate::StateMachine::may_batch) are accepted.
+//!
+//! The replicas execute the commands in order. They end early at a command that a transaction has
+//! locked, or when the replies are long. The batch's reply has the replies of the executed
+//! commands. The client sends the others again, one by one.
+//!
+//! ```text
+//! batch   0xc1, 5, count u8, then for each command: length u16, the command
+//! reply   count u8, then for each executed command: 0, length u32, the reply
+//!                                               or: 1 (it panicked), or 2 (its reply is too long)
+//! ```
+
+use bytes::Bytes;
+
+use super::{
+    AnyState, Commands, EnvelopeRef, GroupCommand, Mutant, Rejection, Replica, Reply, StopReason,
+    group_command::MARK, put_reply,
+};
+use crate::base::codec::DecodeError;
+
+/// The first version of the framework in which groups accept batches.
+pub const BATCHES_FROM: u32 = 3;
+
+/// The maximum number of commands in a batch. A host cannot do other work within a batch.
+pub const BATCH_COMMANDS_MAX: usize = 64;
+
+/// The maximum length of a command in a batch. For a longer one, a batch would save little.
+pub const BATCH_COMMAND_BYTES_MAX: usize = 1 << 10;
+
+/// No further command is executed once the replies are this long. So the batch's reply is at most
+/// this much longer than that of a single command, and fits into a frame.
+const REPLIES_BYTES_MAX: usize = 256 << 10;
+
+/// The first bytes of a batch. To earlier releases, it is an unknown command of the framework.
+const PREFIX: [u8; 2] = [MARK, 5];
+
+/// The encoded commands of a batch, as an iterator.
+#[derive(Clone, Debug)]
+pub struct Batch<'a> {
+    left: usize,
+    rest: &'a [u8],
+}
+
+impl<'a> Batch<'a> {
+    /// Returns the batch that is encoded as a command; `None` for any other command.
+    #[inline]
+    pub fn in_command(command: &'a [u8]) -> Option<Self> {
+        let (count, rest) = command.strip_prefix(&PREFIX)?.split_first()?;
+        Some(Self { left: usize::from(*count), rest })
+    }
+
+    /// Returns the batch in an entry of the log; `None` for any other entry.
+    #[inline]
+    pub fn in_entry(entry: &'a [u8]) -> Option<Self> {
+        Self::in_command(EnvelopeRef::read(entry).ok()?.body.command()?)
+    }
+
+    /// Returns the number of commands that the batch announces and the iterator has not returned.
+    pub fn commands_left(&self) -> usize {
+        self.left
+    }
+
+    /// Encodes commands as a batch.
+    ///
+    /// # Panics
+    /// Beyond [`BATCH_COMMANDS_MAX`] or [`BATCH_COMMAND_BYTES_MAX`].
+    pub fn encode(commands: &[Bytes]) -> Bytes {
+        assert!(commands.len() <= BATCH_COMMANDS_MAX, "a batch has a limited number of commands");
+        let length: usize = commands.iter().map(|command| 2 + command.len()).sum();
+        let mut bytes = Vec::with_capacity(PREFIX.len() + 1 + length);
+        bytes.extend_from_slice(&PREFIX);
+        bytes.push(commands.len() as u8);
+        for command in commands {
+            assert!(command.len() <= BATCH_COMMAND_BYTES_MAX, "a batch has short commands");
+            bytes.extend_from_slice(&(command.len() as u16).to_le_bytes());
+            bytes.extend_from_slice(command);
+        }
+        bytes.into()
+    }
+}
+
+impl<'a> Iterator for Batch<'a> {
+    type Item = &'a [u8];
+
+    /// Returns the next command. A truncated batch ends early.
+    #[inline]
+    fn next(&mut self) -> Option<&'a [u8]> {
+        let left = self.left.checked_sub(1)?;
+        let (length, rest) = self.rest.split_first_chunk()?;
+        let (command, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes(*length)))?;
+        (self.left, self.rest) = (left, rest);
+        Some(command)
+    }
+}
+
+/// The results of the executed commands of a batch, as an iterator.
+#[derive(Clone, Debug)]
+pub struct BatchReplies<'a> {
+    left: usize,
+    rest: &'a [u8],
+}
+
+impl<'a> BatchReplies<'a> {
+    /// Reads the reply to a batch.
+    pub fn new(reply: &'a [u8]) -> Self {
+        match reply.split_first() {
+            Some((count, rest)) => Self { left: usize::from(*count), rest },
+            None => Self { left: BATCH_COMMANDS_MAX, rest: reply },
+        }
+    }
+
+    #[inline]
+    fn read(&mut self) -> Option<Result<&'a [u8], Rejection>> {
+        let (tag, rest) = std::mem::take(&mut self.rest).split_first()?;
+        let (result, rest) = match tag {
+            0 => {
+                let (length, rest) = rest.split_first_chunk()?;
+                let (reply, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+                (Ok(reply), rest)
+            }
+            1 => (Err(Rejection::Panicked), rest),
+            2 => (Err(Rejection::ReplyTooLarge), rest),
+            _ => return None,
+        };
+        self.rest = rest;
+        Some(result)
+    }
+}
+
+impl<'a> Iterator for BatchReplies<'a> {
+    type Item = Result<&'a [u8], Rejection>;
+
+    /// Returns the next result. If it cannot be read, it is a rejection with an unknown outcome.
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        self.left = self.left.checked_sub(1)?;
+        Some(self.read().unwrap_or(Err(Rejection::AlreadyAnswered)))
+    }
+}
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Returns whether all members of the group know batches.
+    pub fn knows_batches(&self) -> bool {
+        self.versions.framework >= BATCHES_FROM || self.bugs.has(Mutant::BatchBeforeRaise)
+    }
+
+    /// Checks each command of a batch as a single one is checked. Returns the decoded commands.
+    pub(super) fn check_batch(&self, batch: Batch<'_>) -> Result<Box<dyn Commands>, String> {
+        batch.clone().try_for_each(|command| self.check_limits(command))?;
+        let commands = self.read_batch(batch).map_err(|reason| reason.to_string())?;
+        match commands.may_share_entry() || self.bugs.has(Mutant::IndexShared) {
+            true => Ok(commands),
+            false => Err("a command of the batch needs an entry of its own".to_owned()),
+        }
+    }
+
+    /// Reads all commands of a batch, so that none is executed if one cannot be read.
+    ///
+    /// It does not ask `may_batch`, since releases of a program may differ in that.
+    pub(super) fn read_batch(&self, mut batch: Batch<'_>) -> Result<Box<dyn Commands>, StopReason> {
+        let invalid = |what| StopReason::UnreadableEntry(DecodeError::Invalid(what));
+        if !self.knows_batches() {
+            return Err(invalid("batch before all members know batches"));
+        }
+        let mut all = (self.state_type.commands)(Some(batch.left));
+        for command in batch.by_ref().take(BATCH_COMMANDS_MAX) {
+            if GroupCommand::is_encoded_in(command) {
+                return Err(invalid("command of the framework in a batch"));
+            }
+            self.decode_into(&mut *all, command)?;
+        }
+        if batch.left == 0 && batch.rest.is_empty() { Ok(all) } else { Err(invalid("batch")) }
+    }
+
+    /// Executes commands in order, as far as possible. Returns the batch's reply.
+    pub(super) fn execute_batch(&mut self, commands: &mut dyn Commands, count: usize) -> Reply {
+        // A reply of one byte takes six.
+        let mut replies = Vec::with_capacity(1 + 6 * count);
+        replies.push(0);
+        let mut executed = 0;
+        for _ in 0..count {
+            match self.execute_in_batch(commands, &mut replies) {
+                Ok(()) => {}
+                Err(Rejection::Locked) if self.bugs.has(Mutant::BatchPassesLock) => continue,
+                Err(Rejection::Locked) => break,
+                Err(rejection) => put_reply(&mut replies, &Err(rejection)),
+            }
+            executed += 1;
+            if replies.len() >= REPLIES_BYTES_MAX && !self.bugs.has(Mutant::BatchReplyUnbounded) {
+                break;
+            }
+        }
+        replies.first_mut().into_iter().for_each(|count| *count = executed);
+        Ok(replies.into_boxed_slice().into())
+    }
+
+    /// Executes a command and appends its reply with tag and length. An error appends nothing.
+    #[inline(always)]
+    fn execute_in_batch(
+        &mut self,
+        commands: &mut dyn Commands,
+        replies: &mut Vec<u8>,
+    ) -> Result<(), Rejection> {
+        let start = replies.len();
+        replies.extend_from_slice(&[0; 5]);
+        self.execute_first(commands, replies).inspect_err(|_| replies.truncate(start))?;
+        let length = (replies.len() - start - 5) as u32;
+        let place = replies.get_mut(start + 1..start + 5).expect("the place was just added");
+        place.copy_from_slice(&length.to_le_bytes());
+        Ok(())
+    }
+}

@@ -1,0 +1,301 @@
+//! The envelope of a command in the log: the time when the command was created, and the identity by
+//! which it is applied only once.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::{
+    base::{
+        codec::{Decode, DecodeError, Encode, put_bytes, put_u64},
+        time::WallTime,
+    },
+    contract::log::Index,
+};
+
+/// The maximum age of a command when it is proposed. The leader replaces an earlier time with the
+/// current one.
+pub const STAMP_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A client's session: the index of the entry that opened it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SessionId(pub u64);
+
+impl From<Index> for SessionId {
+    fn from(index: Index) -> Self {
+        Self(index.0)
+    }
+}
+
+/// A request within its session, from 1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(pub u64);
+
+/// A command as it is stored in the log. It is encoded once, where it is created.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Envelope {
+    /// The time when the command was created, by the clocks of the voters: see
+    /// [`VoterClocks`](super::VoterClocks).
+    pub at: WallTime,
+    /// The identity and the command.
+    pub body: Body,
+}
+
+/// A command with the identity by which it is applied only once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Body {
+    /// Opens a session; the reply is its id in eight bytes, little-endian.
+    Open,
+    /// A command of a session.
+    InSession {
+        /// The session.
+        session: SessionId,
+        /// The request.
+        request: RequestId,
+        /// The oldest request for which the client has no reply yet. Replies to earlier requests
+        /// may be dropped.
+        low: RequestId,
+        /// The command in named MessagePack.
+        command: Bytes,
+    },
+    /// A command with an idempotency key.
+    Keyed {
+        /// The key, at most [`KEY_BYTES_MAX`](super::KEY_BYTES_MAX) bytes.
+        key: Bytes,
+        /// A hash of the command: the key is valid for this command only.
+        digest: u128,
+        /// The command in named MessagePack.
+        command: Bytes,
+    },
+}
+
+impl Envelope {
+    /// Returns an encoded envelope whose time is no later than `latest`.
+    pub fn no_later_than(encoded: Bytes, latest: WallTime) -> Bytes {
+        Self::within(encoded, WallTime(0), latest)
+    }
+
+    /// Returns an encoded envelope whose time is `latest`, or up to [`STAMP_AGE_MAX`] earlier.
+    ///
+    /// The leader does this with every envelope that it proposes. So a client or node with a wrong
+    /// clock can neither put a future time into the log nor keep the time in the log from
+    /// advancing. Most envelopes are returned unchanged.
+    #[inline]
+    pub fn stamped(encoded: Bytes, latest: WallTime) -> Bytes {
+        let earliest = latest.0.saturating_sub(STAMP_AGE_MAX.as_millis() as u64);
+        Self::within(encoded, WallTime(earliest), latest)
+    }
+
+    #[inline]
+    fn within(encoded: Bytes, earliest: WallTime, latest: WallTime) -> Bytes {
+        const TIME: std::ops::Range<usize> = 1..9;
+        let at = encoded.get(TIME).and_then(|bytes| bytes.try_into().ok()).map(u64::from_le_bytes);
+        if at.is_none_or(|at| (earliest.0..=latest.0).contains(&at)) {
+            return encoded;
+        }
+        let mut stamped = encoded.to_vec();
+        if let Some(time) = stamped.get_mut(TIME) {
+            time.copy_from_slice(&latest.0.to_le_bytes());
+        }
+        stamped.into()
+    }
+}
+
+impl Envelope {
+    fn borrowed(&self) -> EnvelopeRef<'_> {
+        let body = match &self.body {
+            Body::Open => BodyRef::Open,
+            Body::InSession { session, request, low, command } => {
+                BodyRef::InSession { session: *session, request: *request, low: *low, command }
+            }
+            Body::Keyed { key, digest, command } => {
+                BodyRef::Keyed { key, digest: *digest, command }
+            }
+        };
+        EnvelopeRef { at: self.at, body }
+    }
+}
+
+impl Encode for Envelope {
+    fn size_hint(&self) -> usize {
+        self.borrowed().size_hint()
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.borrowed().encode(out);
+    }
+}
+
+impl Encode for EnvelopeRef<'_> {
+    fn size_hint(&self) -> usize {
+        match self.body {
+            BodyRef::Open => 9,
+            BodyRef::InSession { command, .. } => 33 + command.len(),
+            BodyRef::Keyed { key, command, .. } => 29 + key.len() + command.len(),
+        }
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self.body {
+            BodyRef::Open => {
+                out.push(1);
+                put_u64(out, self.at.0);
+            }
+            BodyRef::InSession { session, request, low, command } => {
+                out.push(2);
+                put_u64(out, self.at.0);
+                put_u64(out, session.0);
+                put_u64(out, request.0);
+                put_u64(out, low.0);
+                out.extend_from_slice(command);
+            }
+            BodyRef::Keyed { key, digest, command } => {
+                out.push(3);
+                put_u64(out, self.at.0);
+                put_bytes(out, key);
+                out.extend_from_slice(&digest.to_le_bytes());
+                out.extend_from_slice(command);
+            }
+        }
+    }
+}
+
+/// An [`Envelope`] that borrows its bytes from the log or from a caller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct EnvelopeRef<'a> {
+    pub(crate) at: WallTime,
+    pub(crate) body: BodyRef<'a>,
+}
+
+/// A [`Body`] that borrows its bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BodyRef<'a> {
+    Open,
+    InSession { session: SessionId, request: RequestId, low: RequestId, command: &'a [u8] },
+    Keyed { key: &'a [u8], digest: u128, command: &'a [u8] },
+}
+
+impl<'a> BodyRef<'a> {
+    /// Returns the command, if there is one.
+    pub(crate) fn command(&self) -> Option<&'a [u8]> {
+        match self {
+            Self::InSession { command, .. } | Self::Keyed { command, .. } => Some(command),
+            Self::Open => None,
+        }
+    }
+}
+
+impl EnvelopeRef<'_> {
+    /// Returns the command of an encoded envelope as a slice of it, if it has one.
+    pub(crate) fn command(envelope: &Bytes) -> Option<Bytes> {
+        let command = EnvelopeRef::read(envelope).ok()?.body.command()?;
+        Some(envelope.slice_ref(command))
+    }
+}
+
+impl<'a> EnvelopeRef<'a> {
+    /// Reads an envelope that must fill `envelope` to its end.
+    ///
+    /// # Errors
+    /// [`DecodeError`] when the bytes are not an envelope.
+    #[inline]
+    pub(crate) fn read(envelope: &'a [u8]) -> Result<Self, DecodeError> {
+        let (tag, rest) = envelope.split_first().ok_or(DecodeError::Truncated)?;
+        let (at, rest) = number(rest)?;
+        let body = match tag {
+            1 if rest.is_empty() => BodyRef::Open,
+            1 => return Err(DecodeError::Trailing),
+            2 => {
+                let (session, rest) = number(rest)?;
+                let (request, rest) = number(rest)?;
+                let (low, command) = number(rest)?;
+                let (session, request, low) =
+                    (SessionId(session), RequestId(request), RequestId(low));
+                BodyRef::InSession { session, request, low, command }
+            }
+            3 => {
+                let (length, rest) = chunk(rest)?;
+                let key = rest.split_at_checked(u32::from_le_bytes(length) as usize);
+                let (key, rest) = key.ok_or(DecodeError::Truncated)?;
+                let (digest, command) = chunk(rest)?;
+                BodyRef::Keyed { key, digest: u128::from_le_bytes(digest), command }
+            }
+            tag => return Err(DecodeError::UnknownTag { what: "envelope", tag: *tag }),
+        };
+        Ok(Self { at: WallTime(at), body })
+    }
+}
+
+#[inline]
+fn number(input: &[u8]) -> Result<(u64, &[u8]), DecodeError> {
+    chunk(input).map(|(number, rest)| (u64::from_le_bytes(number), rest))
+}
+
+fn chunk<const LENGTH: usize>(input: &[u8]) -> Result<([u8; LENGTH], &[u8]), DecodeError> {
+    let (chunk, rest) = input.split_first_chunk().ok_or(DecodeError::Truncated)?;
+    Ok((*chunk, rest))
+}
+
+impl Decode for Envelope {
+    /// Reads an envelope that must fill `input` to its end.
+    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        let all = std::mem::take(input);
+        let EnvelopeRef { at, body } = EnvelopeRef::read(&all)?;
+        let body = match body {
+            BodyRef::Open => Body::Open,
+            BodyRef::InSession { session, request, low, command } => {
+                Body::InSession { session, request, low, command: all.slice_ref(command) }
+            }
+            BodyRef::Keyed { key, digest, command } => {
+                Body::Keyed { key: all.slice_ref(key), digest, command: all.slice_ref(command) }
+            }
+        };
+        Ok(Self { at, body })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    // Goal: the leader replaces a time that is later than its own, or more than a second earlier.
+    #[test]
+    fn leader_corrects_wrong_times() {
+        let stamped = |at| {
+            let envelope = Envelope { at: WallTime(at), body: Body::Open }.encoded();
+            let stamped = Envelope::stamped(envelope.into(), WallTime(9_000));
+            Envelope::decode_all(stamped).map(|envelope| envelope.at.0)
+        };
+        assert_eq!([0, 7_999, 9_001, u64::MAX].map(stamped), [Ok(9_000); 4]);
+        assert_eq!([8_000, 9_000].map(stamped), [Ok(8_000), Ok(9_000)]);
+        assert_eq!(Envelope::stamped(Bytes::from_static(b"short"), WallTime(1)), "short");
+    }
+
+    // Goal: borrowed and decoded envelopes are equal, and a truncated envelope is refused.
+    #[test]
+    fn borrowed_and_decoded_envelopes_are_equal() {
+        let (session, request, low) = (SessionId(7), RequestId(300), RequestId(298));
+        let (key, command) = (Bytes::from_static(b"key"), Bytes::from_static(b"command"));
+        let digest = u128::MAX / 3;
+        for body in [
+            Body::Open,
+            Body::InSession { session, request, low, command: command.clone() },
+            Body::Keyed { key, digest, command },
+        ] {
+            let envelope = Envelope { at: WallTime(1_234), body };
+            let encoded = envelope.encoded();
+            let command_bytes = if envelope.body == Body::Open { 0 } else { 7 };
+            assert_eq!(encoded.len(), envelope.size_hint());
+            assert_eq!(EnvelopeRef::read(&encoded), Ok(envelope.borrowed()));
+            assert_eq!(Envelope::decode_all(encoded.clone().into()), Ok(envelope.clone()));
+            for length in 0..encoded.len() {
+                let borrowed = EnvelopeRef::read(&encoded[..length]);
+                let decoded = Envelope::decode_all(Bytes::copy_from_slice(&encoded[..length]));
+                assert_eq!(borrowed, decoded.as_ref().map(Envelope::borrowed).map_err(|it| *it));
+                // A truncated command is not detected here, because its length is not encoded.
+                assert_eq!(borrowed.is_ok(), length >= encoded.len() - command_bytes, "{length}");
+            }
+        }
+        assert!(matches!(EnvelopeRef::read(&[9; 40]), Err(DecodeError::UnknownTag { tag: 9, .. })));
+    }
+}

@@ -1,0 +1,140 @@
+//! Commands of the framework itself, which are stored in the log between those of users.
+//!
+//! They are handled like users' commands: they belong to a session, apply once, and are answered
+//! when they are applied. Their first byte never occurs in MessagePack, so that a user's command is
+//! never mistaken for one.
+
+use bytes::Bytes;
+
+use crate::{
+    base::{
+        codec::{
+            Decode, DecodeError, Encode, put_bytes, put_u32, put_u64, take_bytes, take_u8,
+            take_u32, take_u64,
+        },
+        time::WallTime,
+    },
+    contract::log::Index,
+    state::{
+        replica::{Batch, EnvelopeRef, Versions},
+        transaction::TransactionCommand,
+    },
+};
+
+/// The first byte of an encoded [`GroupCommand`].
+pub(super) const MARK: u8 = 0xc1;
+
+/// The maximum number of fields in [`GroupCommand::Raise`]; no struct has so many.
+const FIELDS_MAX: usize = 1 << 16;
+
+/// A command of the framework itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GroupCommand {
+    /// All replicas use these versions from this entry on.
+    Raise {
+        /// The versions. A version below the current one changes nothing.
+        to: Versions,
+        /// The fields of the state in that version of the program. Fields that a later program adds
+        /// keep their defaults until the group uses that later version.
+        fields: Vec<String>,
+    },
+    /// All replicas skip the entry at this index, which none of them can read.
+    PassOver {
+        /// The index.
+        index: Index,
+    },
+    /// Advances the time in the log without making keys and sessions older. It is used when clocks
+    /// that were behind have been corrected.
+    Advance {
+        /// The new time. A time in the past changes nothing.
+        to: WallTime,
+    },
+    /// An entry of a transaction.
+    Transaction(TransactionCommand),
+}
+
+impl GroupCommand {
+    /// Returns the framework's command in an entry of the log, if the entry has one.
+    #[inline]
+    pub fn in_entry(entry: &[u8]) -> Option<Self> {
+        let command = EnvelopeRef::read(entry).ok()?.body.command()?;
+        if !Self::is_encoded_in(command) || Batch::in_command(command).is_some() {
+            return None;
+        }
+        Self::decode_copy(command)
+    }
+
+    #[cold]
+    fn decode_copy(command: &[u8]) -> Option<Self> {
+        Self::decode_all(Bytes::copy_from_slice(command)).ok()
+    }
+
+    /// Returns whether an encoded command is one of the framework itself, or a [`Batch`].
+    pub fn is_encoded_in(command: &[u8]) -> bool {
+        command.first() == Some(&MARK)
+    }
+}
+
+impl Encode for GroupCommand {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(MARK);
+        match self {
+            Self::Raise { to, fields } => {
+                out.push(1);
+                put_u32(out, to.framework);
+                put_u32(out, to.program);
+                put_fields(out, fields);
+            }
+            Self::PassOver { index } => {
+                out.push(2);
+                put_u64(out, index.0);
+            }
+            Self::Advance { to } => {
+                out.push(3);
+                put_u64(out, to.0);
+            }
+            Self::Transaction(command) => {
+                out.push(4);
+                command.encode(out);
+            }
+        }
+    }
+}
+
+impl Decode for GroupCommand {
+    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        if take_u8(input)? != MARK {
+            return Err(DecodeError::Invalid("command of the framework"));
+        }
+        match take_u8(input)? {
+            1 => {
+                let to = Versions { framework: take_u32(input)?, program: take_u32(input)? };
+                Ok(Self::Raise { to, fields: take_fields(input)? })
+            }
+            2 => Ok(Self::PassOver { index: Index(take_u64(input)?) }),
+            3 => Ok(Self::Advance { to: WallTime(take_u64(input)?) }),
+            4 => TransactionCommand::decode(input).map(Self::Transaction),
+            // The tag 5 is that of a batch.
+            tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
+        }
+    }
+}
+
+/// Appends the names of fields.
+pub(super) fn put_fields(out: &mut Vec<u8>, fields: &[String]) {
+    put_u32(out, fields.len() as u32);
+    fields.iter().for_each(|field| put_bytes(out, field.as_bytes()));
+}
+
+/// Reads the names of fields.
+pub(super) fn take_fields(input: &mut Bytes) -> Result<Vec<String>, DecodeError> {
+    let count = take_u32(input)? as usize;
+    if count > FIELDS_MAX {
+        return Err(DecodeError::Invalid("number of fields"));
+    }
+    let name = |bytes: Bytes| {
+        String::from_utf8(bytes.into()).map_err(|_| DecodeError::Invalid("name of a field"))
+    };
+    (0..count).map(|_| take_bytes(input).and_then(name)).collect()
+}

@@ -1,0 +1,65 @@
+//! Applies commands with idempotency keys.
+
+use std::borrow::Cow;
+
+use super::{
+    AnyState, KEYS_STAY_FROM, Read, Rejection, Replica, Reply,
+    keys::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
+    mutant::Mutant,
+};
+use crate::{base::hash::keyed_digest, state::keyed::split_key};
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    pub(super) fn apply_keyed(
+        &mut self,
+        key: &[u8],
+        digest: u128,
+        command: &[u8],
+        read: Read,
+    ) -> Reply {
+        self.keys.expire(self.now);
+        let key = self.stored_key(key, command);
+        if let Some(reply) = self.first_reply(&key, digest, command)
+            && !self.bugs.has(Mutant::KeyExecutedAgain)
+        {
+            return reply;
+        }
+        let reply = self.execute(read);
+        if reply == Err(Rejection::Locked) {
+            return reply;
+        }
+        match self.versions.framework < KEYS_STAY_FROM {
+            true => self.keys.remember_in_first_release(&key, digest, reply.clone(), self.now),
+            false => self.keys.remember(&key, digest, reply.clone(), self.now),
+        }
+        reply
+    }
+
+    /// Returns the name of a command's key in the table.
+    pub(super) fn stored_key<'a>(&self, key: &'a [u8], command: &[u8]) -> Cow<'a, [u8]> {
+        if self.versions.framework < KEYS_STAY_FROM {
+            return Cow::Borrowed(key);
+        }
+        let key = unquoted(key);
+        let is_scoped = self.state_type.is_family && self.versions.framework >= SCOPED_KEYS_FROM;
+        match split_key(command) {
+            // A key that an earlier version has stored counts for the whole group until it expires.
+            Some((state, _)) if is_scoped && self.keys.get(&key).is_none() => {
+                Cow::Owned(scoped_to_state(state, &key))
+            }
+            Some(_) | None => key,
+        }
+    }
+
+    /// Returns the reply to a repeat; `None` if the key is new.
+    fn first_reply(&self, key: &[u8], digest: u128, command: &[u8]) -> Option<Reply> {
+        let reply = self.keys.find_reply(key, digest)?;
+        if reply != Err(Rejection::KeyReused) || self.versions.framework < SCOPED_KEYS_FROM {
+            return Some(reply);
+        }
+        // PBFT has a digest of its own, and the key may come from a backup under another protocol.
+        let (known, first) = self.keys.get(key)?;
+        let digests = [twox_hash::XxHash3_128::oneshot(command), keyed_digest(command)];
+        Some(if digests.contains(known) { first.clone() } else { reply })
+    }
+}

@@ -1,0 +1,510 @@
+//! The replica: applies committed commands to the user's state machine, each exactly once.
+//!
+//! Besides the user's state, a replica keeps the sessions of clients and the table of idempotency
+//! keys. Both depend only on the log, so they are the same on every replica. Nothing here reads a
+//! local clock: the time comes from the entries ("time in the log").
+//!
+//! # Exactly once
+//!
+//! A session is opened by an entry of the log, and its id is the index of that entry. A request is
+//! executed if the session has no reply for it and its number is not below those that the client
+//! has acknowledged. Requests may arrive in any order. Sessions and idempotency keys expire by the
+//! time in the log. Requests of an expired session are refused.
+//!
+//! A command is put into an [`Envelope`] where it is created, and the envelope is stored in the log
+//! unchanged, except for its time. The leader corrects a wrong time ([`VoterClocks`]), so that one
+//! fast clock does not make the sessions of other clients expire.
+
+mod any_state;
+mod batch;
+mod commands;
+mod envelope;
+mod group_command;
+mod keyed_commands;
+mod keys;
+mod mutant;
+mod program;
+mod reading;
+mod reply;
+mod saved;
+mod sessions;
+mod stopped;
+mod transactions;
+mod typed;
+mod voter_clocks;
+
+use std::{collections::BTreeSet, mem};
+
+pub use any_state::{AnyReplica, AnyState, StateType};
+pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies};
+use bytes::Bytes;
+pub(crate) use commands::Typed;
+pub use commands::{Commands, Decoded};
+pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
+pub(crate) use envelope::{BodyRef, EnvelopeRef};
+pub use group_command::GroupCommand;
+pub use keys::{
+    KEY_BYTES_MAX, KEY_LIFETIME, KEYS_MAX, LONG_REPLIES_BYTES_MAX, SCOPED_KEYS_FROM,
+    SHORT_REPLY_BYTES,
+};
+pub(crate) use keys::{scoped_to_state, unquoted, without_scope};
+#[cfg(feature = "mutants")]
+pub use mutant::Mutant;
+#[cfg(not(feature = "mutants"))]
+pub(crate) use mutant::Mutant;
+pub use program::{FRAMEWORK_VERSION, Program, Versions};
+pub use reply::{REPLY_BYTES_MAX, Rejection, Reply};
+pub(crate) use reply::{copy_reply, encode_reply};
+pub use saved::{RestoreError, SaveError};
+pub(crate) use saved::{put_reply, take_reply};
+pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
+pub use stopped::{StopReason, Stopped};
+pub use transactions::TRANSACTIONS_FROM;
+pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
+
+use self::{
+    keys::Keys,
+    reply::collect_reply,
+    sessions::{RequestCheck, Sessions},
+};
+use crate::{
+    base::{bug_switch::Bugs, time::WallTime},
+    contract::{
+        log::{Decided, Index},
+        process::GroupId,
+    },
+    state::{
+        state_machine::Cx,
+        transaction::{Parts, TransactionTable},
+    },
+};
+
+/// The framework version from which on every idempotency key is kept for its whole day, and a key
+/// in quotes equals the same key without quotes.
+const KEYS_STAY_FROM: u32 = 1;
+
+/// A replica of the state machine `S`.
+#[derive(Clone, Debug)]
+pub struct Replica<S: ?Sized> {
+    state_type: &'static StateType,
+    group: GroupId,
+    applied: Index,
+    now: WallTime,
+    sessions: Sessions,
+    keys: Keys,
+    program: Program,
+    /// The versions that all replicas of the group use.
+    versions: Versions,
+    /// The fields of the state in the group's version of the program; empty if they are not known.
+    fields: Vec<String>,
+    /// The fields of the state that keep their values; `None` if all do.
+    kept_fields: Option<Vec<String>>,
+    /// The entries that all replicas of the group skip.
+    passed_over: BTreeSet<Index>,
+    stopped: Option<Box<Stopped>>,
+    transactions: TransactionTable,
+    /// Whether the part that a command changes is noted. Otherwise each command counts as a change
+    /// of the whole state, for transactions that read it.
+    notes_parts: bool,
+    /// The buffer in which replies are encoded.
+    scratch: Vec<u8>,
+    bugs: Bugs<Mutant>,
+    /// It is the last field, so that it can be a trait object.
+    machine: S,
+}
+
+/// The content of an entry after it was read.
+enum Read {
+    /// Opens a session.
+    Session,
+    /// A command of the user's state machine, or a batch.
+    User(Box<dyn Commands>),
+    /// A command of the framework. It is large, and every command moves this enum.
+    Group(Box<GroupCommand>),
+}
+
+impl Replica<()> {
+    fn without_state(state_type: &'static StateType, group: GroupId) -> Self {
+        Self {
+            state_type,
+            group,
+            applied: Index::ZERO,
+            now: WallTime::default(),
+            sessions: Sessions::default(),
+            keys: Keys::default(),
+            program: state_type.program,
+            versions: Versions::FIRST,
+            fields: Vec::new(),
+            kept_fields: None,
+            passed_over: BTreeSet::new(),
+            stopped: None,
+            transactions: TransactionTable::default(),
+            notes_parts: state_type.has_transactions(),
+            scratch: Vec::new(),
+            bugs: Bugs::default(),
+            machine: (),
+        }
+    }
+
+    fn with_state<S>(self, machine: S) -> Replica<S> {
+        Replica {
+            state_type: self.state_type,
+            group: self.group,
+            applied: self.applied,
+            now: self.now,
+            sessions: self.sessions,
+            keys: self.keys,
+            program: self.program,
+            versions: self.versions,
+            fields: self.fields,
+            kept_fields: self.kept_fields,
+            passed_over: self.passed_over,
+            stopped: self.stopped,
+            transactions: self.transactions,
+            notes_parts: self.notes_parts,
+            scratch: self.scratch,
+            bugs: self.bugs,
+            machine,
+        }
+    }
+}
+
+impl AnyReplica {
+    /// Returns a copy.
+    pub fn copy(&self) -> Box<Self> {
+        self.machine.copy(None).into_replica(self.copy_without_state())
+    }
+
+    fn copy_without_state(&self) -> Replica<()> {
+        Replica {
+            state_type: self.state_type,
+            group: self.group,
+            applied: self.applied,
+            now: self.now,
+            sessions: self.sessions.clone(),
+            keys: self.keys.clone(),
+            program: self.program,
+            versions: self.versions,
+            fields: self.fields.clone(),
+            kept_fields: self.kept_fields.clone(),
+            passed_over: self.passed_over.clone(),
+            stopped: self.stopped.clone(),
+            transactions: self.transactions.clone(),
+            notes_parts: self.notes_parts,
+            scratch: Vec::new(),
+            bugs: self.bugs,
+            machine: (),
+        }
+    }
+
+    /// Moves the user's state, the sessions and the keys into a replica that equals this one. Until
+    /// [`take_back`](Self::take_back), this one must get no entry to apply or check, and no query.
+    #[must_use]
+    pub fn lend(&mut self) -> Box<Self> {
+        let (sessions, keys) = (mem::take(&mut self.sessions), mem::take(&mut self.keys));
+        let mut machine = (self.state_type.default)();
+        machine.exchange(&mut self.machine);
+        machine.into_replica(Replica { sessions, keys, ..self.copy_without_state() })
+    }
+
+    /// Takes back what [`lend`](Self::lend) has moved out.
+    ///
+    /// # Panics
+    /// If an entry was applied in between.
+    pub fn take_back(&mut self, lent: &mut Self) {
+        assert!(self.applied == lent.applied, "nothing is applied while the state is lent");
+        self.machine.exchange(&mut lent.machine);
+        (self.sessions, self.keys) = (mem::take(&mut lent.sessions), mem::take(&mut lent.keys));
+    }
+}
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    pub(crate) fn set_program(&mut self, program: Program) {
+        self.program = program;
+        self.update_kept_fields();
+    }
+
+    /// Starts the group with other versions than the first ones. All its replicas must use the
+    /// same.
+    pub(crate) fn set_versions(&mut self, versions: Versions) {
+        self.versions = versions;
+        self.update_kept_fields();
+    }
+
+    #[cfg(feature = "mutants")]
+    pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
+        (self.bugs, self.sessions.bugs, self.keys.bugs) = (bugs, bugs, bugs);
+    }
+
+    /// Returns the type of the state machine.
+    pub fn state_type(&self) -> &'static StateType {
+        self.state_type
+    }
+
+    /// Returns the program of the replica.
+    pub fn program(&self) -> Program {
+        self.program
+    }
+
+    /// Returns the known bug that is enabled. It may be a bug of the replica's host.
+    pub(crate) fn bugs(&self) -> Bugs<Mutant> {
+        self.bugs
+    }
+
+    /// Applies an encoded command that no log has, to a copy for a backup.
+    ///
+    /// # Panics
+    /// If the bytes are not a command of `S`.
+    #[doc(hidden)]
+    pub fn apply_outside_log(&mut self, command: &[u8]) {
+        let mut cx = Cx::new(self.group, self.applied, self.now);
+        self.machine.apply_encoded(command, &mut cx, false).expect("the host has made the command");
+    }
+
+    /// Returns the last index applied.
+    pub fn applied(&self) -> Index {
+        self.applied
+    }
+
+    /// Returns the time in the log at the last index applied.
+    pub fn now(&self) -> WallTime {
+        self.now
+    }
+
+    /// Returns the user's state.
+    pub fn machine(&self) -> &S {
+        &self.machine
+    }
+
+    /// Returns the versions that the group uses.
+    pub fn versions(&self) -> Versions {
+        self.versions
+    }
+
+    /// Returns whether a snapshot can be taken: programs of the group's version must be able to
+    /// read it.
+    pub fn is_saveable(&self) -> bool {
+        self.program.form() <= self.versions.program || self.bugs.has(Mutant::SnapshotUnreadable)
+    }
+
+    /// Returns why the replica has stopped applying entries, if it has.
+    pub fn stopped(&self) -> Option<&Stopped> {
+        self.stopped.as_deref()
+    }
+
+    /// Applies the next committed entry. Returns `None` for an entry of the consensus protocol
+    /// itself, and when the replica has [stopped](Self::stopped).
+    ///
+    /// The replica stops at an entry that it cannot read. Its state does not change, and neither
+    /// that entry nor a later one counts as applied. The host keeps these entries, and passes them
+    /// to [`look_ahead`](Self::look_ahead).
+    ///
+    /// # Panics
+    /// If `decided` does not follow the last applied entry: the host lost or reordered entries.
+    pub fn apply(&mut self, decided: &Decided) -> Option<Reply> {
+        self.apply_commands(decided, None)
+    }
+
+    /// Applies the next committed entry. The leader passes the commands that it has checked.
+    pub(crate) fn apply_commands(
+        &mut self,
+        decided: &Decided,
+        decoded: Option<Box<dyn Commands>>,
+    ) -> Option<Reply> {
+        if self.stopped.is_some() {
+            return None;
+        }
+        assert!(decided.index == self.applied.next(), "decided entries are applied in order");
+        let Some(command) = &decided.command else {
+            self.applied = decided.index;
+            return None;
+        };
+        if self.passed_over.contains(&decided.index) {
+            self.applied = decided.index;
+            return Some(Err(Rejection::Malformed));
+        }
+        let (envelope, read) = match self.read(command, decoded) {
+            Ok(read) => read,
+            Err(_) if self.bugs.has(Mutant::UnreadableSkipped) => {
+                self.applied = decided.index;
+                return Some(Err(Rejection::Malformed));
+            }
+            Err(reason) => {
+                self.stopped = Some(Box::new(Stopped { index: decided.index, reason }));
+                return None;
+            }
+        };
+        self.applied = decided.index;
+
+        // Time in the log never goes back, even if the clocks of the nodes that stamped the entries
+        // differ.
+        self.now = self.now.max(envelope.at);
+        if self.bugs.has(Mutant::TimeGoesBack) {
+            self.now = envelope.at;
+        }
+        self.transactions.expire(self.now);
+        let is_from_other_node = decided.ticket.is_none();
+        Some(match envelope.body {
+            BodyRef::Open => {
+                let session = self.sessions.open(decided.index, self.now);
+                Ok(Bytes::copy_from_slice(&session.0.to_le_bytes()))
+            }
+            BodyRef::InSession { .. }
+                if is_from_other_node && self.bugs.has(Mutant::SessionsNotReplicated) =>
+            {
+                self.execute(read)
+            }
+            BodyRef::InSession { session, request, low, command } => {
+                self.apply_in_session(session, request, low, command, read)
+            }
+            BodyRef::Keyed { key, digest, command } => self.apply_keyed(key, digest, command, read),
+        })
+    }
+
+    /// Reads an entry that will be applied later, because it may be a [`GroupCommand::PassOver`],
+    /// which makes the group skip an earlier entry. Returns whether a replica that stopped at that
+    /// earlier entry can continue.
+    ///
+    /// The host must pass each entry to this function as soon as it is committed, before it applies
+    /// the earlier ones, and also while the replica is stopped.
+    pub fn look_ahead(&mut self, decided: &Decided) -> bool {
+        let command = decided.command.as_deref().and_then(GroupCommand::in_entry);
+        let Some(GroupCommand::PassOver { index }) = command else {
+            return false;
+        };
+        if index > self.applied {
+            self.passed_over.insert(index);
+        }
+        let index = self.stopped.as_ref().map(|stopped| stopped.index);
+        let continues = index.is_some_and(|index| self.passed_over.contains(&index));
+        if continues {
+            self.stopped = None;
+        }
+        continues
+    }
+
+    fn apply_in_session(
+        &mut self,
+        session: SessionId,
+        request: RequestId,
+        low: RequestId,
+        command: &[u8],
+        read: Read,
+    ) -> Reply {
+        match self.sessions.check(session, request, low, command, self.now) {
+            RequestCheck::Fresh => {
+                let reply = self.execute(read);
+                let forgets = self.bugs.has(Mutant::PanicForgotten);
+                let is_forgotten = match reply {
+                    Err(Rejection::Panicked) => forgets,
+                    // The command has changed nothing, and is sent again.
+                    Err(Rejection::Locked) => true,
+                    _ => false,
+                };
+                if !is_forgotten {
+                    self.sessions.remember(session, request, command, reply.clone());
+                }
+                reply
+            }
+            RequestCheck::Repeated(reply) => reply,
+            RequestCheck::Refused(rejection) => Err(rejection),
+        }
+    }
+
+    fn execute(&mut self, read: Read) -> Reply {
+        match read {
+            Read::User(mut commands) => match commands.batched() {
+                Some(count) => self.execute_batch(&mut *commands, count),
+                None => {
+                    let mut scratch = mem::take(&mut self.scratch);
+                    let reply =
+                        collect_reply(&mut scratch, |out| self.execute_first(&mut *commands, out));
+                    self.scratch = scratch;
+                    reply
+                }
+            },
+            Read::Group(command) => self.execute_group_command(*command),
+            Read::Session => Err(Rejection::Malformed),
+        }
+    }
+
+    /// Removes and executes the first command, and appends its reply to `out`. After an error,
+    /// `out` may have a part of the reply.
+    #[inline(always)]
+    fn execute_first(
+        &mut self,
+        commands: &mut dyn Commands,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Rejection> {
+        let Some(parts) = commands.first_parts(self.notes_parts || self.has_locks()) else {
+            commands.skip_first();
+            return Err(Rejection::Panicked);
+        };
+        if self.is_locked(&parts) {
+            commands.skip_first();
+            return Err(Rejection::Locked);
+        }
+        self.transactions
+            .note_change(if self.notes_parts { &parts } else { &Parts::All }, self.applied);
+        let version = match self.bugs.has(Mutant::OwnVersionUsed) {
+            true => self.program.version(),
+            false => self.versions.program,
+        };
+        let mut cx = Cx::new(self.group, self.applied, self.now).with_version(version);
+        // The first framework version accepts replies that decode to another value.
+        let is_checked = self.versions.framework >= 1;
+        let reply = self.machine.apply_first(commands, &mut cx, is_checked, out);
+        self.withhold_fields();
+        reply
+    }
+
+    /// Determines which fields of the state keep their values, and resets the others to their
+    /// defaults.
+    fn update_kept_fields(&mut self) {
+        self.kept_fields =
+            self.program.kept_fields(self.state_type, self.versions.program, &self.fields);
+        self.withhold_fields();
+    }
+
+    fn withhold_fields(&mut self) {
+        if let Some(kept) = &self.kept_fields {
+            self.machine.keep_fields(kept);
+        }
+    }
+
+    #[inline(never)]
+    fn execute_group_command(&mut self, command: GroupCommand) -> Reply {
+        match command {
+            GroupCommand::Raise { to, fields } => {
+                if self.versions.framework < KEYS_STAY_FROM && to.framework >= KEYS_STAY_FROM {
+                    self.keys.unquote();
+                }
+                self.note_former_homes(to.framework);
+                if to.program > self.versions.program || self.fields.is_empty() {
+                    self.fields = fields;
+                }
+                self.versions.framework = self.versions.framework.max(to.framework);
+                self.versions.program = self.versions.program.max(to.program);
+                self.update_kept_fields();
+                self.transactions.note_change(&Parts::All, self.applied);
+                encode_reply(&mut self.scratch, &self.versions.program, true)
+            }
+            // Nothing is left to do: the replica has skipped that entry already.
+            GroupCommand::PassOver { index } => encode_reply(&mut self.scratch, &index.0, true),
+            GroupCommand::Advance { to } => {
+                let by = to.0.saturating_sub(self.now.0);
+                if !self.bugs.has(Mutant::AdvanceAgesKeys) {
+                    self.keys.extend_lifetime(by);
+                    self.sessions.extend_lifetime(by);
+                }
+                self.now = WallTime(self.now.0 + by);
+                encode_reply(&mut self.scratch, &self.now.0, true)
+            }
+            GroupCommand::Transaction(command) => {
+                let reply = self.execute_transaction(command);
+                self.withhold_fields();
+                reply
+            }
+        }
+    }
+}

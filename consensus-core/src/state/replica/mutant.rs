@@ -1,0 +1,122 @@
+//! Known bugs of the code that applies commands.
+
+crate::base::bug_switch::mutants! {
+    // Simulations have short replies only, which are never dropped. Their clients send only valid
+    // batches, and their states do not diverge.
+    pinned by test, "the test in `replica.rs`",
+        seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply
+            | BatchBeforeRaise | IndexShared | BatchPassesLock | BatchReplyUnbounded
+        | KeyLimitIgnored | DivergedServes;
+
+    /// Time in the log follows the clock of the node that stamped the entry, even backwards.
+    TimeGoesBack = "time-goes-back", "time_never_goes_back",
+        "time in the log never goes back";
+    /// Only the replica that received a request from the client uses the session.
+    SessionsNotReplicated = "sessions-not-replicated",
+        "sessions_do_not_depend_on_the_receiving_replica",
+        "all replicas keep the same sessions (SES-P01; dissertation 6.3)";
+    /// A repeated request is executed again.
+    RepeatedRequestExecuted = "repeated-request-executed", "request_of_a_session_applies_once",
+        "a request of a session executes once (SES-P01, T44)";
+    /// An acknowledged request, whose reply was dropped, is executed again.
+    AcknowledgedRequestExecuted = "acknowledged-request-executed",
+        "refused_requests_change_nothing",
+        "a request below what the client has acknowledged is refused (SES-P01)";
+    /// The reply to the oldest unacknowledged request is dropped together with those before it.
+    UnansweredReplyDropped = "unanswered-reply-dropped", "reply_is_kept_until_it_is_acknowledged",
+        "a reply is kept until its client has acknowledged it (SES-P01)";
+    /// A request of an unknown session is executed.
+    UnknownSessionExecuted = "unknown-session-executed", "refused_requests_change_nothing",
+        "a request of an unknown session is not executed (dissertation 6.3)";
+    /// An expired session is started again with the same id.
+    ExpiredSessionRevived = "expired-session-revived", "session_expires_by_the_time_in_the_log",
+        "an expired session refuses its requests (dissertation 6.3)";
+    /// A command that panicked is not remembered, and is executed again when it is repeated.
+    PanicForgotten = "panic-forgotten", "panic_is_the_result_of_the_command",
+        "a panic is the result of its command, and is stored like a reply";
+    /// A command with a known idempotency key is executed again.
+    KeyExecutedAgain = "key-executed-again", "key_is_valid_for_one_command",
+        "a command with an idempotency key executes once a day";
+    /// Another command with a known key gets the reply to the first one.
+    KeyAnswersAnotherBody = "key-answers-another-body", "key_is_valid_for_one_command",
+        "an idempotency key is valid for one command";
+    /// Snapshots do not contain the sessions, so repeated requests are executed again after a
+    /// restore.
+    SessionsNotSaved = "sessions-not-saved", "snapshot_contains_the_sessions",
+        "the sessions are in a snapshot (SES-P02; dissertation 6.3)";
+    /// Snapshots do not contain the idempotency keys.
+    KeysNotSaved = "keys-not-saved", "snapshot_contains_the_keys",
+        "the idempotency keys are in a snapshot (SES-P02)";
+    /// A replica skips an entry that it cannot read, and continues.
+    #[doc(hidden)]
+    UnreadableSkipped = "unreadable-skipped", "unreadable_command_stops_the_replica",
+        "no replica skips a committed command";
+    /// A replica continues although the group uses a later version than its program.
+    #[doc(hidden)]
+    OlderProgramGoesOn = "older-program-goes-on", "older_program_stops_where_the_group_is_raised",
+        "all replicas use the same version of the program";
+    /// A replica uses the version of its own program instead of the group's version.
+    #[doc(hidden)]
+    OwnVersionUsed = "own-version-used", "behaviour_changes_at_one_entry",
+        "commands change their behaviour at the same entry of the log on all replicas";
+    /// A leader raises the group's versions as soon as it supports them itself.
+    #[doc(hidden)]
+    RaisedTooEarly = "raised-too-early", "group_is_raised_when_all_members_know_the_version",
+        "a group uses a new version only when all its members know it";
+    /// Commands that some members do not know are put into the log.
+    #[doc(hidden)]
+    ProposedUnchecked = "proposed-unchecked", "command_unknown_to_a_member_is_refused",
+        "no command is proposed that some replica cannot apply";
+    /// A snapshot is taken in an encoding that members of the previous release cannot read.
+    #[doc(hidden)]
+    SnapshotUnreadable = "snapshot-unreadable", "snapshot_is_taken_when_all_members_can_read_it",
+        "a snapshot has an encoding that all members can read";
+    /// Keys and sessions grow older when clocks that were behind are corrected.
+    #[doc(hidden)]
+    AdvanceAgesKeys = "advance-ages-keys", "corrected_clocks_let_nothing_expire",
+        "a key or session expires after its day, even if clocks are corrected";
+    /// The leader stamps commands with the time of its own clock.
+    #[doc(hidden)]
+    OwnClockStamped = "own-clock-stamped", "time_never_passes_a_majority_of_clocks",
+        "time in the log is no later than the clocks of a majority of the voters";
+    /// A key is removed together with its reply.
+    #[doc(hidden)]
+    KeyGoesWithReply = "key-goes-with-reply", "key_outlives_its_reply",
+        "no idempotency key is forgotten within its day";
+    /// A batch is accepted although a member may not know batches.
+    #[doc(hidden)]
+    BatchBeforeRaise = "batch-before-raise", "batch_needs_all_members",
+        "a group uses batches only when all its members know them";
+    /// A batch is accepted with a command that may read its index.
+    #[doc(hidden)]
+    IndexShared = "index-shared", "command_that_reads_its_index_has_its_own_entry",
+        "no two commands see the same index";
+    /// A batch continues after a locked command. Callers then get the replies of other commands.
+    #[doc(hidden)]
+    BatchPassesLock = "batch-passes-lock", "batch_ends_at_a_locked_command",
+        "the executed commands of a batch are its first ones";
+    /// A batch continues although its replies are long.
+    #[doc(hidden)]
+    BatchReplyUnbounded = "batch-reply-unbounded", "batch_ends_after_long_replies",
+        "the reply to a batch fits into a frame";
+    /// The server answers a read before it has applied the read's index.
+    #[doc(hidden)]
+    ReadBeforeApplied = "read-before-applied", "read_waits_for_its_index",
+        "a read sees every entry up to its index";
+    /// The server answers a read while a worker has the state.
+    #[doc(hidden)]
+    LentStateRead = "lent-state-read", "calls_wait_for_a_lent_state",
+        "no query is answered while the state is lent";
+    /// The server proposes a command during the pause of a backup.
+    #[doc(hidden)]
+    PauseIgnored = "pause-ignored", "commands_wait_for_a_backup",
+        "no new command is proposed while a backup looks for its cut";
+    /// The server proposes a new idempotency key beyond the limit.
+    #[doc(hidden)]
+    KeyLimitIgnored = "key-limit-ignored", "new_keys_are_refused_at_the_limit",
+        "the table of idempotency keys is bounded";
+    /// A replica serves although its state differs from that of a majority.
+    #[doc(hidden)]
+    DivergedServes = "diverged-serves", "diverged_replica_serves_nothing",
+        "a diverged replica answers no call";
+}

@@ -1,0 +1,246 @@
+//! Reading of entries from the log, and the checks before the leader puts a command into it.
+
+use bytes::Bytes;
+
+use super::{
+    AnyState, Commands, KEYS_STAY_FROM, Read, Replica,
+    batch::Batch,
+    envelope::{BodyRef, EnvelopeRef},
+    group_command::{GroupCommand, MARK},
+    keys::unquoted,
+    mutant::Mutant,
+    program::Versions,
+    stopped::StopReason,
+};
+use crate::{
+    base::{
+        codec::{Decode, DecodeError},
+        msgpack::{COMMAND_DEPTH_MAX, is_deeper},
+    },
+    state::{
+        keyed::{STATE_KEY_BYTES_MAX, split_key},
+        state_machine::operation_name,
+        transaction::{Call, TransactionCommand, TransactionQuery},
+    },
+};
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Checks that every replica can apply an entry. Returns the user's commands in it.
+    pub(crate) fn check_entry(&self, envelope: &[u8]) -> Result<Option<Box<dyn Commands>>, String> {
+        let envelope = EnvelopeRef::read(envelope).map_err(|error| error.to_string())?;
+        envelope.body.command().map_or(Ok(None), |command| self.check_and_decode(command))
+    }
+
+    pub(super) fn check_and_decode(
+        &self,
+        command: &[u8],
+    ) -> Result<Option<Box<dyn Commands>>, String> {
+        if let Some(batch) = Batch::in_command(command) {
+            return self.check_batch(batch).map(Some);
+        }
+        match group_command(command) {
+            Some(Ok(GroupCommand::PassOver { index }))
+                if self.stopped.as_ref().is_none_or(|stopped| stopped.index != index) =>
+            {
+                return Err(format!(
+                    "entry {index} cannot be skipped: the leader's replica has not stopped at it"
+                ));
+            }
+            Some(Ok(GroupCommand::Transaction(transaction))) => {
+                return self.check_transaction(&transaction).map(|()| None);
+            }
+            Some(_) | None => self.check_limits(command)?,
+        }
+        match self.read_command(command).map_err(|reason| reason.to_string())? {
+            Read::User(command) => Ok(Some(command)),
+            Read::Session | Read::Group(_) => Ok(None),
+        }
+    }
+
+    /// Checks a command as far as that needs no decoding.
+    #[inline]
+    pub(super) fn check_limits(&self, command: &[u8]) -> Result<(), String> {
+        self.check_version(command)?;
+        self.check_state_keys(command)?;
+        if is_deeper(command, COMMAND_DEPTH_MAX) {
+            return Err(format!("the command is nested deeper than {COMMAND_DEPTH_MAX} levels"));
+        }
+        Ok(())
+    }
+
+    /// Checks the lengths of the keys in a command, a query or a transaction for a family. A state
+    /// that is stored under a longer key stays reachable.
+    ///
+    /// # Errors
+    /// The reason, as text.
+    #[inline]
+    pub fn check_state_keys(&self, request: &[u8]) -> Result<(), String> {
+        match self.state_type.is_family && request.len() > STATE_KEY_BYTES_MAX {
+            true => self.check_long_request(request),
+            false => Ok(()),
+        }
+    }
+
+    #[cold]
+    fn check_long_request(&self, request: &[u8]) -> Result<(), String> {
+        let check = |operation: &[u8]| match split_key(operation) {
+            Some((key, _))
+                if key.len() > STATE_KEY_BYTES_MAX
+                    && !str::from_utf8(key).is_ok_and(|key| self.machine.contains(key)) =>
+            {
+                Err(format!(
+                    "the key of a state has {} bytes, but the limit is {STATE_KEY_BYTES_MAX}; use \
+                     a shorter one",
+                    key.len()
+                ))
+            }
+            Some(_) | None => Ok(()),
+        };
+        if let Some(Ok(GroupCommand::Transaction(command))) = group_command(request) {
+            return command
+                .calls()
+                .iter()
+                .try_for_each(|(Call::Command(it) | Call::Query(it))| check(it));
+        }
+        let query = request.strip_prefix(&[MARK]).map(Bytes::copy_from_slice);
+        match query.and_then(|query| TransactionQuery::decode_all(query).ok()) {
+            Some(query) => query.queries().iter().try_for_each(|it| check(it)),
+            None => check(request),
+        }
+    }
+
+    /// Checks whether the group's version of the program accepts a command.
+    ///
+    /// # Errors
+    /// The version that the command needs, as text.
+    pub fn check_version(&self, command: &[u8]) -> Result<(), String> {
+        if self.versions.program < self.program.version()
+            && let Some(name) = operation_name(command)
+            && (self.state_type.since)(name) > self.versions.program
+        {
+            return Err(format!(
+                "the group uses version {} of its program, and {name:?} needs version {}; the \
+                 group uses that version once all members that store commands run a release with it",
+                self.versions.program,
+                (self.state_type.since)(name)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Reads an entry, and checks that this replica would apply it as all others do.
+    #[inline]
+    pub(super) fn read<'a>(
+        &self,
+        entry: &'a [u8],
+        decoded: Option<Box<dyn Commands>>,
+    ) -> Result<(EnvelopeRef<'a>, Read), StopReason> {
+        let envelope = EnvelopeRef::read(entry).map_err(StopReason::UnreadableEntry)?;
+        if let Some(commands) = decoded {
+            return Ok((envelope, Read::User(commands)));
+        }
+        let Some(command) = envelope.body.command() else { return Ok((envelope, Read::Session)) };
+        Ok((envelope, self.read_command(command)?))
+    }
+
+    #[inline]
+    pub(super) fn read_command(&self, command: &[u8]) -> Result<Read, StopReason> {
+        if let Some(batch) = Batch::in_command(command) {
+            return self.read_batch(batch).map(Read::User);
+        }
+        match group_command(command) {
+            None => self.read_users_command(command),
+            Some(read) => self.read_group_command(read.map_err(StopReason::UnreadableEntry)?),
+        }
+    }
+
+    #[inline(never)]
+    fn read_group_command(&self, group_command: GroupCommand) -> Result<Read, StopReason> {
+        match &group_command {
+            GroupCommand::Raise { to, .. } => self.check_versions(*to)?,
+            GroupCommand::PassOver { index: passed } => {
+                if *passed <= self.applied && !self.passed_over.contains(passed) {
+                    return Err(StopReason::PassedOver { passed: *passed });
+                }
+            }
+            GroupCommand::Advance { .. } | GroupCommand::Transaction(_) => {}
+        }
+        match group_command {
+            GroupCommand::Transaction(transaction) if self.knows_transactions() => {
+                self.read_transaction(transaction)
+            }
+            group_command => Ok(Read::Group(Box::new(group_command))),
+        }
+    }
+
+    #[inline]
+    pub(super) fn read_users_command(&self, command: &[u8]) -> Result<Read, StopReason> {
+        let mut single = (self.state_type.commands)(None);
+        self.decode_into(&mut *single, command).map(|()| Read::User(single))
+    }
+
+    #[inline]
+    pub(super) fn decode_into(
+        &self,
+        commands: &mut dyn Commands,
+        command: &[u8],
+    ) -> Result<(), StopReason> {
+        commands.push(&self.program, command).map_err(|reason| {
+            let command = operation_name(command).unwrap_or("without a name").to_owned();
+            let (version, known) = (self.versions.program, self.program.version());
+            StopReason::UnreadableCommand { command, version, known, reason }
+        })
+    }
+
+    /// Checks whether this program supports these versions.
+    pub(super) fn check_versions(&self, needed: Versions) -> Result<(), StopReason> {
+        let known = Versions::known(self.program.version());
+        if needed.framework > known.framework {
+            let (needed, known) = (needed.framework, known.framework);
+            return Err(StopReason::OlderFramework { needed, known });
+        }
+        if needed.program > known.program && !self.bugs.has(Mutant::OlderProgramGoesOn) {
+            let (needed, known) = (needed.program, known.program);
+            return Err(StopReason::OlderProgram { needed, known });
+        }
+        Ok(())
+    }
+
+    /// Returns whether an entry has a new idempotency key although the group already keeps `limit`
+    /// keys. Such an entry must be refused, since no key is removed within its day.
+    pub fn lacks_room_for_key(&self, entry: &[u8], limit: usize) -> bool {
+        let are_keys_many = self.keys.len() >= limit && self.versions.framework >= KEYS_STAY_FROM;
+        if !are_keys_many && self.machine.own_keys(self.now) < limit {
+            return false;
+        }
+        let Ok(EnvelopeRef { at, body }) = EnvelopeRef::read(entry) else { return false };
+        let now = self.now.max(at);
+        let Some(command) = body.command() else { return false };
+        if let Some(group_command) = group_command(command) {
+            let Ok(GroupCommand::Transaction(TransactionCommand::Begin { key, .. })) =
+                group_command
+            else {
+                return false;
+            };
+            return are_keys_many && self.keys.is_full_for(&unquoted(&key.key), limit, now);
+        }
+        if let BodyRef::Keyed { key, .. } = &body
+            && are_keys_many
+            && self.keys.is_full_for(&self.stored_key(key, command), limit, now)
+        {
+            return true;
+        }
+        let brings_key = || {
+            let read = self.read_command(command);
+            matches!(read, Ok(Read::User(command)) if self.machine.gets_key(&*command))
+        };
+        self.machine.own_keys(now) >= limit && brings_key()
+    }
+}
+
+/// Reads a command of the framework itself; `None` if it is a user's command.
+#[inline]
+fn group_command(command: &[u8]) -> Option<Result<GroupCommand, DecodeError>> {
+    let is_one = GroupCommand::is_encoded_in(command);
+    is_one.then(|| GroupCommand::decode_all(Bytes::copy_from_slice(command)))
+}

@@ -1,0 +1,138 @@
+//! The replies to commands and queries: their encoding, and the reasons why there is none.
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use crate::{base::msgpack::write_reply, contract::error::Outcome};
+
+/// The maximum length of an encoded reply. It must fit into a frame, and is kept until its client
+/// has received it.
+pub const REPLY_BYTES_MAX: usize = 2 << 20;
+
+/// The result of a committed command or a query: the encoded reply, or the reason why there is
+/// none.
+pub type Reply = Result<Bytes, Rejection>;
+
+/// The reason why a committed command or a query has no reply. It is the same on every replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The command panicked, or its reply cannot be encoded without loss. Changes that the command
+    /// made before that are kept.
+    #[error(
+        "the command panicked, or its reply cannot be encoded; the log of each node shows the cause"
+    )]
+    Panicked,
+    /// The reply is longer than [`REPLY_BYTES_MAX`].
+    #[error("the reply is longer than {REPLY_BYTES_MAX} bytes")]
+    ReplyTooLarge,
+    /// The bytes are not a command or query of this state machine.
+    #[error("the bytes are not a command or query of this state machine")]
+    Malformed,
+    /// The session was never opened here, or has expired.
+    #[error("the session is unknown or has expired")]
+    UnknownSession,
+    /// The client has reported that it no longer waits for this request: it has received the reply,
+    /// or given up.
+    #[error("the client has received the reply already, or has given up this request")]
+    AlreadyAnswered,
+    /// The request number is too far above the oldest unanswered one.
+    #[error("the session has too many requests in flight")]
+    SessionWindow,
+    /// The same session and request number were used with another command before.
+    #[error("the request number was used for another command")]
+    RequestReused,
+    /// The same idempotency key was used with another command before.
+    #[error("the idempotency key was already used for another command")]
+    KeyReused,
+    /// The command was applied under its idempotency key before, but its reply is no longer kept:
+    /// see [`LONG_REPLIES_BYTES_MAX`](super::LONG_REPLIES_BYTES_MAX).
+    #[error("the command was already applied, and its reply is no longer stored")]
+    ReplyDropped,
+    /// A transaction has locked what the command or query uses. It must be sent again later.
+    #[error("a transaction has locked what the command or query uses")]
+    Locked,
+}
+
+impl Rejection {
+    /// Returns whether the command has been applied. For a query this does not matter, because a
+    /// query changes nothing.
+    pub fn outcome(self) -> Outcome {
+        match self {
+            Self::Panicked | Self::ReplyTooLarge | Self::ReplyDropped => Outcome::Applied,
+            Self::AlreadyAnswered => Outcome::Unknown,
+            Self::Malformed
+            | Self::UnknownSession
+            | Self::SessionWindow
+            | Self::RequestReused
+            | Self::KeyReused
+            | Self::Locked => Outcome::NotApplied,
+        }
+    }
+}
+
+/// Encodes a reply as named MessagePack. A reply that cannot be encoded counts as a panic of its
+/// command.
+///
+/// With `is_checked`, so does a reply that decodes to another value, so that no caller receives a
+/// wrong value.
+pub(crate) fn encode_reply(
+    scratch: &mut Vec<u8>,
+    reply: &impl Serialize,
+    is_checked: bool,
+) -> Reply {
+    collect_reply(scratch, |out| append_reply(out, reply, is_checked))
+}
+
+/// Returns the reply that `append` writes to the empty `scratch`.
+#[inline]
+pub(super) fn collect_reply(
+    scratch: &mut Vec<u8>,
+    append: impl FnOnce(&mut Vec<u8>) -> Result<(), Rejection>,
+) -> Reply {
+    scratch.clear();
+    let reply = append(scratch).map(|()| copy_reply(scratch));
+    scratch.clear();
+    scratch.shrink_to(SCRATCH_BYTES);
+    reply
+}
+
+/// Appends a reply to `out`, by the rules of [`encode_reply`]. After an error, `out` may have a
+/// part of the reply.
+#[inline]
+pub(super) fn append_reply(
+    out: &mut Vec<u8>,
+    reply: &impl Serialize,
+    is_checked: bool,
+) -> Result<(), Rejection> {
+    let start = out.len();
+    write_reply(out, reply, is_checked).map_err(|error| {
+        tracing::error!(%error, "cannot encode a reply; the caller gets a panic error");
+        Rejection::Panicked
+    })?;
+    if out.len() - start > REPLY_BYTES_MAX { Err(Rejection::ReplyTooLarge) } else { Ok(()) }
+}
+
+/// Copies an encoded reply.
+#[inline]
+pub(crate) fn copy_reply(reply: &[u8]) -> Bytes {
+    // Most replies are one byte long (nil, a bool, a small number). They need no allocation.
+    let [byte] = reply else { return Bytes::copy_from_slice(reply) };
+    let at = usize::from(*byte);
+    Bytes::from_static(BYTES.get(at..=at).unwrap_or_default())
+}
+
+/// The capacity of the reply buffer that a replica keeps.
+const SCRATCH_BYTES: usize = 4 << 10;
+
+/// All values of a byte, as static memory for replies of one byte.
+#[expect(clippy::indexing_slicing, reason = "the compiler checks the index")]
+static BYTES: [u8; 256] = {
+    let mut bytes = [0; 256];
+    let mut at = 0;
+    while at < bytes.len() {
+        bytes[at] = at as u8;
+        at += 1;
+    }
+    bytes
+};

@@ -1,0 +1,302 @@
+//! Client sessions: a retried request is applied only once (dissertation 6.3).
+//!
+//! A session is opened by an entry of the log, and its id is the index of that entry, so it is
+//! never reused. A client may have many requests in flight, so they may arrive in any order. The
+//! session keeps the reply of every request that the client has not acknowledged yet, and a request
+//! is executed only if it has no reply. An expired session is removed; its later requests are
+//! refused, never executed again.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use bytes::Bytes;
+
+use super::{
+    Rejection, Reply, RequestId, SessionId,
+    mutant::Mutant,
+    saved::{put_reply, take_reply},
+};
+use crate::{
+    base::{
+        bug_switch::Bugs,
+        codec::{DecodeError, put_all, put_u64, take_all, take_u64},
+        time::WallTime,
+    },
+    contract::log::Index,
+};
+
+/// The time after its last request at which a session expires, by the time in the log.
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The maximum number of sessions in a group; beyond it, the session that was idle longest is
+/// removed.
+pub const SESSIONS_MAX: usize = 65_536;
+
+/// The maximum distance of a request from the oldest unanswered one. It limits the number of
+/// replies that are kept.
+pub const SESSION_WINDOW: u64 = 16_384;
+
+/// The sessions of a group.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sessions {
+    table: BTreeMap<SessionId, Session>,
+    pub(super) bugs: Bugs<Mutant>,
+}
+
+#[derive(Clone, Debug)]
+struct Session {
+    last_active: WallTime,
+    /// The client has acknowledged the replies to all requests below this one.
+    low: RequestId,
+    /// For each request from `low` on: a digest of its command, and its reply. `None` if it has not
+    /// been executed.
+    replies: VecDeque<Option<(u64, Reply)>>,
+}
+
+/// The result of checking a request against its session.
+#[derive(Debug)]
+pub(super) enum RequestCheck {
+    /// The request must be executed.
+    Fresh,
+    /// The request was executed before, with this reply.
+    Repeated(Reply),
+    /// The request must not be executed.
+    Refused(Rejection),
+}
+
+impl Session {
+    fn new(now: WallTime) -> Self {
+        Self { last_active: now, low: RequestId(1), replies: VecDeque::new() }
+    }
+
+    /// Returns the position of a request in `replies`; `None` beyond the window, or below `low`.
+    fn position(&self, request: RequestId) -> Option<usize> {
+        let position =
+            request.0.checked_sub(self.low.0).filter(|position| *position < SESSION_WINDOW)?;
+        usize::try_from(position).ok()
+    }
+
+    /// Drops the replies to requests below `low`, which were acknowledged.
+    fn acknowledge(&mut self, low: RequestId) {
+        let gone = usize::try_from(low.0 - self.low.0).unwrap_or(usize::MAX);
+        self.replies.drain(..gone.min(self.replies.len()));
+        self.low = low;
+    }
+
+    fn remember(&mut self, request: RequestId, digest: u64, reply: Reply) -> Option<()> {
+        let position = self.position(request)?;
+        while self.replies.len() < position {
+            self.replies.push_back(None);
+        }
+        let reply = Some((digest, reply));
+        match self.replies.get_mut(position) {
+            Some(known) => *known = reply,
+            None => self.replies.push_back(reply),
+        }
+        Some(())
+    }
+}
+
+impl Sessions {
+    /// Makes the last activity of all sessions later by `milliseconds`.
+    pub(super) fn extend_lifetime(&mut self, milliseconds: u64) {
+        for session in self.table.values_mut() {
+            session.last_active.0 = session.last_active.0.saturating_add(milliseconds);
+        }
+    }
+
+    /// Opens a session for the entry at `index`, and removes the sessions that have expired by
+    /// `now`.
+    pub(super) fn open(&mut self, index: Index, now: WallTime) -> SessionId {
+        self.table.retain(|_, session| now.since(session.last_active) <= SESSION_LIFETIME);
+        if self.table.len() >= SESSIONS_MAX {
+            let idlest = self.table.iter().min_by_key(|(id, session)| (session.last_active, **id));
+            if let Some(idlest) = idlest.map(|(id, _)| *id) {
+                self.table.remove(&idlest);
+            }
+        }
+        let id = SessionId::from(index);
+        self.table.insert(id, Session::new(now));
+        id
+    }
+
+    /// Checks whether a request must be executed, and drops the replies that its client has
+    /// acknowledged.
+    pub(super) fn check(
+        &mut self,
+        id: SessionId,
+        request: RequestId,
+        low: RequestId,
+        command: &[u8],
+        now: WallTime,
+    ) -> RequestCheck {
+        let bugs = self.bugs;
+        let Some(session) = self.table.get_mut(&id) else {
+            if bugs.has(Mutant::UnknownSessionExecuted) {
+                return RequestCheck::Fresh;
+            }
+            return RequestCheck::Refused(Rejection::UnknownSession);
+        };
+        if now.since(session.last_active) > SESSION_LIFETIME {
+            if !bugs.has(Mutant::ExpiredSessionRevived) {
+                self.table.remove(&id);
+                return RequestCheck::Refused(Rejection::UnknownSession);
+            }
+            *session = Session::new(now);
+        }
+
+        session.last_active = now;
+        if low > session.low {
+            session.acknowledge(low);
+            if bugs.has(Mutant::UnansweredReplyDropped)
+                && let Some(unanswered) = session.replies.front_mut()
+            {
+                *unanswered = None;
+            }
+        }
+        if request < session.low {
+            if bugs.has(Mutant::AcknowledgedRequestExecuted) {
+                return RequestCheck::Fresh;
+            }
+            return RequestCheck::Refused(Rejection::AlreadyAnswered);
+        }
+        let Some(position) = session.position(request) else {
+            return RequestCheck::Refused(Rejection::SessionWindow);
+        };
+        match session.replies.get(position).and_then(Option::as_ref) {
+            None => RequestCheck::Fresh,
+            Some(_) if bugs.has(Mutant::RepeatedRequestExecuted) => RequestCheck::Fresh,
+            Some((known, reply)) if *known == digest(command) => {
+                RequestCheck::Repeated(reply.clone())
+            }
+            Some(_) => RequestCheck::Refused(Rejection::RequestReused),
+        }
+    }
+
+    /// Keeps the reply to a request until its client acknowledges it.
+    pub(super) fn remember(
+        &mut self,
+        id: SessionId,
+        request: RequestId,
+        command: &[u8],
+        reply: Reply,
+    ) {
+        if let Some(session) = self.table.get_mut(&id) {
+            session.remember(request, digest(command), reply);
+        }
+    }
+
+    /// Appends all sessions, for a snapshot.
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        put_all(out, self.table.iter(), |out, (id, session)| {
+            let Session { last_active, low, replies } = session;
+            put_u64(out, id.0);
+            put_u64(out, last_active.0);
+            put_u64(out, low.0);
+            let kept: Vec<_> = (low.0..)
+                .zip(replies)
+                .filter_map(|(request, reply)| Some((request, reply.as_ref()?)))
+                .collect();
+            put_all(out, kept.into_iter(), |out, (request, (digest, reply))| {
+                put_u64(out, request);
+                put_u64(out, *digest);
+                put_reply(out, reply);
+            });
+        });
+    }
+
+    /// Reads what [`Self::put`] wrote.
+    pub(super) fn take(&mut self, input: &mut Bytes) -> Result<(), DecodeError> {
+        take_all(input, |input| {
+            let id = SessionId(take_u64(input)?);
+            let (last_active, low) = (WallTime(take_u64(input)?), RequestId(take_u64(input)?));
+            let mut session = Session { last_active, low, replies: VecDeque::new() };
+            take_all(input, |input| {
+                let (request, digest) = (RequestId(take_u64(input)?), take_u64(input)?);
+                let kept = session.remember(request, digest, take_reply(input)?);
+                kept.ok_or(DecodeError::Invalid("request of a session"))
+            })?;
+            self.table.insert(id, session);
+            Ok(())
+        })
+    }
+}
+
+fn digest(command: &[u8]) -> u64 {
+    twox_hash::XxHash3_64::oneshot(command)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOON: WallTime = WallTime(1_000_000_000);
+
+    fn replied(sessions: &mut Sessions, id: SessionId, request: u64) {
+        sessions.remember(id, RequestId(request), b"x", Ok(Bytes::from_static(b"r")));
+    }
+
+    fn check(sessions: &mut Sessions, id: SessionId, request: u64, low: u64) -> RequestCheck {
+        sessions.check(id, RequestId(request), RequestId(low), b"x", NOON)
+    }
+
+    // Goal: a request is executed once, in whatever order requests arrive; a repeated one gets the
+    // first reply (SES-P01).
+    #[test]
+    fn request_executes_once_in_any_order() {
+        let mut sessions = Sessions::default();
+        let id = sessions.open(Index(7), NOON);
+        for request in [3, 1, 2] {
+            assert!(matches!(check(&mut sessions, id, request, 1), RequestCheck::Fresh));
+            replied(&mut sessions, id, request);
+            assert!(matches!(check(&mut sessions, id, request, 1), RequestCheck::Repeated(Ok(_))));
+        }
+    }
+
+    // Goal: an acknowledged request is refused with a definite error, never executed again.
+    #[test]
+    fn acknowledged_request_is_refused() {
+        let mut sessions = Sessions::default();
+        let id = sessions.open(Index(7), NOON);
+        replied(&mut sessions, id, 1);
+        assert!(matches!(check(&mut sessions, id, 2, 2), RequestCheck::Fresh));
+        assert!(matches!(
+            check(&mut sessions, id, 1, 1),
+            RequestCheck::Refused(Rejection::AlreadyAnswered)
+        ));
+    }
+
+    // Goal: a request number that was used with another command is refused (SES-P03).
+    #[test]
+    fn reused_number_is_refused() {
+        let mut sessions = Sessions::default();
+        let id = sessions.open(Index(7), NOON);
+        replied(&mut sessions, id, 1);
+        let checked = sessions.check(id, RequestId(1), RequestId(1), b"y", NOON);
+        assert!(matches!(checked, RequestCheck::Refused(Rejection::RequestReused)));
+    }
+
+    // Goal: a session expires by the time in the log, and its retries are refused, not executed.
+    #[test]
+    fn expired_session_is_refused() {
+        let mut sessions = Sessions::default();
+        let id = sessions.open(Index(7), NOON);
+        let later = WallTime(NOON.0 + SESSION_LIFETIME.as_millis() as u64 + 1);
+        let checked = sessions.check(id, RequestId(1), RequestId(1), b"x", later);
+        assert!(matches!(checked, RequestCheck::Refused(Rejection::UnknownSession)));
+    }
+
+    // Goal: the number of replies kept for a session is limited.
+    #[test]
+    fn request_beyond_the_window_is_refused() {
+        let mut sessions = Sessions::default();
+        let id = sessions.open(Index(7), NOON);
+        assert!(matches!(check(&mut sessions, id, SESSION_WINDOW, 1), RequestCheck::Fresh));
+        assert!(matches!(
+            check(&mut sessions, id, SESSION_WINDOW + 1, 1),
+            RequestCheck::Refused(Rejection::SessionWindow)
+        ));
+    }
+}

@@ -1,0 +1,70 @@
+//! The reasons why a replica stops applying entries, and how to continue.
+
+use crate::{base::codec::DecodeError, contract::log::Index};
+
+/// The point at which a replica stopped applying entries. It cannot read an entry, so it cannot do
+/// the same as the other replicas.
+///
+/// It continues from that entry when a program that can read it is started, or when the group
+/// [skips](super::GroupCommand::PassOver) the entry.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("entry {index}: {reason}")]
+pub struct Stopped {
+    /// The first entry that was not applied.
+    pub index: Index,
+    /// The reason why it was not applied.
+    pub reason: StopReason,
+}
+
+/// The reason why an entry is not applied.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StopReason {
+    /// The program lacks a command, or expects other arguments for it.
+    #[error(
+        "it has the command {command:?} of version {version} of the program, which this program, \
+         of version {known}, cannot read ({reason}); start a release that can"
+    )]
+    UnreadableCommand {
+        /// The name of the command, if it can be read.
+        command: String,
+        /// The version of the program that the group uses.
+        version: u32,
+        /// The version of this program.
+        known: u32,
+        /// The part that cannot be read.
+        reason: String,
+    },
+    /// The entry has an encoding that this build of the framework does not know.
+    #[error("this build cannot read the entry ({0}); start the release that wrote it")]
+    UnreadableEntry(DecodeError),
+    /// The group uses a later version of its program.
+    #[error(
+        "from this entry on, the group uses version {needed} of its program, and this program has \
+         version {known}; start a release with version {needed} or later"
+    )]
+    OlderProgram {
+        /// The group's version.
+        needed: u32,
+        /// The version of this program.
+        known: u32,
+    },
+    /// The group uses a later version of the framework.
+    #[error(
+        "from this entry on, the group uses version {needed} of the framework, and this build has \
+         version {known}; start a later release"
+    )]
+    OlderFramework {
+        /// The group's version.
+        needed: u32,
+        /// The version of this build.
+        known: u32,
+    },
+    /// The group skipped an entry that this replica has applied, so its state differs from that of
+    /// the others.
+    #[error("the group skipped entry {passed}, which this replica has applied")]
+    PassedOver {
+        /// The entry.
+        passed: Index,
+    },
+}

@@ -1,0 +1,287 @@
+//! The transactions of a group, as its replica carries them out.
+
+use bytes::Bytes;
+
+use super::{
+    AnyState, Read, Rejection, Replica, Reply,
+    group_command::{GroupCommand, MARK},
+    keys::{SCOPED_KEYS_FROM, unquoted},
+};
+use crate::{
+    base::{
+        bug_switch::Bugs,
+        codec::{Decode, Encode},
+        msgpack::{COMMAND_DEPTH_MAX, is_deeper},
+    },
+    state::{
+        state_machine::operation_name,
+        transaction::{
+            Answer, Blocked, Call, KeyHome, KeyState, Mutant, Parts, Position, Site,
+            TransactionCommand, TransactionId, TransactionKey, TransactionQuery, Unfinished,
+        },
+    },
+};
+
+/// The first version of the framework in which groups take part in transactions.
+pub const TRANSACTIONS_FROM: u32 = 2;
+
+/// This note is in the table of keys as long as former homes may have keys of an earlier release.
+const FORMER_HOMES: &[u8] = b"\xfdformer homes";
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Enables known bugs of transactions, for tests that must detect them.
+    pub(crate) fn set_transaction_bugs(&mut self, bugs: Bugs<Mutant>) {
+        self.transactions.set_bugs(bugs);
+    }
+
+    /// Returns whether a transaction has locked a part of the state.
+    pub fn has_locks(&self) -> bool {
+        self.transactions.has_locks()
+    }
+
+    /// Returns a transaction that has locked one of these parts of the state.
+    pub fn lock_holder(&self, parts: &Parts) -> Option<TransactionId> {
+        self.transactions.holder(parts)
+    }
+
+    /// Returns the transactions that the group has not finished.
+    pub fn unfinished(&self) -> impl Iterator<Item = Unfinished> + '_ {
+        self.transactions.unfinished()
+    }
+
+    /// Returns whether the group has finished all transactions.
+    pub fn has_finished_all(&self) -> bool {
+        self.transactions.is_empty()
+    }
+
+    /// Returns whether all members of the group know transactions.
+    pub fn knows_transactions(&self) -> bool {
+        self.versions.framework >= TRANSACTIONS_FROM
+    }
+
+    /// Returns whether a transaction has locked what a command uses.
+    pub(super) fn is_locked(&self, parts: &Parts) -> bool {
+        self.transactions.has_locks()
+            && !self.transactions.bugs().has(Mutant::CommandIgnoresLock)
+            && self.transactions.holder(parts).is_some()
+    }
+
+    /// Carries out an entry of a transaction.
+    pub(super) fn execute_transaction(&mut self, command: TransactionCommand) -> Reply {
+        // A leader of an earlier release may have accepted the entry. Its replica skips it, too.
+        if !self.knows_transactions() {
+            return Err(Rejection::Malformed);
+        }
+        let key = match &command {
+            TransactionCommand::Begin { id, key } => return self.begin_transaction(*id, key),
+            TransactionCommand::Commit { id, key: Some(key), .. } => {
+                if let Some(reply) = self.check_transaction_key(*id, key) {
+                    return reply;
+                }
+                Some(key.clone())
+            }
+            _ => None,
+        };
+        let others = match &command {
+            TransactionCommand::Commit { replies, .. } => Bytes::copy_from_slice(replies),
+            _ => Bytes::new(),
+        };
+        let position = Position {
+            group: self.group,
+            index: self.applied,
+            now: self.now,
+            version: self.versions.program,
+        };
+        let site = Site { position, kept_fields: self.kept_fields.as_deref() };
+        let answer = match self.transactions.apply(&mut self.machine, site, command) {
+            Ok(answer) => answer,
+            Err(Blocked) => return Err(Rejection::Locked),
+        };
+        if let (Some(key), Answer::Accepted { replies }) = (key, &answer) {
+            let committed = KeyState::Committed { replies: replies.clone(), others };
+            self.set_key_state(&key, &committed);
+        }
+        Ok(answer.encoded().into())
+    }
+
+    /// Notes, before the group is raised to `framework`, that it has had transactions whose calls
+    /// chose their homes.
+    pub(super) fn note_former_homes(&mut self, framework: u32) {
+        if (TRANSACTIONS_FROM..SCOPED_KEYS_FROM).contains(&self.versions.framework)
+            && framework >= SCOPED_KEYS_FROM
+            && !self.transactions.bugs().has(Mutant::FormerHomeUnchecked)
+        {
+            self.keys.remember(FORMER_HOMES, 0, Ok(Bytes::new()), self.now);
+        }
+    }
+
+    /// Notes the latest attempt with an idempotency key. Earlier ones can no longer commit.
+    fn begin_transaction(&mut self, id: TransactionId, key: &TransactionKey) -> Reply {
+        self.keys.expire(self.now);
+        let is_scoped = self.versions.framework >= SCOPED_KEYS_FROM;
+        if is_scoped && self.is_undecided_here(key) {
+            self.keys.forget(&unquoted(&key.key));
+        }
+        let answer = match self.key_state(key)? {
+            Some(Ok(KeyState::Committed { replies, others })) => {
+                Answer::Repeated { replies, others }
+            }
+            Some(Err(answer)) => answer,
+            None if is_scoped && key.claimed().is_some() => {
+                self.set_key_state(key, &KeyState::Claimed(id));
+                let has_former = self.keys.get(FORMER_HOMES).is_some();
+                if has_former { KeyHome::OwnAfterFormer } else { KeyHome::Own }.answer()
+            }
+            Some(Ok(KeyState::Begun(_) | KeyState::Claimed(_))) | None => {
+                self.set_key_state(key, &KeyState::Begun(id));
+                KeyHome::Former.answer()
+            }
+        };
+        Ok(answer.encoded().into())
+    }
+
+    /// Returns whether this group stores the decision for a key, and no attempt is committed. The
+    /// key can then be used for other calls.
+    fn is_undecided_here(&self, key: &TransactionKey) -> bool {
+        let Some((_, Ok(state))) = self.keys.get(&unquoted(&key.key)) else { return false };
+        match KeyState::decode_all(state.clone()) {
+            Ok(KeyState::Claimed(_)) => true,
+            Ok(KeyState::Begun(_)) => {
+                key.claimed().is_none() || self.transactions.bugs().has(Mutant::FormerClaimReplaced)
+            }
+            Ok(KeyState::Committed { .. }) | Err(_) => false,
+        }
+    }
+
+    /// Returns the answer to an attempt that must not commit because of its key. Only the attempt
+    /// that began last may commit. So when it has failed, no attempt takes effect later.
+    fn check_transaction_key(&mut self, id: TransactionId, key: &TransactionKey) -> Option<Reply> {
+        self.keys.expire(self.now);
+        let answer = match self.key_state(key) {
+            Err(rejection) => return Some(Err(rejection)),
+            // The entry that announced the attempt has expired.
+            Ok(None) => Answer::Superseded,
+            Ok(Some(Err(answer))) => answer,
+            Ok(Some(Ok(KeyState::Committed { replies, others }))) => {
+                Answer::Repeated { replies, others }
+            }
+            Ok(Some(Ok(KeyState::Begun(latest) | KeyState::Claimed(latest)))) => {
+                if latest == id || self.transactions.bugs().has(Mutant::AttemptNotFenced) {
+                    return None;
+                }
+                Answer::Superseded
+            }
+        };
+        Some(Ok(answer.encoded().into()))
+    }
+
+    /// Returns what is known of a key; `None` if it is new, and the answer if it was used for
+    /// something else.
+    fn key_state(
+        &self,
+        key: &TransactionKey,
+    ) -> Result<Option<Result<KeyState, Answer>>, Rejection> {
+        match self.keys.find_reply(&unquoted(&key.key), key.digest) {
+            None => Ok(None),
+            Some(Err(Rejection::KeyReused)) => Ok(Some(Err(Answer::KeyReused))),
+            Some(Err(rejection)) => Err(rejection),
+            Some(Ok(state)) => Ok(Some(KeyState::decode_all(state).map_err(|_| Answer::KeyReused))),
+        }
+    }
+
+    fn set_key_state(&mut self, key: &TransactionKey, state: &KeyState) {
+        let (digest, key) = (key.digest, unquoted(&key.key));
+        self.keys.forget(&key);
+        self.keys.remember(&key, digest, Ok(state.encoded().into()), self.now);
+    }
+
+    /// Answers a query of a transaction.
+    pub(super) fn answer_transaction(&self, query: &[u8]) -> Reply {
+        let query = TransactionQuery::decode_all(Bytes::copy_from_slice(query));
+        let query = query.map_err(|_| Rejection::Malformed)?;
+        if query.queries().iter().any(|query| is_deeper(query, COMMAND_DEPTH_MAX)) {
+            return Err(Rejection::Malformed);
+        }
+        match self.transactions.answer(&self.machine, query) {
+            Ok(answer) => Ok(answer.encoded().into()),
+            Err(Blocked) => Err(Rejection::Locked),
+        }
+    }
+
+    /// Checks the calls of a transaction, as if each were sent on its own.
+    ///
+    /// # Errors
+    /// The reason why a call cannot be part of a transaction, as text.
+    pub(super) fn check_transaction(&self, command: &TransactionCommand) -> Result<(), String> {
+        if !self.knows_transactions() {
+            return Err("not all members of the group know transactions yet".to_owned());
+        }
+        for call in command.calls() {
+            match call {
+                Call::Command(command) => {
+                    let name = operation_name(command).unwrap_or_default();
+                    if GroupCommand::is_encoded_in(command)
+                        || !(self.state_type.is_transactional)(name)
+                    {
+                        return Err(format!(
+                            "{name:?} cannot be part of a transaction; mark it `#[command(tx)]`"
+                        ));
+                    }
+                    self.check_and_decode(command)?;
+                }
+                Call::Query(query) => {
+                    if is_deeper(query, COMMAND_DEPTH_MAX) {
+                        return Err(format!(
+                            "a query is nested deeper than {COMMAND_DEPTH_MAX} levels"
+                        ));
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that this program can read all commands of a transaction, as all replicas must. A
+    /// command that panics while it is read does so on every replica, and refuses the transaction.
+    pub(super) fn read_transaction(
+        &self,
+        command: TransactionCommand,
+    ) -> Result<Read, super::StopReason> {
+        // Another release may have prepared the branch, and saved it in a snapshot.
+        for call in command.calls().iter().chain(self.transactions.calls_committed_by(&command)) {
+            if let Call::Command(command) = call {
+                self.read_users_command(command)?;
+            }
+        }
+        Ok(Read::Group(Box::new(GroupCommand::Transaction(command))))
+    }
+}
+
+/// Encodes a query of a transaction. Its first byte never occurs in the query of a user.
+impl TransactionQuery {
+    /// Returns the query as a client sends it.
+    pub fn to_request(&self) -> Bytes {
+        let mut bytes = vec![MARK];
+        self.encode(&mut bytes);
+        bytes.into()
+    }
+}
+
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Answers a query from the current state.
+    ///
+    /// # Errors
+    /// [`Rejection::Malformed`], [`Rejection::Panicked`], and [`Rejection::Locked`] if a
+    /// transaction has locked what the query reads.
+    pub fn query(&self, query: &[u8]) -> Reply {
+        if let Some((&MARK, query)) = query.split_first() {
+            return self.answer_transaction(query);
+        }
+        if is_deeper(query, COMMAND_DEPTH_MAX) || self.check_state_keys(query).is_err() {
+            return Err(Rejection::Malformed);
+        }
+        let has_locks = self.has_locks() && !self.transactions.bugs().has(Mutant::QueryIgnoresLock);
+        let is_locked = |parts: &Parts| self.lock_holder(parts).is_some();
+        self.machine.answer_encoded(query, has_locks.then_some(&is_locked))
+    }
+}

@@ -1,0 +1,391 @@
+//! The interface of an application's state: a deterministic state machine, which is replicated.
+
+use std::{fmt, io::Read};
+
+use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
+/// The reason why an encoded state cannot be decoded as the requested type.
+pub use rmp_serde::decode::Error as StateError;
+use serde::{Serialize, de::DeserializeOwned};
+
+use crate::{
+    base::{interface::Interface, msgpack::read_stream, time::WallTime},
+    contract::{log::Index, process::GroupId, read::ReadLevel},
+    state::{
+        dot::{Dot, Writer},
+        fields::encoded_fields,
+        keyed::without_key,
+        transaction::Parts,
+    },
+};
+
+/// A deterministic state machine: the same commands in the same order give the same state and the
+/// same replies.
+///
+/// `#[replicated]` generates this implementation. It can also be written by hand, with an enum of
+/// commands and an enum of queries. The enums use serde's default (externally tagged) form, so the
+/// name of a variant is the name of the command, in the log and over HTTP.
+pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 'static {
+    /// The commands, which change the state: an enum with a variant for each.
+    type Command: Serialize + DeserializeOwned + Send + 'static;
+    /// The reply to a command.
+    type Reply: Serialize;
+    /// The queries, which read the state: an enum with a variant for each.
+    type Query: Serialize + DeserializeOwned + Send + 'static;
+    /// The answer to a query.
+    type Answer: Serialize;
+
+    /// The names and arguments of the commands and queries, for people and tools.
+    const INTERFACE: Interface;
+
+    /// The version of this state machine. A release that changes the effect of commands must raise
+    /// it.
+    ///
+    /// All replicas of a group use the same version: [`Cx::version`]. It is raised when the
+    /// programs of all members know the later one.
+    const VERSION: u32 = 1;
+
+    /// The version since which the encoding of the state has been the same.
+    ///
+    /// Do not raise it together with [`VERSION`](Self::VERSION), unless the encoding changes by
+    /// more than new fields with defaults. [`restore`](Self::restore) must then read the previous
+    /// encoding, too.
+    const FORM: u32 = 1;
+
+    /// The names of the state's fields as they are encoded; empty if they are unknown.
+    ///
+    /// A later version treats these fields as known in [`withhold`](Self::withhold).
+    const FIELDS: &'static [&'static str] = &[];
+
+    /// Applies a committed command.
+    ///
+    /// A panic is caught and becomes the command's result on every replica. Changes that were made
+    /// before the panic remain, so check the arguments before you change the state.
+    fn apply(&mut self, cx: &mut Cx, command: Self::Command) -> Self::Reply;
+
+    /// Answers a query.
+    fn answer(&self, query: Self::Query) -> Self::Answer;
+
+    /// Returns the consistency level of the query with this name, unless its caller requests
+    /// another one. The default is linearizable.
+    fn read_level(query: &str) -> ReadLevel {
+        let _ = query;
+        ReadLevel::Linearizable
+    }
+
+    /// Returns whether a command may share an entry of the log with others; no command by default.
+    ///
+    /// That is faster with many callers. But these commands get the same [`Cx`], so return true
+    /// only for a command that uses neither its index nor its random numbers. `#[replicated]`
+    /// returns true for the commands without a `Cx`.
+    fn may_batch(command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
+    /// Returns how many keys the state itself stores at this time. Each was added by a command
+    /// ([`brings_key`](Self::brings_key)). They count towards the limit of idempotency keys.
+    #[doc(hidden)]
+    fn keys_kept(&self, now: WallTime) -> usize {
+        let _ = now;
+        0
+    }
+
+    /// Returns whether a command adds a new key to the state.
+    #[doc(hidden)]
+    fn brings_key(&self, command: &Self::Command) -> bool {
+        let _ = command;
+        false
+    }
+
+    /// Prepares a restored state for a new cluster. The old one has used no number from `first` on.
+    #[doc(hidden)]
+    fn on_new_cluster(&mut self, first: u64) {
+        let _ = first;
+    }
+
+    /// Returns the first version that accepts the command with this name; 1 by default.
+    fn since(command: &str) -> u32 {
+        let _ = command;
+        1
+    }
+
+    /// Returns the names of the fields that the default state is encoded with.
+    #[doc(hidden)]
+    fn default_fields() -> Vec<&'static str> {
+        encoded_fields(&Self::default())
+    }
+
+    /// Returns the first version in which the state has the field with this name; 1 by default.
+    ///
+    /// It is used if no member can report which fields the state had in the group's version.
+    fn field_since(field: &str) -> u32 {
+        let _ = field;
+        1
+    }
+
+    /// Returns the optional arguments of the command or query with this name. They are left out of
+    /// the encoding while they have their defaults, so that programs that do not know them continue
+    /// to work.
+    fn optional_arguments(operation: &str) -> &'static [&'static str] {
+        let _ = operation;
+        &[]
+    }
+
+    /// Decodes a state that was encoded by a program with this [`FORM`](Self::FORM).
+    ///
+    /// If the encoding has changed in version 2, read the previous one like this:
+    /// ```
+    /// # use std::io::Read;
+    /// # use consensus_core::{StateError, read_state};
+    /// # #[derive(serde::Deserialize)] struct StockV1 { count: u32 }
+    /// # #[derive(serde::Deserialize)] struct Stock { counts: Vec<u32> }
+    /// # impl From<StockV1> for Stock {
+    /// #     fn from(former: StockV1) -> Self { Self { counts: vec![former.count] } }
+    /// # }
+    /// # impl Stock {
+    /// fn restore(form: u32, state: &mut impl Read) -> Result<Self, StateError> {
+    ///     match form {
+    ///         1 => read_state::<StockV1>(state).map(Self::from),
+    ///         _ => read_state(state),
+    ///     }
+    /// }
+    /// # }
+    /// # let state = [0x81, 0xa5, b'c', b'o', b'u', b'n', b't', 3];
+    /// # assert_eq!(Stock::restore(1, &mut &state[..]).unwrap().counts, [3]);
+    /// ```
+    ///
+    /// # Errors
+    /// [`StateError`] if the bytes are not such a state.
+    fn restore(form: u32, state: &mut impl Read) -> Result<Self, StateError> {
+        let _ = form;
+        read_state(state)
+    }
+
+    /// Sets the fields that are not among the `known` ones to their defaults, since replicas at the
+    /// group's present version do not have them.
+    ///
+    /// It is called after each command until the group uses [`VERSION`](Self::VERSION). A field
+    /// that contains data which an earlier version stored under another name must stay unchanged.
+    fn withhold(&mut self, known: &[String]) {
+        let _ = known;
+    }
+
+    /// Returns the part of the state that a command may change or read; `None` if that may be all
+    /// of it.
+    ///
+    /// If you return keys, commands and queries with different keys must be independent: their
+    /// order must not affect the state, and none may read what another writes. Keys are optional.
+    /// With them histories of the state machine are checked key by key, which is much faster.
+    fn command_key(command: &Self::Command) -> Option<Key> {
+        let _ = command;
+        None
+    }
+
+    /// Returns the part of the state that a query reads; `None` if it may read all of it.
+    fn query_key(query: &Self::Query) -> Option<Key> {
+        let _ = query;
+        None
+    }
+
+    /// Returns whether the command with this name can be part of a transaction; no command by
+    /// default.
+    ///
+    /// A transaction tries its commands on a [copy](Self::copy_parts) of the state first, and locks
+    /// the [parts](Self::command_key) that they use until it has ended. For these commands, the
+    /// part of each command and query must not depend on the version of the program.
+    fn is_transactional(command: &str) -> bool {
+        let _ = command;
+        false
+    }
+
+    /// Returns whether a reply refuses a transaction. The transaction is then aborted, and the
+    /// command changes nothing.
+    fn refuses(reply: &Self::Reply) -> bool {
+        let _ = reply;
+        false
+    }
+
+    /// Whether this is a [`Keyed`](crate::Keyed): each operation begins with the key of a state.
+    #[doc(hidden)]
+    const IS_FAMILY: bool = false;
+
+    /// Returns whether a family has stored a state under this key.
+    #[doc(hidden)]
+    fn has_state(&self, key: &str) -> bool {
+        let _ = key;
+        false
+    }
+
+    /// Returns a copy of the state that has at least these parts.
+    fn copy_parts(&self, parts: &Parts) -> Self {
+        let _ = parts;
+        self.clone()
+    }
+}
+
+/// Decodes a state as a `T`: the state's type, or its type in an earlier version.
+///
+/// # Errors
+/// [`StateError`] if the bytes are not such a state.
+pub fn read_state<T: DeserializeOwned>(state: &mut impl Read) -> Result<T, StateError> {
+    read_stream(state)
+}
+
+/// Returns the name of an operation in named MessagePack. It is the name of the enum's variant, at
+/// the beginning.
+///
+/// `None` if the bytes are not a variant of an enum in serde's default form.
+pub fn operation_name(encoded: &[u8]) -> Option<&str> {
+    let encoded = without_key(encoded);
+    // A variant without data is encoded as a string, one with data as a map with one entry.
+    let text = encoded.strip_prefix(&[0x81]).unwrap_or(encoded);
+    let (length, text) = match text.split_first()? {
+        (mark @ 0xa0..=0xbf, text) => (usize::from(mark & 0x1f), text),
+        (0xd9, text) => {
+            let (length, text) = text.split_first()?;
+            (usize::from(*length), text)
+        }
+        (_, _) => return None,
+    };
+    std::str::from_utf8(text.get(..length)?).ok()
+}
+
+/// A part of a state machine's state.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Key(String);
+
+impl Key {
+    /// Creates the key of a part. Parts with the same name count as one part, which is always safe.
+    pub fn new(name: impl fmt::Display) -> Self {
+        Self(name.to_string())
+    }
+
+    /// Returns the name.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// The context of a command: the information that it may use besides the state and its arguments.
+/// It is the same on every replica.
+///
+/// In an eventual group a command runs on one node only. Its time is that node's wall clock, and
+/// its index is a random number.
+#[derive(Debug)]
+pub struct Cx {
+    group: GroupId,
+    index: Index,
+    now: WallTime,
+    version: u32,
+    rng: Option<ChaCha12Rng>,
+    /// The last dot that names a change of this command.
+    last_dot: Dot,
+    is_eventual: bool,
+    /// Whether the command has asked a mergeable field to remove what it has.
+    has_removed: bool,
+}
+
+impl Cx {
+    /// Creates the context of the command at `index` of `group`, which was created at `now`.
+    #[inline]
+    pub fn new(group: GroupId, index: Index, now: WallTime) -> Self {
+        let last_dot = Dot { writer: Writer(index.0), number: 0 };
+        Self {
+            group,
+            index,
+            now,
+            version: 1,
+            rng: None,
+            last_dot,
+            is_eventual: false,
+            has_removed: false,
+        }
+    }
+
+    /// Returns the context for a command of an eventual group, whose writer has used `last_dot`.
+    pub(crate) fn of_writer(self, last_dot: Dot) -> Self {
+        Self { last_dot, is_eventual: true, ..self }
+    }
+
+    /// Returns whether mergeable fields must note their changes.
+    pub(crate) fn is_eventual(&self) -> bool {
+        self.is_eventual
+    }
+
+    /// Notes a removal from a mergeable field. Returns [`Self::is_eventual`].
+    pub(crate) fn note_removal(&mut self) -> bool {
+        self.has_removed = true;
+        self.is_eventual
+    }
+
+    pub(crate) fn has_removed(&self) -> bool {
+        self.has_removed
+    }
+
+    pub(crate) fn next_dot(&mut self) -> Dot {
+        self.last_dot.advance()
+    }
+
+    pub(crate) fn last_dot(&self) -> Dot {
+        self.last_dot
+    }
+
+    /// Returns the context with the group's version set to `version`.
+    #[must_use]
+    #[inline]
+    pub fn with_version(mut self, version: u32) -> Self {
+        self.version = version;
+        self
+    }
+
+    /// Returns the group's version at this command: 1, or the [`StateMachine::VERSION`] to which it
+    /// was last raised.
+    ///
+    /// Use it if the effect of a command changes between two releases. Then all replicas change to
+    /// the new effect at the same entry of the log.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Returns the wall-clock time of the command. It is recorded in the log, so it is equal on all
+    /// replicas, and it never decreases.
+    ///
+    /// It is the latest time that the clocks of a majority of the voters had reached when the
+    /// leader accepted the command, or up to a second earlier. So with three or more voters, a
+    /// single wrong clock does not change it. A state can store [`time`](Self::time).
+    #[expect(clippy::disallowed_types, reason = "it is made of what the log says, not read")]
+    pub fn now(&self) -> std::time::SystemTime {
+        self.now.into()
+    }
+
+    /// Returns the same time as [`now`](Self::now), as a value that a state can store.
+    pub fn time(&self) -> WallTime {
+        self.now
+    }
+
+    /// Returns the position of the command in the log, unique within the group.
+    pub fn index(&self) -> u64 {
+        self.index.0
+    }
+
+    /// Returns a random generator whose seed is the group and the command's position. It gives the
+    /// same numbers on every replica.
+    ///
+    /// Anyone who can read the log can predict them, so do not use them for secrets.
+    pub fn rng(&mut self) -> &mut ChaCha12Rng {
+        let (group, index) = (self.group.0, self.index.0);
+        self.rng.get_or_insert_with(|| {
+            let mut seed = [0_u8; 32];
+            let (low, high) = seed.split_at_mut(16);
+            low.copy_from_slice(&u128::from(group).to_le_bytes());
+            high.copy_from_slice(&u128::from(index).to_le_bytes());
+            ChaCha12Rng::from_seed(seed)
+        })
+    }
+}

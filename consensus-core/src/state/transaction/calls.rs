@@ -1,0 +1,67 @@
+//! Carries out the calls of a transaction on a state, or on a copy of it.
+
+use bytes::Bytes;
+
+use super::{
+    answer::Answer,
+    branch::{Position, Site},
+    command::Call,
+};
+use crate::state::{
+    replica::{AnyState, REPLY_BYTES_MAX, Rejection},
+    state_machine::Cx,
+};
+
+/// The replies to the calls of a branch, whose total length is limited.
+#[derive(Default)]
+pub(super) struct Replies {
+    pub(super) list: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl Replies {
+    /// Adds the reply to the next call. Returns the vote if there is no reply.
+    pub(super) fn push(&mut self, reply: Result<Bytes, Rejection>) -> Result<(), Answer> {
+        let call = self.list.len() as u32;
+        let reply = reply.map_err(|rejection| Answer::Failed { call, rejection })?;
+        self.bytes += reply.len();
+        if self.bytes > REPLY_BYTES_MAX {
+            return Err(Answer::Failed { call, rejection: Rejection::ReplyTooLarge });
+        }
+        self.list.push(reply);
+        Ok(())
+    }
+}
+
+/// Carries out calls on `state`, one after the other. Returns the vote if one of them refuses or
+/// fails; then `state` must be dropped.
+pub(crate) fn carry_out<S: AnyState + ?Sized>(
+    state: &mut S,
+    Site { position, kept_fields }: Site<'_>,
+    calls: &[Call],
+) -> Result<Vec<Bytes>, Answer> {
+    let Position { group, index, now, version } = position;
+    let mut cx = Cx::new(group, index, now).with_version(version);
+    let mut replies = Replies::default();
+    for call in calls {
+        let command = match call {
+            Call::Command(command) => command,
+            Call::Query(query) => {
+                replies.push(state.answer_encoded(query, None))?;
+                continue;
+            }
+        };
+        let applied = state.apply_encoded(command, &mut cx, true);
+        if let Some(kept) = kept_fields {
+            state.keep_fields(kept);
+        }
+        replies.push(match applied {
+            Ok((reply, true)) => {
+                return Err(Answer::Refused { call: replies.list.len() as u32, reply });
+            }
+            Ok((reply, false)) => Ok(reply),
+            Err(rejection) => Err(rejection),
+        })?;
+    }
+    Ok(replies.list)
+}

@@ -1,0 +1,111 @@
+//! Idempotency keys of transactions. They are in the same table as those of commands.
+//!
+//! A key chooses the home of its transaction, so that repeats with other calls meet in one group.
+//! Before [`SCOPED_KEYS_FROM`](crate::replica::SCOPED_KEYS_FROM), the calls chose it: that group is
+//! the *former home*. Each attempt first *claims* its key at the key's own group, whose answer says
+//! where the decision is stored. So all attempts with a key agree on that, also during an update.
+
+use bytes::Bytes;
+
+use super::{
+    answer::Answer,
+    command::{TransactionKey, put_blobs, take_blobs},
+    id::TransactionId,
+};
+use crate::{
+    base::codec::{Decode, DecodeError, Encode, put_bytes, take_bytes, take_u8},
+    state::replica::unquoted,
+};
+
+/// The first byte of a key in a claim.
+const CLAIM: u8 = 0xff;
+
+impl TransactionKey {
+    /// Returns a caller's key as the key's own group stores it.
+    pub fn claim(key: &[u8], digest: u128) -> Self {
+        Self { key: [&[CLAIM], &*unquoted(key)].concat().into(), digest }
+    }
+
+    /// Returns the caller's key without quotes, if this is a [claim](Self::claim).
+    pub fn claimed(&self) -> Option<&[u8]> {
+        self.key.strip_prefix(&[CLAIM])
+    }
+}
+
+/// Where the decision of a transaction with a claimed key is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyHome {
+    /// At the key's own group.
+    Own,
+    /// At the key's own group. But the attempt must also begin at the former home, where an earlier
+    /// release may have committed it.
+    OwnAfterFormer,
+    /// At the former home, because nodes of an earlier release may look for the key there. The claim
+    /// only binds the key to its calls, and does so even if the transaction is aborted.
+    Former,
+}
+
+impl KeyHome {
+    /// Reads the answer to a claim; `None` if the attempt must not run.
+    pub fn of(answer: &Answer) -> Option<Self> {
+        [Self::Own, Self::OwnAfterFormer, Self::Former]
+            .into_iter()
+            .find(|it| it.answer() == *answer)
+    }
+
+    pub(crate) fn answer(self) -> Answer {
+        match self {
+            Self::Own => Answer::Accepted { replies: Vec::new() },
+            Self::OwnAfterFormer => Answer::Accepted { replies: vec![Bytes::new()] },
+            // Replicas of earlier releases know no other answer.
+            Self::Former => Answer::Done,
+        }
+    }
+}
+
+/// What is known of the transactions with a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum KeyState {
+    /// This is the latest attempt. It is not committed.
+    Begun(TransactionId),
+    /// This is the latest attempt, and this group stores its decision. It is not committed.
+    Claimed(TransactionId),
+    /// An attempt is committed.
+    Committed {
+        /// The replies of the home group.
+        replies: Vec<Bytes>,
+        /// The replies of the other participants.
+        others: Bytes,
+    },
+}
+
+impl Encode for KeyState {
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Begun(id) => {
+                out.push(1);
+                id.encode(out);
+            }
+            Self::Claimed(id) => {
+                out.push(3);
+                id.encode(out);
+            }
+            Self::Committed { replies, others } => {
+                out.push(2);
+                put_blobs(out, replies);
+                put_bytes(out, others);
+            }
+        }
+    }
+}
+
+impl Decode for KeyState {
+    fn decode(input: &mut Bytes) -> Result<Self, DecodeError> {
+        match take_u8(input)? {
+            1 => TransactionId::decode(input).map(Self::Begun),
+            2 => Ok(Self::Committed { replies: take_blobs(input)?, others: take_bytes(input)? }),
+            3 => TransactionId::decode(input).map(Self::Claimed),
+            tag => Err(DecodeError::UnknownTag { what: "state of a transaction's key", tag }),
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! The requests that a leader holds back until the parts of the state that they use are free.
+//!
+//! Replicas refuse an entry whose parts are locked, so this queue only saves entries. It also lets
+//! requests continue in the order in which they arrived.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
+
+use super::{
+    answer::Answer,
+    command::TransactionCommand,
+    id::TransactionId,
+    locks::{LockTable, Parts},
+};
+use crate::{
+    base::time::Time,
+    contract::process::{Submission, Ticket},
+    state::{
+        replica::{AnyState, GroupCommand, Replica, StateType},
+        state_machine::StateMachine,
+    },
+};
+
+/// The maximum number of requests that wait for locks.
+const WAITING_MAX: usize = 1 << 14;
+
+/// A request that waits.
+#[derive(Clone, Debug)]
+struct Waiter {
+    submission: Submission,
+    lock: Lock,
+    since: Time,
+}
+
+/// What an entry uses, and the transaction that locks it.
+#[derive(Clone, Debug)]
+struct Lock {
+    parts: Parts,
+    /// The transaction, if the entry keeps the lock until a later entry.
+    holder: Option<TransactionId>,
+    /// Whether the entry waits for the lock. Otherwise it is refused.
+    waits: bool,
+}
+
+impl Lock {
+    /// Returns what an entry of the framework uses; `None` if it must go into the log in any case.
+    fn of_entry(state: &StateType, entry: &[u8]) -> Option<Self> {
+        let Some(GroupCommand::Transaction(command)) = GroupCommand::in_entry(entry) else {
+            return None;
+        };
+        let (calls, holder, waits) = match &command {
+            TransactionCommand::Prepare { id, waits, calls, .. } => (calls, Some(*id), *waits),
+            // Only the log can refuse a commit: an earlier copy of the request may be in it.
+            TransactionCommand::Commit { calls, waits: true, .. } => (calls, None, true),
+            TransactionCommand::Commit { .. }
+            | TransactionCommand::Finish { .. }
+            | TransactionCommand::Forget { .. }
+            | TransactionCommand::Resolve { .. }
+            | TransactionCommand::Begin { .. }
+            | TransactionCommand::Override { .. }
+            | TransactionCommand::ForgetOverride { .. } => return None,
+        };
+        let parts = || Parts::of_calls(state, calls);
+        (!calls.is_empty()).then(|| Self { parts: parts(), holder, waits })
+    }
+}
+
+/// What happens to a request now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Admission {
+    /// Put it into the log.
+    Propose(Submission),
+    /// It waits for a lock.
+    Waits,
+    /// Answer it: another transaction has locked what it uses, and it must not wait.
+    Answered(Ticket, Answer),
+    /// Refuse it as locked: too many requests wait.
+    Refused(Ticket),
+}
+
+/// The requests that wait for locks, and the locks of entries that are not applied yet.
+#[derive(Clone, Debug, Default)]
+pub struct LockQueue {
+    waiting: VecDeque<Waiter>,
+    proposed: BTreeMap<Ticket, (TransactionId, Parts)>,
+    locks: LockTable,
+}
+
+impl LockQueue {
+    /// Returns whether nothing waits, and no entry that locks something is on its way.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.proposed.is_empty()
+    }
+
+    /// Returns the number of requests that wait for locks.
+    pub fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Decides what happens to an entry that was checked. `command` is the user's command in it, if
+    /// it has one.
+    pub fn admit<S: StateMachine>(
+        &mut self,
+        replica: &Replica<S>,
+        command: Option<&S::Command>,
+        submission: Submission,
+        now: Time,
+    ) -> Admission {
+        let parts = command.map(|command| Parts::of_key(S::command_key(command)));
+        self.admit_parts(replica, parts, submission, now)
+    }
+
+    /// Decides as [`Self::admit`] does, by the parts that the user's command uses.
+    pub(crate) fn admit_parts<S: AnyState + ?Sized>(
+        &mut self,
+        replica: &Replica<S>,
+        parts: Option<Parts>,
+        submission: Submission,
+        now: Time,
+    ) -> Admission {
+        let lock = match parts {
+            Some(parts) => Some(Lock { parts, holder: None, waits: true }),
+            None => Lock::of_entry(replica.state_type(), &submission.command),
+        };
+        let Some(lock) = lock else { return Admission::Propose(submission) };
+        match self.other_holder(replica, &lock) {
+            None => Admission::Propose(self.propose(submission, lock)),
+            Some(by) if !lock.waits => {
+                Admission::Answered(submission.ticket, Answer::Locked { by })
+            }
+            Some(_) if self.waiting.len() >= WAITING_MAX => Admission::Refused(submission.ticket),
+            Some(_) => {
+                self.waiting.push_back(Waiter { submission, lock, since: now });
+                Admission::Waits
+            }
+        }
+    }
+
+    /// Returns another transaction that has locked what an entry uses. The entry's own transaction
+    /// may have locked it already, if the request is repeated.
+    fn other_holder<S: AnyState + ?Sized>(
+        &self,
+        replica: &Replica<S>,
+        Lock { parts, holder, .. }: &Lock,
+    ) -> Option<TransactionId> {
+        let holders = [replica.lock_holder(parts), self.locks.holder(parts)];
+        holders.into_iter().flatten().find(|other| Some(*other) != *holder)
+    }
+
+    fn propose(&mut self, submission: Submission, lock: Lock) -> Submission {
+        let Lock { parts, holder, .. } = lock;
+        if let Some(id) = holder {
+            self.locks.lock(id, &parts);
+            self.proposed.insert(submission.ticket, (id, parts));
+        }
+        submission
+    }
+
+    /// Notes that an entry was applied or refused. From then on the replica knows its lock.
+    #[inline]
+    pub fn on_finished(&mut self, ticket: Ticket) {
+        if let Some((id, parts)) = self.proposed.remove(&ticket) {
+            self.locks.unlock(id, &parts);
+        }
+    }
+
+    /// Returns the requests that can be put into the log now, in the order in which they arrived.
+    pub fn take_ready<S: AnyState + ?Sized>(&mut self, replica: &Replica<S>) -> Vec<Submission> {
+        let mut ready = Vec::new();
+        for waiter in std::mem::take(&mut self.waiting) {
+            match self.other_holder(replica, &waiter.lock) {
+                None => ready.push(self.propose(waiter.submission, waiter.lock)),
+                Some(_) => self.waiting.push_back(waiter),
+            }
+        }
+        ready
+    }
+
+    /// Removes the requests that have waited for `limit`. Their clients send them again.
+    pub fn take_expired(&mut self, now: Time, limit: Duration) -> Vec<Ticket> {
+        let mut expired = Vec::new();
+        while let Some(first) = self.waiting.pop_front_if(|it| now >= it.since + limit) {
+            expired.push(first.submission.ticket);
+        }
+        expired
+    }
+
+    /// Removes all requests, because another node leads.
+    pub fn clear(&mut self) -> Vec<Ticket> {
+        self.proposed.clear();
+        self.locks = LockTable::default();
+        std::mem::take(&mut self.waiting).into_iter().map(|it| it.submission.ticket).collect()
+    }
+}

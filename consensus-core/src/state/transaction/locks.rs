@@ -1,0 +1,181 @@
+//! The locks of prepared transactions, and when the parts of a state were changed last.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::catch_unwind,
+};
+
+use super::{command::Call, id::TransactionId};
+use crate::{
+    contract::log::Index,
+    state::{replica::StateType, state_machine::Key},
+};
+
+/// The parts of a state that a command or a transaction uses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Parts {
+    /// All of it.
+    All,
+    /// The parts with these keys.
+    Keys(BTreeSet<Key>),
+}
+
+impl Parts {
+    /// Returns the part with this key, or the whole state.
+    pub fn of_key(key: Option<Key>) -> Self {
+        key.map_or(Self::All, |key| Self::Keys(BTreeSet::from([key])))
+    }
+
+    /// Returns the parts that these calls use. A call that cannot be read, or that panics while it
+    /// is read, uses the whole state.
+    pub(crate) fn of_calls(state: &StateType, calls: &[Call]) -> Self {
+        let keys =
+            catch_unwind(|| calls.iter().map(state.key_of).collect::<Option<BTreeSet<Key>>>());
+        keys.unwrap_or_default().map_or(Self::All, Self::Keys)
+    }
+}
+
+/// The parts of a state that transactions have locked.
+#[derive(Clone, Debug, Default)]
+pub struct LockTable {
+    whole: Option<TransactionId>,
+    keys: BTreeMap<Key, TransactionId>,
+}
+
+impl LockTable {
+    /// Returns whether nothing is locked.
+    pub fn is_empty(&self) -> bool {
+        self.whole.is_none() && self.keys.is_empty()
+    }
+
+    /// Returns a transaction that has locked one of these parts.
+    pub fn holder(&self, parts: &Parts) -> Option<TransactionId> {
+        let by_key = || match parts {
+            Parts::All => self.keys.values().next().copied(),
+            Parts::Keys(keys) => keys.iter().find_map(|key| self.keys.get(key).copied()),
+        };
+        self.whole.or_else(by_key)
+    }
+
+    /// Locks parts that are free.
+    pub fn lock(&mut self, id: TransactionId, parts: &Parts) {
+        match parts {
+            Parts::All => self.whole = Some(id),
+            Parts::Keys(keys) => self.keys.extend(keys.iter().map(|key| (key.clone(), id))),
+        }
+    }
+
+    /// Unlocks the parts that a transaction has locked.
+    pub fn unlock(&mut self, id: TransactionId, parts: &Parts) {
+        match parts {
+            Parts::All => self.whole = self.whole.filter(|holder| *holder != id),
+            Parts::Keys(keys) => {
+                for key in keys {
+                    if self.keys.get(key) == Some(&id) {
+                        self.keys.remove(key);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// The number of indexes that a [`ChangeTable`] keeps. Keys with the same hash share one. Then a
+/// transaction may be repeated without need.
+const SLOTS: usize = 1 << 14;
+
+/// At which index each part of a state was changed last.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ChangeTable {
+    /// The last change of which the part is unknown, or which changed the whole state.
+    whole: Index,
+    /// The last change of any part.
+    last: Index,
+    slots: Vec<Index>,
+}
+
+impl ChangeTable {
+    /// Starts with a state that may have changed up to `index`.
+    pub(crate) fn new(index: Index) -> Self {
+        Self { whole: index, last: index, slots: Vec::new() }
+    }
+
+    /// Notes a change of these parts.
+    #[inline]
+    pub(crate) fn note(&mut self, parts: &Parts, index: Index) {
+        self.last = index;
+        let Parts::Keys(keys) = parts else {
+            self.whole = index;
+            return;
+        };
+        if self.slots.is_empty() {
+            self.slots = vec![Index::ZERO; SLOTS];
+        }
+        for key in keys {
+            if let Some(slot) = self.slots.get_mut(slot(key)) {
+                *slot = index;
+            }
+        }
+    }
+
+    /// Returns whether these parts have certainly not changed after `since`.
+    pub(crate) fn is_unchanged(&self, parts: &Parts, since: Index) -> bool {
+        let changed = match parts {
+            Parts::All => self.last,
+            Parts::Keys(keys) => {
+                let slots = keys.iter().filter_map(|key| self.slots.get(slot(key)));
+                slots.copied().max().unwrap_or_default().max(self.whole)
+            }
+        };
+        changed <= since
+    }
+}
+
+fn slot(key: &Key) -> usize {
+    twox_hash::XxHash3_64::oneshot(key.as_str().as_bytes()) as usize % SLOTS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keys<const N: usize>(names: [&str; N]) -> Parts {
+        Parts::Keys(names.into_iter().map(Key::new).collect())
+    }
+
+    // Goal: two transactions cannot lock the same part, and the whole state includes each part.
+    #[test]
+    fn a_part_has_one_holder() {
+        let (first, second) = (TransactionId(1), TransactionId(2));
+        let mut locks = LockTable::default();
+        locks.lock(first, &keys(["a", "b"]));
+        assert_eq!(locks.holder(&keys(["b", "c"])), Some(first));
+        assert_eq!(locks.holder(&keys(["c"])), None);
+        assert_eq!(locks.holder(&Parts::All), Some(first));
+        locks.lock(second, &keys(["c"]));
+        locks.unlock(first, &keys(["a", "b", "c"]));
+        assert_eq!(locks.holder(&Parts::All), Some(second), "another holder keeps its lock");
+        locks.unlock(second, &keys(["c"]));
+        assert!(locks.is_empty());
+        locks.lock(first, &Parts::All);
+        assert_eq!(locks.holder(&keys(["a"])), Some(first));
+        locks.unlock(second, &Parts::All);
+        assert!(!locks.is_empty());
+        locks.unlock(first, &Parts::All);
+        assert!(locks.is_empty());
+    }
+
+    // Goal: a part counts as unchanged only if that is certain.
+    #[test]
+    fn changes_are_found() {
+        let mut changes = ChangeTable::new(Index(10));
+        assert!(!changes.is_unchanged(&keys(["a"]), Index(9)), "nothing is known before that");
+        changes.note(&keys(["a"]), Index(11));
+        assert!(changes.is_unchanged(&keys(["b"]), Index(10)));
+        assert!(!changes.is_unchanged(&keys(["a", "b"]), Index(10)));
+        assert!(changes.is_unchanged(&keys(["a", "b"]), Index(11)));
+        assert!(!changes.is_unchanged(&Parts::All, Index(10)));
+        changes.note(&Parts::All, Index(12));
+        assert!(!changes.is_unchanged(&keys(["b"]), Index(11)));
+    }
+}

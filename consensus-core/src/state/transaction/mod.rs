@@ -1,0 +1,71 @@
+//! Transactions across replicated groups and services: either all of their changes take effect, or
+//! none.
+//!
+//! * [`Coordinator`]: runs one transaction: two-phase commit with presumed abort.
+//! * [`TransactionCommand`]: the entries that a transaction adds to the logs of groups. A replica
+//!   keeps the prepared branches and the decisions in its snapshots, next to the state.
+//! * [`LockQueue`]: the requests that wait, at a group's leader, for a transaction to end.
+//! * [`Recovery`]: finishes transactions whose coordinator has failed.
+//!
+//! # How it works
+//!
+//! One of the groups is the **home** of a transaction. Its log has the decision, so the decision
+//! survives the loss of any minority of nodes. A transfer between two groups takes these steps:
+//!
+//! ```text
+//! coordinator -> first group    Prepare   tries the calls on a copy, locks what they use: yes
+//! coordinator -> home           Commit    tries its own calls; commits, and stores the decision
+//! coordinator -> caller         the replies
+//! coordinator -> first group    Finish    carries out the calls, and unlocks
+//! coordinator -> home           Forget    sent later, together with others
+//! ```
+//!
+//! A transaction on one group is a single `Commit`.
+//!
+//! # Guarantees
+//!
+//! * A transaction is committed when its `Commit` entry is applied, and never otherwise.
+//! * After it has expired by the time in the home's log, it is never committed. So a participant in
+//!   doubt gets a definite answer. Until then it keeps its branch and its locks.
+//! * Transactions are strictly serializable: what they use is locked from their first step to the
+//!   decision. What they only read is checked when everything else is locked.
+//! * Transactions never wait for each other in a cycle.
+//! * Of all attempts with the same idempotency key, one is committed at the most. Each attempt is
+//!   announced to the home first, and from then on no earlier one can commit.
+
+mod answer;
+mod branch;
+mod calls;
+mod command;
+mod coordinator;
+mod id;
+mod key;
+mod lock_queue;
+mod locks;
+mod mutant;
+mod recovery;
+mod table;
+
+pub use answer::Answer;
+pub(crate) use branch::{Position, Site};
+pub(crate) use calls::carry_out;
+pub use command::{
+    CALLS_MAX, Call, Decision, FORGET_MAX, PARTICIPANTS_MAX, Participant, TransactionCommand,
+    TransactionKey, TransactionQuery,
+};
+pub use coordinator::{Coordinator, Effect, Event, Role, Verdict, Vote};
+pub use id::{InvalidTransactionId, TransactionId};
+pub use key::KeyHome;
+pub(crate) use key::KeyState;
+pub use lock_queue::{Admission, LockQueue};
+pub use locks::{LockTable, Parts};
+#[cfg(not(feature = "mutants"))]
+pub(crate) use mutant::Mutant;
+#[cfg(feature = "mutants")]
+pub use mutant::Mutant;
+pub use recovery::{Action, Heuristic, Recovery, TIME_LIMIT};
+pub(crate) use table::{Blocked, TransactionTable};
+pub use table::{UNFINISHED_MAX, Unfinished, WaitsFor};
+
+#[deprecated(note = "renamed to `TIME_LIMIT`")]
+pub use self::TIME_LIMIT as PATIENCE;

@@ -1,0 +1,463 @@
+//! The transactions of a group: prepared branches with their locks, and the decisions of
+//! transactions whose home is this group. They depend only on the log, as the state does.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{
+    answer::Answer,
+    branch::{Branch, Override, Site, copied},
+    calls::{Replies, carry_out},
+    command::{
+        Call, Decision, PARTICIPANTS_MAX, Participant, TransactionCommand, TransactionQuery,
+    },
+    id::TransactionId,
+    locks::{ChangeTable, LockTable, Parts},
+    mutant::Mutant,
+};
+use crate::{
+    base::{
+        bug_switch::Bugs,
+        codec::{
+            Decode, DecodeError, Encode, put_all, put_list, put_u64, take_all, take_list, take_u64,
+        },
+        time::WallTime,
+    },
+    contract::{log::Index, process::GroupId},
+    state::replica::{AnyState, StateType},
+};
+
+/// The maximum number of prepared branches, and of decisions that participants have not carried
+/// out, in one group.
+pub const UNFINISHED_MAX: usize = 1 << 16;
+
+/// The entry must wait until another transaction has released its locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Blocked;
+
+/// A committed transaction that some participants may not have carried out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Committed {
+    at: WallTime,
+    participants: Vec<Participant>,
+}
+
+/// The transactions of a group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TransactionTable {
+    branches: BTreeMap<TransactionId, Branch>,
+    locks: LockTable,
+    committed: BTreeMap<TransactionId, Committed>,
+    overrides: BTreeMap<TransactionId, Override>,
+    /// It follows from the log since the last restore, and is not saved.
+    changes: ChangeTable,
+    bugs: Bugs<Mutant>,
+}
+
+/// A transaction that a group has not finished.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unfinished {
+    /// The transaction.
+    pub id: TransactionId,
+    /// The time in the log at which the group prepared or committed it.
+    pub since: WallTime,
+    /// What the group waits for.
+    pub waits_for: WaitsFor,
+}
+
+/// What a group waits for before it can finish a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WaitsFor {
+    /// The decision, which the home stores.
+    Decision {
+        /// The group that stores the decision.
+        home: GroupId,
+        /// The home's time after which it does not commit any more.
+        expires: WallTime,
+    },
+    /// These participants, which must carry out the decision to commit.
+    Participants(Vec<Participant>),
+    /// An operator, who must deal with a decision that was overridden.
+    Operator {
+        /// The operator's decision for this group.
+        decision: Decision,
+        /// The decision of the home, if this group knows it.
+        actual: Option<Decision>,
+        /// The group that stores the decision.
+        home: GroupId,
+        /// The home's time after which it does not commit any more.
+        expires: WallTime,
+    },
+}
+
+impl TransactionTable {
+    /// Returns the known bugs that are enabled.
+    pub(crate) fn bugs(&self) -> Bugs<Mutant> {
+        self.bugs
+    }
+
+    /// Enables known bugs, for tests that must detect them.
+    pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
+        self.bugs = bugs;
+        if bugs.has(Mutant::RestoredReadAccepted) {
+            self.changes = ChangeTable::default();
+        }
+    }
+
+    /// Returns whether a part of the state is locked.
+    pub(crate) fn has_locks(&self) -> bool {
+        !self.locks.is_empty()
+    }
+
+    /// Returns a transaction that has locked one of these parts.
+    pub(crate) fn holder(&self, parts: &Parts) -> Option<TransactionId> {
+        self.locks.holder(parts)
+    }
+
+    /// Notes that a command has changed these parts.
+    #[inline]
+    pub(crate) fn note_change(&mut self, parts: &Parts, index: Index) {
+        self.changes.note(parts, index);
+    }
+
+    /// Returns the transactions that the group has not finished.
+    pub(crate) fn unfinished(&self) -> impl Iterator<Item = Unfinished> + '_ {
+        let branches = self.branches.iter().map(|(id, branch)| Unfinished {
+            id: *id,
+            since: branch.position.now,
+            waits_for: WaitsFor::Decision { home: branch.home, expires: branch.expires },
+        });
+        let committed = self.committed.iter().map(|(id, committed)| Unfinished {
+            id: *id,
+            since: committed.at,
+            waits_for: WaitsFor::Participants(committed.participants.clone()),
+        });
+        let overrides = self.overrides.iter().map(|(id, it)| Unfinished {
+            id: *id,
+            since: it.at,
+            waits_for: WaitsFor::Operator {
+                decision: it.decision,
+                actual: it.actual,
+                home: it.home,
+                expires: it.expires,
+            },
+        });
+        branches.chain(committed).chain(overrides)
+    }
+
+    /// Returns the calls of the prepared branch that an entry commits, if it does.
+    pub(crate) fn calls_committed_by(&self, command: &TransactionCommand) -> &[Call] {
+        let (TransactionCommand::Commit { id, .. }
+        | TransactionCommand::Finish { id, decision: Decision::Commit }
+        | TransactionCommand::Override { id, decision: Decision::Commit }) = command
+        else {
+            return &[];
+        };
+        let branch = self.branches.get(id);
+        let branch = branch.filter(|_| !self.bugs.has(Mutant::UnreadableBranchSkipped));
+        branch.map_or(&[], |branch| &branch.calls)
+    }
+
+    /// Returns whether the group has finished all transactions.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.branches.is_empty() && self.committed.is_empty() && self.overrides.is_empty()
+    }
+
+    /// Carries out an entry, except for its idempotency key.
+    ///
+    /// # Errors
+    /// [`Blocked`] if the entry waits for a lock. Then nothing has changed.
+    pub(crate) fn apply<S: AnyState + ?Sized>(
+        &mut self,
+        state: &mut S,
+        site: Site<'_>,
+        command: TransactionCommand,
+    ) -> Result<Answer, Blocked> {
+        match command {
+            TransactionCommand::Prepare { id, home, expires, waits, calls } => {
+                self.prepare(state, site, (id, home, expires), waits, calls)
+            }
+            TransactionCommand::Commit { id, expires, waits, calls, participants, .. } => {
+                self.commit(state, site, (id, expires, participants), waits, &calls)
+            }
+            TransactionCommand::Finish { id, decision } => {
+                Ok(self.finish(state, site, id, decision))
+            }
+            TransactionCommand::Forget { ids } => {
+                ids.iter().for_each(|id| drop(self.committed.remove(id)));
+                Ok(Answer::Done)
+            }
+            TransactionCommand::Resolve { id, expires } => {
+                Ok(Answer::Decided(self.decision(site.position.now, id, expires)))
+            }
+            TransactionCommand::Override { id, decision } => {
+                Ok(self.override_branch(state, site, id, decision))
+            }
+            TransactionCommand::ForgetOverride { id } => {
+                self.overrides.remove(&id);
+                Ok(Answer::Done)
+            }
+            // The replica handles keys.
+            TransactionCommand::Begin { .. } => Ok(Answer::Done),
+        }
+    }
+
+    /// Tries the calls of a branch, and votes (rule 2 of presumed abort).
+    fn prepare<S: AnyState + ?Sized>(
+        &mut self,
+        state: &mut S,
+        site: Site<'_>,
+        (id, home, expires): (TransactionId, GroupId, WallTime),
+        waits: bool,
+        calls: Vec<Call>,
+    ) -> Result<Answer, Blocked> {
+        if let Some(branch) = self.branches.get(&id) {
+            return Ok(Answer::Accepted { replies: branch.replies.clone() });
+        }
+        if site.position.now > expires || self.overrides.contains_key(&id) {
+            return Ok(Answer::Expired);
+        }
+        if self.branches.len() >= UNFINISHED_MAX {
+            return Ok(Answer::Full);
+        }
+        let parts = Parts::of_calls(state.state_type(), &calls);
+        if let Some(answer) = self.check_locks(&parts, waits)? {
+            return Ok(answer);
+        }
+        let tried = match self.bugs.has(Mutant::EffectAtPrepare) {
+            true => carry_out(state, site, &calls),
+            false => carry_out(&mut *state.copy(Some(&parts)), site, &calls),
+        };
+        let replies = match tried {
+            Ok(replies) => replies,
+            Err(refusal) => return Ok(refusal),
+        };
+        self.locks.lock(id, &parts);
+        let calls = calls.into_iter().map(copied).collect();
+        let position = site.position;
+        let branch = Branch { home, expires, position, parts, calls, replies: replies.clone() };
+        self.branches.insert(id, branch);
+        Ok(Answer::Accepted { replies })
+    }
+
+    /// Returns the answer if another transaction has locked one of these parts.
+    fn check_locks(&self, parts: &Parts, waits: bool) -> Result<Option<Answer>, Blocked> {
+        match self.locks.holder(parts) {
+            Some(_) if self.bugs.has(Mutant::LockIgnored) => Ok(None),
+            Some(_) if waits => Err(Blocked),
+            Some(by) => Ok(Some(Answer::Locked { by })),
+            None => Ok(None),
+        }
+    }
+
+    /// Commits a transaction whose home is this group, unless a call is refused (rule 3).
+    fn commit<S: AnyState + ?Sized>(
+        &mut self,
+        state: &mut S,
+        site: Site<'_>,
+        (id, expires, participants): (TransactionId, WallTime, Vec<Participant>),
+        waits: bool,
+        calls: &[Call],
+    ) -> Result<Answer, Blocked> {
+        let position = site.position;
+        let has_expired = position.now > expires && !self.bugs.has(Mutant::ExpiredCommits);
+        if has_expired {
+            return Ok(Answer::Expired);
+        }
+        if self.committed.len() >= UNFINISHED_MAX && !participants.is_empty() {
+            return Ok(Answer::Full);
+        }
+        let parts = Parts::of_calls(state.state_type(), calls);
+        if !calls.is_empty()
+            && let Some(answer) = self.check_locks(&parts, waits)?
+        {
+            return Ok(answer);
+        }
+        let replies = if calls.is_empty() {
+            let prepared = self.branches.get(&id).map(|branch| branch.replies.clone());
+            self.finish(state, site, id, Decision::Commit);
+            prepared.unwrap_or_default()
+        } else {
+            let leaves_changes = self.bugs.has(Mutant::RefusalLeavesChanges);
+            let tried = match leaves_changes {
+                true => carry_out(state, site, calls),
+                false => carry_out(&mut *state.copy(Some(&parts)), site, calls),
+            };
+            let replies = match tried {
+                Ok(replies) => replies,
+                Err(refusal) => return Ok(refusal),
+            };
+            if !leaves_changes {
+                carry_out(state, site, calls).ok();
+            }
+            self.changes.note(&parts, position.index);
+            replies
+        };
+        if !participants.is_empty() {
+            self.committed.insert(id, Committed { at: position.now, participants });
+        }
+        Ok(Answer::Accepted { replies })
+    }
+
+    /// Carries out the decision for a branch (rule 4). An unknown branch was finished before, or
+    /// never prepared.
+    fn finish<S: AnyState + ?Sized>(
+        &mut self,
+        state: &mut S,
+        site: Site<'_>,
+        id: TransactionId,
+        decision: Decision,
+    ) -> Answer {
+        if let Some(overridden) = self.overrides.get_mut(&id) {
+            // The home forgets the transaction when this group has answered, and a late answer of
+            // the home may then be another one.
+            overridden.actual.get_or_insert(decision);
+            let other = Some(overridden.decision).filter(|own| *own != decision);
+            return Answer::Finished { overridden: other };
+        }
+        if let Some(branch) = self.branches.remove(&id) {
+            self.locks.unlock(id, &branch.parts);
+            if decision == Decision::Commit && !self.bugs.has(Mutant::EffectAtPrepare) {
+                // The parts are as they were when the calls were tried, so the replies are the
+                // same.
+                let prepared = Site { position: branch.position, ..site };
+                carry_out(state, prepared, &branch.calls).ok();
+                self.changes.note(&branch.parts, site.position.index);
+            }
+        }
+        Answer::Finished { overridden: None }
+    }
+
+    /// Carries out an operator's decision for a branch, and keeps it until the operator forgets it
+    /// (TPC-P09).
+    fn override_branch<S: AnyState + ?Sized>(
+        &mut self,
+        state: &mut S,
+        site: Site<'_>,
+        id: TransactionId,
+        decision: Decision,
+    ) -> Answer {
+        // The home always knows the decision, or that there is none.
+        let in_doubt = |branch: &&Branch| branch.home != site.position.group;
+        let Some(branch) = self.branches.get(&id).filter(in_doubt) else { return Answer::Expired };
+        let (home, expires) = (branch.home, branch.expires);
+        self.finish(state, site, id, decision);
+        let at = site.position.now;
+        let overridden = Override { decision, home, expires, at, actual: None };
+        if !self.bugs.has(Mutant::OverrideForgotten) {
+            self.overrides.insert(id, overridden);
+        }
+        Answer::Done
+    }
+
+    /// Returns the decision of a transaction whose home is this group.
+    ///
+    /// A transaction without a record counts as aborted, once it can no longer be committed. The
+    /// time in the log never goes back, so a later entry does not commit it.
+    fn decision(&self, now: WallTime, id: TransactionId, expires: WallTime) -> Option<Decision> {
+        if self.committed.contains_key(&id) {
+            return Some(Decision::Commit);
+        }
+        let has_expired = now > expires || self.bugs.has(Mutant::AbortPresumedEarly);
+        has_expired.then_some(Decision::Abort)
+    }
+
+    /// Answers the queries of a transaction that only reads this group.
+    ///
+    /// # Errors
+    /// [`Blocked`] if a transaction has locked what the queries read.
+    pub(crate) fn answer<S: AnyState + ?Sized>(
+        &self,
+        state: &S,
+        query: TransactionQuery,
+    ) -> Result<Answer, Blocked> {
+        let calls = |queries: Vec<Bytes>| queries.into_iter().map(Call::Query).collect::<Vec<_>>();
+        match query {
+            TransactionQuery::Read(queries) => {
+                let calls = calls(queries);
+                if self.locks.holder(&Parts::of_calls(state.state_type(), &calls)).is_some() {
+                    return Err(Blocked);
+                }
+                let mut replies = Replies::default();
+                for call in &calls {
+                    let Call::Query(query) = call else { continue };
+                    if let Err(refusal) = replies.push(state.answer_encoded(query, None)) {
+                        return Ok(refusal);
+                    }
+                }
+                Ok(Answer::Accepted { replies: replies.list })
+            }
+            TransactionQuery::IsUnchanged { since, queries } => {
+                let parts = Parts::of_calls(state.state_type(), &calls(queries));
+                let is_locked = self.locks.holder(&parts).is_some()
+                    && !self.bugs.has(Mutant::LockedReadAccepted);
+                let is_same = self.changes.is_unchanged(&parts, since) && !is_locked;
+                Ok(Answer::IsUnchanged(is_same))
+            }
+        }
+    }
+
+    /// Drops the branches that have expired, as a known bug does.
+    #[inline]
+    pub(crate) fn expire(&mut self, now: WallTime) {
+        if !self.bugs.has(Mutant::BranchAbortsAlone) {
+            return;
+        }
+        let expired = self.branches.iter().filter(|(_, branch)| now > branch.expires);
+        let expired: Vec<TransactionId> = expired.map(|(id, _)| *id).collect();
+        for id in expired {
+            if let Some(branch) = self.branches.remove(&id) {
+                self.locks.unlock(id, &branch.parts);
+            }
+        }
+    }
+
+    /// Appends everything that a snapshot must contain.
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        let saved = |mutant| if self.bugs.has(mutant) { 0 } else { usize::MAX };
+        let branches = self.branches.iter().take(saved(Mutant::BranchNotSaved));
+        put_all(out, branches, |out, (id, branch)| {
+            id.encode(out);
+            branch.put(out);
+        });
+        let committed = self.committed.iter().take(saved(Mutant::DecisionNotSaved));
+        put_all(out, committed, |out, (id, Committed { at, participants })| {
+            id.encode(out);
+            put_u64(out, at.0);
+            put_list(out, participants);
+        });
+        put_all(out, self.overrides.iter(), |out, (id, overridden)| {
+            id.encode(out);
+            overridden.encode(out);
+        });
+    }
+
+    /// Reads what [`Self::put`] wrote for the state of `group` at `index`.
+    pub(crate) fn take(
+        &mut self,
+        input: &mut Bytes,
+        state: &StateType,
+        group: GroupId,
+        index: Index,
+    ) -> Result<(), DecodeError> {
+        self.changes = ChangeTable::new(index);
+        take_all(input, |input| {
+            let id = TransactionId::decode(input)?;
+            let branch = Branch::take(input, group, |calls| Parts::of_calls(state, calls))?;
+            self.locks.lock(id, &branch.parts);
+            self.branches.insert(id, branch);
+            Ok(())
+        })?;
+        take_all(input, |input| {
+            let (id, at) = (TransactionId::decode(input)?, WallTime(take_u64(input)?));
+            let participants = take_list(input, PARTICIPANTS_MAX)?;
+            self.committed.insert(id, Committed { at, participants });
+            Ok(())
+        })?;
+        take_all(input, |input| {
+            self.overrides.insert(TransactionId::decode(input)?, Override::decode(input)?);
+            Ok(())
+        })
+    }
+}
