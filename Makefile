@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-ops verify-simulations verify-lints lint doc packages bench bench-peers
+	verify-ops verify-simulations verify-lints lint doc packages bench bench-http bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -86,9 +86,14 @@ deny:
 bench:
 	cargo run --profile measured -p examples --example bench
 
-# Compares this framework with other libraries. It takes about 15 minutes on an idle machine.
+# Compares calls over HTTP with etcd's, in a plain release build. Needs wrk, and etcd on the PATH.
+bench-http:
+	cargo build --release -p examples --example kv --example bare_http
+	comparison/http $(TARGET)/release/examples --data $(TARGET)
+
+# Compares this framework with other libraries. It takes about 25 minutes on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.
-bench-peers:
+bench-peers: bench-http
 	cargo build --profile measured -p examples --example bench
 	cargo run --release --manifest-path comparison/Cargo.toml -- run \
 		--ours $(TARGET)/measured/examples/bench --data $(TARGET) $(ARGS)

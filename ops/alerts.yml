@@ -36,6 +36,15 @@ groups:
         annotations:
           summary: "The clocks of {{ $labels.instance }} and node {{ $labels.peer }} differ by more than 5 s"
           runbook: docs/clocks.md
+      - alert: IdempotencyKeysFilling
+        expr: >-
+          consensus_idempotency_keys_forecast > consensus_idempotency_keys_max
+          or consensus_idempotency_keys >= consensus_idempotency_keys_max
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.group }} will refuse new keys: lower idempotency_key_lifetime, or raise idempotency_keys_max"
+          runbook: docs/idempotency.md#lifetime-and-capacity
       - alert: PeerLags
         expr: consensus_peer_lag_entries > 1000
         for: 5m

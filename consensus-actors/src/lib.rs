@@ -53,6 +53,8 @@ mod telemetry;
 mod storage;
 // Connections, TLS, keys and roles.
 mod net;
+// What a node answers over HTTP.
+mod answers;
 // What is known of a user's types.
 mod schema;
 // The actors of a group, and the registry of groups.

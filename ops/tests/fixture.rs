@@ -10,7 +10,9 @@ use std::{
 };
 
 use consensus_actors::{
-    Error, metrics,
+    Error, Role,
+    http::{Caller, web},
+    metrics,
     prelude::*,
     saga::{Guard, Guarded, LockKeys, Outcome, Request, SagaCx, Sagas},
 };
@@ -18,7 +20,15 @@ use consensus_actors::{
 #[consensus_actors::main]
 async fn main(node: Node) -> consensus_actors::Result {
     node.authorize(|call| call.operation != "reset" || call.caller == Some("admin"));
-    node.host::<Shop>("shop").await?;
+    node.routes(|config| _ = config.route("/who", None, web::get().to(who)))?;
+    let shop = web::Data::new(node.host::<Shop>("shop").await?);
+    if let Ok(path) = env::var("ROUTE") {
+        // The test calls the node before this route exists.
+        io::stdin().read_line(&mut String::new())?;
+        node.routes(move |config| {
+            config.app_data(shop.clone()).route(&path, Role::Operate, web::post().to(add_slowly));
+        })?;
+    }
     if let Ok(name) = env::var("EXTRA_GROUP") {
         node.host::<Shop>(name).await?;
     }
@@ -92,6 +102,16 @@ enum Speed {
 enum Refusal {
     Empty,
     TooMany { limit: u32 },
+}
+
+async fn who(caller: Option<Caller>) -> web::Json<Option<String>> {
+    web::Json(caller.and_then(|it| it.name))
+}
+
+/// Adds a number after so many milliseconds. A negative one panics.
+async fn add_slowly(shop: web::Data<ShopClient>, by: web::Json<i64>) -> Result<String, Error> {
+    actix_rt::time::sleep(Duration::from_millis(by.0.try_into().expect("a time"))).await;
+    Ok(shop.add(by.0).await?.to_string())
 }
 
 fn process() -> u32 {

@@ -34,7 +34,7 @@ class Monitoring(Case):
     def test_each_alert_sees_its_fault(self):
         cli("tls", "init")
         cli("tls", "token", "tls", "prometheus", "--role=read")
-        first, second, third = nodes = self.cluster(digest_every="500ms")
+        first, second, third = nodes = self.cluster(digest_every="500ms", idempotency_keys_max=5000)
         third.env["SKEW"] = "1"
         for node in nodes:
             node.secure()
@@ -59,6 +59,7 @@ class Monitoring(Case):
         writer = Writer([first.http], "shop", lambda: first.tls)
         (second.home / "disk-is-slow").touch()
         expect("SlowFsync")
+        expect("IdempotencyKeysFilling", first, "lower `idempotency_key_lifetime` or raise `idempotency_keys_max`")
         (second.home / "disk-is-slow").rename(second.home / "disk-is-full")
         expect("DiskFull", second, "is full")
         expect("NotReady")
@@ -92,7 +93,9 @@ class Monitoring(Case):
         first.start()
         eventually(lambda: first.request("/v1/groups/vault9")[0] == 200)
         with ThreadPoolExecutor(16) as pool:
-            list(pool.map(lambda _: first.call("add", by=1), range(1001)))
+            # Calls with different deadlines share no entry.
+            deadlines = ({"Consensus-Deadline": f"{20 + it}s"} for it in range(1001))
+            list(pool.map(lambda it: first.get("/v1/groups/shop/commands/add", {"by": 1}, headers=it), deadlines))
         expect("PeerLags")
         expect("NoLeader", first, "vault9 has no leader")
 

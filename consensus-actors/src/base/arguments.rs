@@ -1,6 +1,8 @@
 //! Conversion of arguments from JSON and URL texts, as tools write them, to the serde enums of
 //! state machines, whose variants are tagged by name.
 
+use std::collections::BTreeMap;
+
 use consensus_core::{Outcome, msgpack::read_value};
 use serde::{
     Deserializer,
@@ -26,22 +28,46 @@ pub(crate) struct OperationName<'a> {
     pub(crate) key: Option<&'a str>,
 }
 
-/// Builds the variant `name` from a JSON object of arguments.
-pub(crate) fn from_json<T: DeserializeOwned>(
-    name: OperationName<'_>,
-    arguments: serde_json::Map<String, Value>,
-) -> Result<T, String> {
-    build_variant(name, arguments.into_iter().map(|(name, value)| (name, RawValue::Json(value))))
+/// A JSON object whose values are not parsed yet.
+pub(crate) type JsonArguments<'a> = BTreeMap<String, &'a serde_json::value::RawValue>;
+
+/// The arguments of a command or query, as a tool sends them.
+#[derive(Clone, Debug)]
+pub(crate) enum Arguments<'a> {
+    Json(JsonArguments<'a>),
+    /// Names and texts, as in a URL. Each text is read as the type that the operation expects.
+    Text(Vec<(String, String)>),
 }
 
-/// Builds the variant `name` from texts. Each text is parsed as the type of its field.
-pub(crate) fn from_text<T: DeserializeOwned>(
-    name: OperationName<'_>,
-    arguments: Vec<(String, String)>,
-) -> Result<T, String> {
-    check_names(arguments.iter().map(|(name, _)| name.as_str()).collect())?;
-    let arguments = arguments.into_iter();
-    build_variant(name, arguments.map(|(name, text)| (name, RawValue::Text(Text(text)))))
+impl Arguments<'_> {
+    /// Builds a variant from the arguments.
+    pub(crate) fn build<T: DeserializeOwned>(
+        &self,
+        OperationName { name, key }: OperationName<'_>,
+    ) -> Result<T, String> {
+        let variant = Variant { name, arguments: self.list()? };
+        let built = match key {
+            None => T::deserialize(variant),
+            Some(key) => T::deserialize(ForKey { key, variant }),
+        };
+        built.map_err(|error| error.to_string())
+    }
+
+    fn list(&self) -> Result<Vec<(&str, Argument<'_>)>, String> {
+        let named = |name, value| (name, Argument { name, value });
+        Ok(match self {
+            Self::Json(all) => all
+                .iter()
+                .map(|(name, it)| named(name.as_str(), RawValue::Json(it.get())))
+                .collect(),
+            Self::Text(all) => {
+                check_names(all.iter().map(|(name, _)| name.as_str()).collect())?;
+                all.iter()
+                    .map(|(name, it)| named(name.as_str(), RawValue::Text(Text(it))))
+                    .collect()
+            }
+        })
+    }
 }
 
 /// Refuses an argument that is named twice.
@@ -53,26 +79,13 @@ pub(crate) fn check_names(mut names: Vec<&str>) -> Result<(), String> {
     }
 }
 
-fn build_variant<T: DeserializeOwned>(
-    OperationName { name, key }: OperationName<'_>,
-    arguments: impl Iterator<Item = (String, RawValue)>,
-) -> Result<T, String> {
-    let arguments = arguments.map(|(name, value)| Argument { name, value }).collect();
-    let variant = Variant { name, arguments };
-    let built = match key {
-        None => T::deserialize(variant),
-        Some(key) => T::deserialize(ForKey { key, variant }),
-    };
-    built.map_err(|error| error.to_string())
-}
-
 /// An operation for the state of one key, as `consensus_core::ForKey` reads it.
 struct ForKey<'a> {
     key: &'a str,
     variant: Variant<'a>,
 }
 
-impl<'de> Deserializer<'de> for ForKey<'_> {
+impl<'de> Deserializer<'de> for ForKey<'de> {
     type Error = Reason;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
@@ -91,7 +104,7 @@ struct KeyThenVariant<'a> {
     variant: Option<Variant<'a>>,
 }
 
-impl<'de> SeqAccess<'de> for KeyThenVariant<'_> {
+impl<'de> SeqAccess<'de> for KeyThenVariant<'de> {
     type Error = Reason;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(
@@ -121,10 +134,10 @@ pub(crate) fn to_json(reply: &[u8]) -> Result<Value> {
 /// An enum's variant by name, with its fields.
 struct Variant<'a> {
     name: &'a str,
-    arguments: Vec<Argument>,
+    arguments: Vec<(&'a str, Argument<'a>)>,
 }
 
-impl<'de> Deserializer<'de> for Variant<'_> {
+impl<'de> Deserializer<'de> for Variant<'de> {
     type Error = Reason;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
@@ -138,33 +151,35 @@ impl<'de> Deserializer<'de> for Variant<'_> {
     }
 }
 
-impl<'de> EnumAccess<'de> for Variant<'_> {
+impl<'de> EnumAccess<'de> for Variant<'de> {
     type Error = Reason;
-    type Variant = Fields;
+    type Variant = Fields<'de>;
 
-    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Fields), Reason> {
+    fn variant_seed<S: DeserializeSeed<'de>>(
+        self,
+        seed: S,
+    ) -> Result<(S::Value, Fields<'de>), Reason> {
         let variant = seed.deserialize(self.name.into_deserializer())?;
         Ok((variant, Fields(self.arguments)))
     }
 }
 
 /// The fields of a variant.
-struct Fields(Vec<Argument>);
+struct Fields<'a>(Vec<(&'a str, Argument<'a>)>);
 
-impl Fields {
-    fn map<'de>(self) -> MapDeserializer<'de, std::vec::IntoIter<(String, Argument)>, Reason> {
-        let fields = self.0.into_iter().map(|field| (field.name.clone(), field));
-        MapDeserializer::new(fields.collect::<Vec<_>>().into_iter())
+impl<'a> Fields<'a> {
+    fn map(self) -> MapDeserializer<'a, std::vec::IntoIter<(&'a str, Argument<'a>)>, Reason> {
+        MapDeserializer::new(self.0.into_iter())
     }
 }
 
-impl<'de> VariantAccess<'de> for Fields {
+impl<'de> VariantAccess<'de> for Fields<'de> {
     type Error = Reason;
 
     fn unit_variant(self) -> Result<(), Reason> {
         match self.0.first() {
             None => Ok(()),
-            Some(field) => Err(serde::de::Error::custom(format!("unknown field `{}`", field.name))),
+            Some((name, _)) => Err(serde::de::Error::custom(format!("unknown field `{name}`"))),
         }
     }
 
@@ -186,22 +201,41 @@ impl<'de> VariantAccess<'de> for Fields {
 }
 
 /// An argument and its name. Error messages about the argument include the name.
-struct Argument {
-    name: String,
-    value: RawValue,
+struct Argument<'a> {
+    name: &'a str,
+    value: RawValue<'a>,
 }
 
-enum RawValue {
-    Json(Value),
-    Text(Text),
+enum RawValue<'a> {
+    Json(&'a str),
+    Text(Text<'a>),
 }
 
-impl<'de> IntoDeserializer<'de, Reason> for Argument {
+impl<'de> IntoDeserializer<'de, Reason> for Argument<'de> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
         self
     }
+}
+
+impl RawValue<'_> {
+    /// Reads a duration that is written as in settings; `None` for any other form.
+    fn duration(&self) -> Option<Result<std::time::Duration>> {
+        let text: String = match self {
+            Self::Json(json) => serde_json::from_str(json).ok()?,
+            Self::Text(Text(text)) => (*text).to_owned(),
+        };
+        (!text.trim_start().starts_with(['{', '['])).then(|| text.as_str().into_duration())
+    }
+}
+
+type JsonParser<'a> = serde_json::Deserializer<serde_json::de::StrRead<'a>>;
+
+/// Describes an error without its position, which counts from the start of one argument.
+fn json_reason(error: serde_json::Error) -> String {
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    error.to_string().trim_end_matches(&position).to_owned()
 }
 
 /// Returns an error that names the argument.
@@ -218,18 +252,18 @@ macro_rules! named {
         ) -> Result<V::Value, Reason> {
             let read = match self.value {
                 RawValue::Json(value) => {
-                    value.$method($($arg,)* visitor).map_err(|error| error.to_string())
+                    JsonParser::from_str(value).$method($($arg,)* visitor).map_err(json_reason)
                 }
                 RawValue::Text(text) => {
                     text.$method($($arg,)* visitor).map_err(|error| error.to_string())
                 }
             };
-            read.map_err(|reason| argument_error(&self.name, &reason))
+            read.map_err(|reason| argument_error(self.name, &reason))
         })*
     };
 }
 
-impl<'de> Deserializer<'de> for Argument {
+impl<'de> Deserializer<'de> for Argument<'de> {
     type Error = Reason;
 
     named! {
@@ -251,8 +285,7 @@ impl<'de> Deserializer<'de> for Argument {
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
         match &self.value {
-            RawValue::Json(Value::Null) => visitor.visit_none(),
-            RawValue::Text(Text(text)) if text == "null" => visitor.visit_none(),
+            RawValue::Json("null") | RawValue::Text(Text("null")) => visitor.visit_none(),
             RawValue::Json(_) | RawValue::Text(_) => visitor.visit_some(self),
         }
     }
@@ -263,12 +296,10 @@ impl<'de> Deserializer<'de> for Argument {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Reason> {
-        let text = match &self.value {
-            RawValue::Json(Value::String(text)) | RawValue::Text(Text(text)) => text.as_str(),
-            RawValue::Json(_) => "{",
-        };
-        let is_duration = (name, fields) == DURATION && !text.trim_start().starts_with(['{', '[']);
-        let read = match (is_duration.then(|| text.into_duration()), self.value) {
+        let read = match (
+            ((name, fields) == DURATION).then(|| self.value.duration()).flatten(),
+            self.value,
+        ) {
             (Some(duration), _) => {
                 duration.map_err(|error| error.message().to_owned()).and_then(|duration| {
                     let parts = [duration.as_secs(), duration.subsec_nanos().into()];
@@ -276,14 +307,14 @@ impl<'de> Deserializer<'de> for Argument {
                     parts.deserialize_any(visitor).map_err(|error| error.to_string())
                 })
             }
-            (None, RawValue::Json(value)) => {
-                value.deserialize_struct(name, fields, visitor).map_err(|error| error.to_string())
-            }
+            (None, RawValue::Json(value)) => JsonParser::from_str(value)
+                .deserialize_struct(name, fields, visitor)
+                .map_err(json_reason),
             (None, RawValue::Text(text)) => {
                 text.deserialize_struct(name, fields, visitor).map_err(|error| error.to_string())
             }
         };
-        read.map_err(|reason| argument_error(&self.name, &reason))
+        read.map_err(|reason| argument_error(self.name, &reason))
     }
 }
 
@@ -293,11 +324,13 @@ const DURATION: (&str, &[&str]) = ("Duration", &["secs", "nanos"]);
 
 /// A text that is parsed as the type of its field: as a number for a number, as JSON for a list or
 /// a map.
-struct Text(String);
+struct Text<'a>(&'a str);
 
-impl Text {
-    fn json(&self) -> Result<Value, Reason> {
-        crate::base::json::read(self.0.as_bytes()).map_err(serde::de::Error::custom)
+impl<'a> Text<'a> {
+    fn json(&self) -> Result<JsonParser<'a>, Reason> {
+        let text = self.0.trim_start_matches('\u{feff}');
+        super::json::check(text.as_bytes()).map_err(serde::de::Error::custom)?;
+        Ok(JsonParser::from_str(text))
     }
 }
 
@@ -306,7 +339,7 @@ macro_rules! parsed {
         $(fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
             match self.0.parse::<$kind>() {
                 Ok(value) => visitor.$visit(value),
-                Err(_) => visitor.visit_string(self.0),
+                Err(_) => visitor.visit_str(self.0),
             }
         })*
     };
@@ -320,7 +353,7 @@ macro_rules! by_json {
     };
 }
 
-impl<'de> Deserializer<'de> for Text {
+impl<'de> Deserializer<'de> for Text<'de> {
     type Error = Reason;
 
     parsed! {
@@ -367,15 +400,15 @@ impl<'de> Deserializer<'de> for Text {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Reason> {
-        if variants.contains(&self.0.as_str()) {
+        if variants.contains(&self.0) {
             return visitor.visit_enum(self.0.into_deserializer());
         }
-        let json = self.json()?;
+        let mut json = self.json()?;
         json.deserialize_enum(name, variants, visitor).map_err(serde::de::Error::custom)
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Reason> {
-        visitor.visit_string(self.0)
+        visitor.visit_str(self.0)
     }
 
     forward_to_deserialize_any! { char str string bytes byte_buf identifier ignored_any }
@@ -403,6 +436,20 @@ mod tests {
     #[serde(deny_unknown_fields)]
     struct Inner {
         flag: bool,
+    }
+
+    fn from_text<T: DeserializeOwned>(
+        name: OperationName<'_>,
+        all: Vec<(String, String)>,
+    ) -> Result<T, String> {
+        Arguments::Text(all).build(name)
+    }
+
+    fn from_json<T: DeserializeOwned>(
+        name: OperationName<'_>,
+        all: serde_json::Map<String, Value>,
+    ) -> Result<T, String> {
+        Arguments::Json(serde_json::from_str(&Value::Object(all).to_string()).unwrap()).build(name)
     }
 
     fn plain(name: &str) -> OperationName<'_> {

@@ -13,8 +13,71 @@ use serde_json::{Map, Value};
 /// Reads JSON from a user. It may have a byte order mark, but no name twice in one object.
 pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     let json = without_mark(json);
-    serde_json::from_slice::<Json>(&json)?;
+    check(&json)?;
     serde_json::from_slice(&json)
+}
+
+/// Checks that a text is JSON, with no name twice in one object. It builds no tree.
+pub(crate) fn check(json: &[u8]) -> serde_json::Result<()> {
+    serde_json::from_slice::<Checked>(json).map(drop)
+}
+
+/// Any value in which no object has a name twice. It is its own visitor.
+struct Checked;
+
+impl<'de> Deserialize<'de> for Checked {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Self)
+    }
+}
+
+impl<'de> Visitor<'de> for Checked {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a value")
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_str<E>(self, _: &str) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_unit<E>(self) -> Result<Self, E> {
+        Ok(self)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Self, A::Error> {
+        while items.next_element::<Self>()?.is_some() {}
+        Ok(self)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Self, A::Error> {
+        let mut names = Vec::<String>::new();
+        while let Some((name, Self)) = entries.next_entry()? {
+            names.push(name);
+        }
+        names.sort_unstable();
+        match names.windows(2).find(|pair| pair[0] == pair[1]) {
+            Some(pair) => Err(A::Error::custom(format_args!("`{}` is named twice", pair[0]))),
+            None => Ok(self),
+        }
+    }
 }
 
 /// Reads any value as [`read`] does, in one pass.

@@ -10,9 +10,6 @@ use super::{
     table::{ID, TABLE},
 };
 
-/// The lines before and after the list of settings.
-const MARKS: [&str; 2] = ["<!-- settings -->\n", "<!-- end of settings -->\n"];
-
 /// Returns the text of a setting for the page.
 fn entry(key: &Key) -> String {
     let mut text = format!("### `{}`\n\n{}\n\n", key.name, key.doc());
@@ -37,21 +34,24 @@ fn entry(key: &Key) -> String {
 // Method: generate the list and compare it. UPDATE_GOLDENFILES=1 writes it to the page.
 #[test]
 fn page_lists_all_settings() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/configuration.md");
-    let page = fs::read_to_string(&path).expect("the page can be read");
-    let (before, rest) = page.split_once(MARKS[0]).expect("the list begins");
-    let (listed, after) = rest.split_once(MARKS[1]).expect("the list ends");
     let entries: Vec<String> = TABLE.iter().map(|key| entry(key)).collect();
-    let list = format!("\n{}\n", entries.join("\n"));
+    check_list("configuration.md", "settings", &entries.join("\n"));
+}
+
+/// Compares the generated list `name` in a page of `docs`, or writes it.
+pub(crate) fn check_list(page: &str, name: &str, list: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page);
+    let text = fs::read_to_string(&path).expect("the page can be read");
+    let (begin, end) = (format!("<!-- {name} -->\n"), format!("<!-- end of {name} -->\n"));
+    let (before, rest) = text.split_once(&begin).expect("the list begins");
+    let (_, after) = rest.split_once(&end).expect("the list ends");
+    let expected = format!("{before}{begin}\n{list}\n{end}{after}");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        let page = format!("{before}{}{list}{}{after}", MARKS[0], MARKS[1]);
-        fs::write(&path, page).expect("the page can be written");
-        return;
+        return fs::write(&path, expected).expect("the page can be written");
     }
     assert!(
-        listed == list,
-        "docs/configuration.md does not match the table of settings; update it with \
-         UPDATE_GOLDENFILES=1 cargo test -p consensus-actors config"
+        text == expected,
+        "docs/{page} is outdated; run UPDATE_GOLDENFILES=1 cargo nextest run page_lists"
     );
 }
 

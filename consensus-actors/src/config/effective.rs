@@ -1,5 +1,6 @@
 //! The effective settings, in the order and the sections of a configuration file.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -9,7 +10,24 @@ use super::{
     table::{PEERS, TABLE},
 };
 
-/// A setting as it is shown.
+/// The effective settings, as `GET /v1/config` and `config show` have them.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ShownSettings {
+    file: Option<String>,
+    pub(crate) settings: Vec<ShownSetting>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ShownSetting {
+    key: String,
+    pub(crate) section: Vec<String>,
+    pub(crate) name: String,
+    pub(crate) value: Option<Json>,
+    layer: Option<String>,
+    pub(crate) origin: Option<String>,
+}
+
+/// A setting with its place in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Row {
     /// The parts of the section's name, such as `["group", "hits"]`. Empty at the top level.
@@ -20,8 +38,7 @@ struct Row {
 }
 
 impl Row {
-    /// Returns the setting as JSON.
-    fn json(&self) -> Json {
+    fn shown(&self) -> ShownSetting {
         let Self { section, name, value: found } = self;
         let key = [&section[..], std::slice::from_ref(name)].concat().join(".");
         let value = found.as_ref().map(|found| match &found.value {
@@ -30,19 +47,16 @@ impl Row {
             Value::Duration(_) | Value::Size(_) | Value::Text(_) => json!(found.value.to_string()),
         });
         let origin = found.as_ref().map(|found| found.origin.to_string());
-        let layer = found.as_ref().map(|found| found.origin.layer());
-        json!({
-            "key": key, "section": section, "name": name, "value": value, "layer": layer,
-            "origin": origin,
-        })
+        let layer = found.as_ref().map(|found| found.origin.layer().into());
+        ShownSetting { key, section: section.clone(), name: name.clone(), value, layer, origin }
     }
 }
 
 impl Layers {
-    /// Returns the effective settings as JSON: `{"file": .., "settings": [{"key": .., ..}, ..]}`.
-    pub(crate) fn json(&self) -> Json {
-        let settings: Vec<Json> = self.effective().iter().map(Row::json).collect();
-        json!({ "file": self.file().map(|file| &**file), "settings": settings })
+    /// Returns the effective settings.
+    pub(crate) fn shown(&self) -> ShownSettings {
+        let settings = self.effective().iter().map(Row::shown).collect();
+        ShownSettings { file: self.file().map(|file| file.to_string()), settings }
     }
 
     /// Returns the effective values for all nodes and groups, then those of single nodes and groups

@@ -18,7 +18,7 @@
 //!    `find` if there is no default. A value that is returned has passed its check.
 //! 3. If values must fit together, add a rule to [`rules`].
 //! 4. To let code set the value, add a method to `NodeBuilder` that calls `self.set(&KEY, value)`.
-//! 5. Run `UPDATE_GOLDENFILES=1 cargo test -p consensus-actors config` to update the docs.
+//! 5. Run `UPDATE_GOLDENFILES=1 cargo nextest run page_lists` to update the docs.
 //!
 //! A secret must not be the value of a setting. The setting names the file that contains the
 //! secret.
@@ -26,8 +26,8 @@
 pub(crate) mod choices;
 pub(crate) mod constants;
 #[cfg(test)]
-mod document;
-mod effective;
+pub(crate) mod document;
+pub(crate) mod effective;
 mod environment;
 mod file;
 pub(crate) mod heuristic;

@@ -169,8 +169,8 @@ impl Settings {
     }
 
     /// Returns the effective settings, as [`Layers::json`] does.
-    pub(crate) fn json(&self) -> serde_json::Value {
-        self.layers.json()
+    pub(crate) fn shown(&self) -> super::effective::ShownSettings {
+        self.layers.shown()
     }
 
     /// Returns the groups that have settings of their own but are not in `known`, with the first

@@ -209,12 +209,19 @@ settings! {
     PROPOSALS_BYTES_MAX: Size =
         Key::group("proposals_bytes_max").default("64MiB").check(proposals_bytes);
 
-    /// The maximum number of idempotency keys that a leader keeps. Each key is kept for a day. At
-    /// the limit, new keys are refused. A million keys take 100MiB to 500MiB of memory, and are
-    /// part of each snapshot. A group of sagas can have the same number of keys of `start_once` in
-    /// addition.
+    /// The maximum number of idempotency keys that a group keeps. At the limit, the leader refuses
+    /// new keys. A key takes about 40 bytes of memory beyond its own length and that of its reply,
+    /// and is part of each snapshot. Eventual groups and groups of sagas need several times as much,
+    /// so their default is 1048576. A group of sagas can have the same number of keys of
+    /// `start_once` in addition.
     IDEMPOTENCY_KEYS_MAX: u64 =
-        Key::group("idempotency_keys_max").default("1048576").check(above_zero);
+        Key::group("idempotency_keys_max").default("10000000").check(above_zero);
+
+    /// How long a group keeps an idempotency key, from 1s to 365d. It must be longer than callers
+    /// repeat a call. A new value takes effect when a majority, and all members that are up, have
+    /// it. It also applies to the keys that are stored. Keys of `start_once` are kept for a day.
+    IDEMPOTENCY_KEY_LIFETIME: Duration =
+        Key::group("idempotency_key_lifetime").default("86400s").check(key_lifetime);
 
     /// The maximum number of log entries that a learner may lack when it becomes a voter. With a
     /// high value, the new voter may delay commits until it has caught up. With a low value, a
@@ -250,6 +257,10 @@ settings! {
     /// turn, in the order in which they are hosted. More than one helps if several groups are busy
     /// and the machine has idle cores.
     THREADS: u64 = Key::node("threads").default("1").check(threads);
+
+    /// The number of threads that serve HTTP, from 1 to 1024. Without it, there is one for each
+    /// core, and at most 16.
+    HTTP_WORKERS: u64 = Key::node("http_workers").check(threads);
 
     /// Whether the group's state has a thread of its own. A state that is large to copy or slow to
     /// apply then delays only its own callers.
@@ -348,6 +359,18 @@ fn proposals_bytes(value: &Value) -> Result<(), String> {
             Err("it must be 1MiB or more, to allow the longest command".to_owned())
         }
         _ => Ok(()),
+    }
+}
+
+fn key_lifetime(value: &Value) -> Result<(), String> {
+    match value {
+        Value::Duration(it)
+            if (1..=365 * 86_400).contains(&it.as_secs())
+                && it.subsec_nanos().is_multiple_of(1_000_000) =>
+        {
+            Ok(())
+        }
+        _ => Err("it must be from 1s to 365d, in whole milliseconds".to_owned()),
     }
 }
 

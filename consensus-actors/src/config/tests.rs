@@ -386,7 +386,7 @@ fn settings_from_code_take_precedence() {
     settings.add("hits", code).expect("the settings can work");
     assert_eq!(settings.group("hits").get(&DEADLINE), Duration::from_secs(9));
     assert_eq!(settings.group("kv").get(&DEADLINE), Duration::from_secs(5));
-    let shown = settings.json();
+    let shown = crate::answers::to_json(&settings.shown());
     let shown = shown["settings"].as_array().expect("settings");
     let deadline = shown.iter().find(|setting| setting["key"] == "group.hits.deadline");
     assert_eq!(

@@ -3,6 +3,7 @@
 #[doc(hidden)]
 pub mod __private;
 pub mod eventual;
+pub mod http;
 pub mod prelude;
 pub mod transaction;
 

@@ -20,6 +20,7 @@ use tokio::sync::{broadcast, oneshot};
 
 use super::named_call::{NamedCall, find_operation};
 use crate::{
+    answers::KeyReport,
     base::{
         arguments,
         error::{Code, Error, Result},
@@ -36,7 +37,7 @@ use crate::{
         },
         eventual::{inbox::Inbox, request::EventualOptions},
         replica,
-        replica::{Mail, Origin, ProtocolHandle, ReplicaHandle, ReplicaHost},
+        replica::{BoxedHost, Mail, Origin, ProtocolHandle, ReplicaHandle},
         status::GroupStatus,
     },
     net::transport::{
@@ -73,12 +74,14 @@ pub(crate) struct HostedType {
     pub(crate) digest: fn(&dyn AnyState) -> Option<StateDigest>,
     /// Returns a hash of the version and of the types in the state.
     pub(crate) schema: fn() -> u64,
-    pub(crate) encode_command: fn(&Operation, NamedCall<'_>) -> Result<Bytes>,
-    pub(crate) encode_query: fn(&Operation, NamedCall<'_>) -> Result<Bytes>,
+    pub(crate) encode_command: Encoder<(Bytes, bool)>,
+    pub(crate) encode_query: Encoder<Bytes>,
     /// Adds the types of the arguments, and those of the replies.
     pub(crate) add_schemas: fn(&mut Schemas, &mut Schemas),
-    pub(crate) launch: fn(Box<ReplicaHost>, Option<&ArbiterHandle>) -> ReplicaHandle,
+    pub(crate) launch: fn(BoxedHost, Option<&ArbiterHandle>) -> ReplicaHandle,
 }
+
+type Encoder<T> = fn(&Operation, &NamedCall<'_>) -> Result<T>;
 
 /// The running log of a group.
 #[derive(Clone)]
@@ -120,9 +123,13 @@ pub(crate) struct Group {
 
 /// Sends a call, and returns its reply as JSON.
 fn answer(call: Call<Bytes>, deadline: Option<Duration>) -> Answer {
+    answer_as(call, deadline, false)
+}
+
+fn answer_as(call: Call<Bytes>, deadline: Option<Duration>, may_batch: bool) -> Answer {
     let call = deadline.into_iter().fold(call, Call::deadline);
     Box::pin(async move {
-        let call::Answer { reply, token, session } = call.encoded_answer().await?;
+        let call::Answer { reply, token, session } = call.answer_as(may_batch).await?;
         Ok(Replied { reply: arguments::to_json(&reply)?, token, session })
     })
 }
@@ -138,7 +145,7 @@ impl Group {
 
     fn query_request(&self, operation: &Operation, call: NamedCall<'_>) -> Result<Ask> {
         let level = (self.kind.state.read_level)(operation.name);
-        Ok(Ask::Query { query: (self.kind.encode_query)(operation, call)?, level })
+        Ok(Ask::Query { query: (self.kind.encode_query)(operation, &call)?, level })
     }
 
     /// Applies a command. Commands with the same `key` are applied only once.
@@ -151,12 +158,16 @@ impl Group {
         let Interface { commands, queries } = self.kind.state.interface;
         let operation = find_operation(&self.name, "command", call.name, commands, queries)?;
         let options = call.eventual.clone();
-        let command = (self.kind.encode_command)(operation, call)?;
+        let (command, may_batch) = (self.kind.encode_command)(operation, &call)?;
         let ask = match key {
             Some(key) => Ask::Keyed { key: idempotency_key(key)?, command },
             None => Ask::Command(command),
         };
-        Ok(answer(Call::new(self.sink(), Ok(ask)).with_eventual(|it| *it = options), deadline))
+        Ok(answer_as(
+            Call::new(self.sink(), Ok(ask)).with_eventual(|it| *it = options),
+            deadline,
+            may_batch,
+        ))
     }
 
     /// Answers a query, at the given consistency level or else at the one that the query declares.
@@ -225,7 +236,7 @@ impl Group {
             );
             return Err(Error::new(Code::InvalidArgument, message));
         }
-        (self.kind.encode_command)(operation, call).map(Ask::Command)
+        (self.kind.encode_command)(operation, &call).map(|(command, _)| Ask::Command(command))
     }
 
     /// Returns the transactions that the group has not finished, as far as this node knows.
@@ -237,6 +248,16 @@ impl Group {
             report.send(TransactionReport { unfinished, now: status.voter_time() }).ok();
         });
         reported
+    }
+
+    /// Returns how full the table of idempotency keys is, if the replica answers within a second.
+    pub(crate) fn key_report(&self) -> impl Future<Output = Option<KeyReport>> + use<> {
+        let (report, reported) = oneshot::channel();
+        if !self.is_eventual() {
+            self.log.replica().run(move |it| _ = report.send(it.key_report()));
+        }
+        let reported = tokio::time::timeout(Duration::from_secs(1), reported);
+        async { reported.await.ok()?.ok()? }
     }
 
     /// Sends an operator's request to the group's protocol.

@@ -1,28 +1,17 @@
 //! A call as a tool sends it: an operation by name, and its arguments as JSON or as text.
 
 use bytes::Bytes;
-use consensus_core::Operation;
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::Value;
+use consensus_core::{Operation, StateMachine};
+use serde::de::DeserializeOwned;
 
 use crate::{
     base::{
-        arguments,
-        arguments::OperationName,
+        arguments::{Arguments, OperationName},
         error::{Code, Error, Result},
         suggest::{did_you_mean, listed},
     },
     group::{calls::encoding::encode, eventual::request::EventualOptions},
 };
-
-/// The arguments of a command or query, as a tool sends them.
-#[derive(Clone, Debug)]
-pub(crate) enum Arguments {
-    /// A JSON object.
-    Json(serde_json::Map<String, Value>),
-    /// Names and texts, as in a URL. Each text is read as the type that the operation expects.
-    Text(Vec<(String, String)>),
-}
 
 /// A call as a tool sends it.
 #[derive(Clone, Debug)]
@@ -31,7 +20,7 @@ pub(crate) struct NamedCall<'a> {
     pub(crate) state: Option<&'a str>,
     /// The command or query.
     pub(crate) name: &'a str,
-    pub(crate) arguments: Arguments,
+    pub(crate) arguments: Arguments<'a>,
     pub(crate) eventual: EventualOptions,
 }
 
@@ -69,17 +58,26 @@ pub(super) fn find_operation(
     Err(Error::new(Code::UnknownOperation, message))
 }
 
-/// Builds a command or query from its name and arguments, and encodes it.
-pub(crate) fn encode_call<T: Serialize + DeserializeOwned>(
+/// Builds and encodes a command. Also returns whether it may share an entry of the log.
+pub(crate) fn encode_command<S: StateMachine>(
     operation: &Operation,
-    NamedCall { state, arguments, .. }: NamedCall<'_>,
+    call: &NamedCall<'_>,
+) -> Result<(Bytes, bool)> {
+    let command = build(operation, call)?;
+    Ok((encode(&command)?, S::may_batch(&command)))
+}
+
+pub(crate) fn encode_query<S: StateMachine>(
+    operation: &Operation,
+    call: &NamedCall<'_>,
 ) -> Result<Bytes> {
-    let name = OperationName { name: operation.name, key: state };
-    let parsed = match arguments {
-        Arguments::Json(json) => arguments::from_json(name, json),
-        Arguments::Text(pairs) => arguments::from_text(name, pairs),
-    };
-    encode::<T>(&parsed.map_err(|reason| invalid_arguments(operation, &reason))?)
+    encode::<S::Query>(&build(operation, call)?)
+}
+
+fn build<T: DeserializeOwned>(operation: &Operation, call: &NamedCall<'_>) -> Result<T> {
+    call.arguments
+        .build(OperationName { name: operation.name, key: call.state })
+        .map_err(|reason| invalid_arguments(operation, &reason))
 }
 
 fn invalid_arguments(operation: &Operation, reason: &str) -> Error {

@@ -62,7 +62,8 @@ impl Shared {
         &self,
         principal: &Principal,
         group: &str,
-        (operation, is_command): (&str, bool),
+        operation: &str,
+        is_command: bool,
     ) -> Result {
         principal.require(match is_command {
             // These commands can give up a saga.
@@ -113,9 +114,9 @@ impl Shared {
             ),
         };
         match operations {
-            Some(operations) => {
-                operations.into_iter().try_for_each(|it| self.authorize(principal, name, it))
-            }
+            Some(operations) => operations
+                .into_iter()
+                .try_for_each(|(it, is_command)| self.authorize(principal, name, it, is_command)),
             None => principal.require(Role::Operate),
         }
     }

@@ -3,11 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use consensus_core::{NodeId, replica::TRANSACTIONS_FROM, sorted::SortedMap};
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{Question, Shared, members::describe_members, status::describe_node};
 use crate::{
+    answers::{Diagnosis, NodeStatus, Peer, Probe, numbers},
     base::runtime,
     config::table::CLOCK_ERROR_MAX,
     group::hosted::Group,
@@ -19,40 +21,40 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Returns the diagnoses of this node and of all peers that answer, this node's first.
-pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<Value> {
+pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<NodeStatus> {
     let peers = node.ask_peers::<String>(&Question::Diagnosis, PEER_TIMEOUT);
     let (own, peers) = tokio::join!(of_node(node), peers);
     let peers = peers.into_iter().filter_map(|(peer, text)| {
-        serde_json::from_str(&text).ok().filter(|it: &Value| it["node"] == peer.number())
+        NodeStatus::deserialize(&text.parse::<Value>().ok()?)
+            .ok()
+            .filter(|it| it.node == peer.number())
     });
     [own].into_iter().chain(peers).collect()
 }
 
 /// Returns the status of a node, with its view of the members and of what can commit.
-pub(super) async fn of_node(node: &Shared) -> Value {
+pub(super) async fn of_node(node: &Shared) -> NodeStatus {
     let (groups, health) = (node.groups.all(), node.identity.reports.health());
     let probes = groups.iter().map(|(name, group)| probe(node, name, group, &health));
-    let probes: serde_json::Map<_, _> = runtime::join_all(probes).await.into_iter().collect();
+    let probes = runtime::join_all(probes).await.into_iter().collect();
     let (detector, features) = (&node.identity.failure_detector, &node.identity.features);
-    let peers = features.peers().filter(|peer| detector.is_present(*peer)).map(|peer| {
-        json!({
-            "id": peer,
-            "clock_offset_ms": health.get(&peer).map(|it| it.clock_offset_ms),
-            "is_older": features.has(peer, Feature::Directory) == Some(false),
-        })
+    let peers = features.peers().filter(|peer| detector.is_present(*peer)).map(|peer| Peer {
+        id: peer.number(),
+        clock_offset_ms: health.get(&peer).map(|it| it.clock_offset_ms),
+        is_older: features.has(peer, Feature::Directory) == Some(false),
     });
-    let peers: Vec<Value> = peers.collect();
+    let peers = peers.collect();
     let mut status = describe_node(node);
-    status["diagnosis"] = json!({
-        "members": describe_members(node).await,
-        "groups": probes,
-        "peers": peers,
-        "unready": node.unready_reason(None),
-        "refused_callers": node.identity.peer_table.refused_callers(),
-        "join_refusal": node.identity.peer_table.join_refusal(),
-        "has_keys": node.identity.auth.is_some(),
-        "clock_error_max_ms": node.settings().get(&CLOCK_ERROR_MAX).as_millis() as u64,
-        "program_release": PROGRAM_RELEASE.get(),
+    status.diagnosis = Some(Diagnosis {
+        members: describe_members(node).await,
+        groups: probes,
+        peers,
+        unready: node.unready_reason(None),
+        refused_callers: node.identity.peer_table.refused_callers(),
+        join_refusal: node.identity.peer_table.join_refusal(),
+        has_keys: node.identity.auth.is_some(),
+        clock_error_max_ms: node.settings().get(&CLOCK_ERROR_MAX).as_millis() as u64,
+        program_release: PROGRAM_RELEASE.get().map(|it| (*it).into()),
     });
     status
 }
@@ -66,7 +68,7 @@ fn probe(
     name: &str,
     group: &Group,
     health: &SortedMap<NodeId, PeerHealth>,
-) -> impl Future<Output = (String, Value)> + use<> {
+) -> impl Future<Output = (String, Probe)> + use<> {
     let status = group.status().1;
     let (name, is_pending) = (name.to_owned(), node.is_pending(name, group));
     let is_served = status.leader.is_some() && status.membership.is_member(node.id);
@@ -76,15 +78,13 @@ fn probe(
         && obstacle.is_none()
         && group.log.status.versions().framework >= TRANSACTIONS_FROM;
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
-    let removed: Vec<NodeId> = status.membership.retired().collect();
+    let (removed, keys) = (numbers(status.membership.retired()), group.key_report());
     async move {
         let answers = match read {
             Some(read) => Some(matches!(read.await, Ok(Ok(_)))),
             None => None,
         };
-        let probed = json!({
-            "is_pending": is_pending, "obstacle": obstacle, "answers": answers, "removed": removed,
-        });
+        let probed = Probe { is_pending, obstacle, answers, removed, idempotency_keys: keys.await };
         (name, probed)
     }
 }

@@ -25,9 +25,10 @@ use crate::{
         protocols::{Protocol, with_protocol},
         table::{
             APPEND_BYTES_MAX, APPEND_WINDOW, APPEND_WINDOW_BYTES, CATCH_UP_SLACK, CHECK_QUORUM,
-            CLOCK_DRIFT, CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, HEARTBEAT, LEASE, OWN_THREAD,
-            PHASE1, PHASE2, PLACEMENT, PRE_VOTE, PRIORITY, PROPOSALS_BYTES_MAX, PROPOSALS_MAX,
-            PROTOCOL, REST, SNAPSHOT_BYTES, SNAPSHOT_EVERY, SNAPSHOT_STANDBY,
+            CLOCK_DRIFT, CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, HEARTBEAT,
+            IDEMPOTENCY_KEY_LIFETIME, LEASE, OWN_THREAD, PHASE1, PHASE2, PLACEMENT, PRE_VOTE,
+            PRIORITY, PROPOSALS_BYTES_MAX, PROPOSALS_MAX, PROTOCOL, REST, SNAPSHOT_BYTES,
+            SNAPSHOT_EVERY, SNAPSHOT_STANDBY,
         },
     },
     group::{
@@ -60,7 +61,7 @@ pub struct Hosting<S> {
 
 /// A [`Hosting`] of any state machine.
 pub(crate) struct HostingPlan {
-    shared: Arc<Shared>,
+    shared: super::SharedHandle,
     name: String,
     pub(crate) kind: &'static HostedType,
     /// The settings of the group that are set in code.
@@ -70,7 +71,7 @@ pub(crate) struct HostingPlan {
 }
 
 impl<S: Replicated> Hosting<S> {
-    pub(super) fn new(shared: Arc<Shared>, name: String) -> Self {
+    pub(super) fn new(shared: super::SharedHandle, name: String) -> Self {
         let (kind, layers) = (HostedType::of::<S>(), Ok(Layers::default()));
         Self { plan: HostingPlan { shared, name, kind, layers, arbiter: None }, state: PhantomData }
     }
@@ -113,6 +114,11 @@ impl<S: Replicated> Hosting<S> {
     /// is copied. Overrides flags, environment and file.
     pub fn snapshot_standby(self) -> Self {
         self.set(&SNAPSHOT_STANDBY, true)
+    }
+
+    /// Sets how long the group keeps an idempotency key. Overrides flags, environment and file.
+    pub fn idempotency_key_lifetime(self, lifetime: Duration) -> Self {
+        self.set(&IDEMPOTENCY_KEY_LIFETIME, lifetime)
     }
 
     fn set<T: Typed>(mut self, setting: &'static Setting<T>, value: T) -> Self {
@@ -397,6 +403,7 @@ impl NodeActor {
         let mut config =
             ByzantineConfig::of_type(kind.state, keys.signer(&self.settings.cluster, group));
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
+        config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
         Ok(Some(config))
     }
 

@@ -232,7 +232,7 @@ pub(crate) fn launch_at(
     *lock(&shared.stop) = Some(stop);
     *lock(&shared.thread) = Some(thread);
     *lock(&shared.ended) = Some(ended);
-    Ok(Node { shared })
+    Ok(Node { shared: shared.into() })
 }
 
 /// Returns the groups that this node has hosted, and of whose logs it has records.
@@ -421,6 +421,7 @@ pub(crate) fn assemble(
         settings: Mutex::new(settings),
         groups,
         sagas: Mutex::new(SortedMap::new()),
+        routes: Mutex::default(),
         transactions,
         all_hosted: AtomicBool::new(false),
         started: Instant::now(),

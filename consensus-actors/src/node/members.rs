@@ -6,12 +6,16 @@ use std::{
 };
 
 use consensus_core::{Index, Membership, NodeId, Status, sorted::SortedMap};
-use serde_json::{Value, json};
 
-use crate::{config::constants::DIRECTORY, group::hosted::Group, node::Shared};
+use crate::{
+    answers::{Member, MemberInGroup, Members, WaitingNode},
+    config::constants::DIRECTORY,
+    group::hosted::Group,
+    node::Shared,
+};
 
 /// Returns the members with their groups, and the state of this node's contact with each.
-pub(crate) async fn describe_members(node: &Shared) -> Value {
+pub(crate) async fn describe_members(node: &Shared) -> Members {
     let hosted: Vec<(String, Arc<Group>)> = {
         let groups = node.groups.all();
         groups.iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect()
@@ -40,7 +44,7 @@ struct GroupView {
     followers: SortedMap<NodeId, Index>,
 }
 
-fn describe(node: &Shared, groups: &[GroupView]) -> Value {
+fn describe(node: &Shared, groups: &[GroupView]) -> Members {
     let peer_table = &node.identity.peer_table;
     let (peers, refusals) = (peer_table.peers(), peer_table.refusals());
     let failure_detector = &node.identity.failure_detector;
@@ -54,55 +58,55 @@ fn describe(node: &Shared, groups: &[GroupView]) -> Value {
         } else {
             peers.get(member).map(|peer| &*peer.address)
         };
-        let parts: Vec<Value> = groups
+        let parts = groups
             .iter()
             .filter(|group| group.status.membership.is_member(*member))
             .map(|group| describe_role(group, *member))
             .collect();
         let last_frame_age = failure_detector.last_frame_age(*member);
-        json!({
-            "id": member.number(),
-            "address": address.filter(|address| !address.is_empty()),
-            "answers_here": is_here,
-            "up": is_here || failure_detector.is_present(*member),
-            "heard_ms_ago": last_frame_age.map(|age| age.as_millis() as u64),
-            "refusal": refusals.get(member).map(|refusal| &*refusal.reason),
-            "groups": parts,
-        })
+        Member {
+            id: member.number(),
+            address: address.filter(|address| !address.is_empty()).map(Into::into),
+            answers_here: is_here,
+            up: is_here || failure_detector.is_present(*member),
+            heard_ms_ago: last_frame_age.map(|age| age.as_millis() as u64),
+            refusal: refusals.get(member).map(|refusal| refusal.reason.to_string()),
+            groups: parts,
+        }
     };
     let waiting: BTreeMap<NodeId, String> = peer_table.waiting();
     let waiting = waiting.iter().filter(|(id, _)| !members.contains(id));
-    json!({
-        "cluster": &*node.cluster,
-        "node": node.id.number(),
-        "standing": peer_table.standing().name(),
-        "members": members.iter().map(describe).collect::<Vec<_>>(),
-        "waiting": waiting
-            .map(|(id, address)| json!({ "id": id.number(), "address": address }))
+    Members {
+        cluster: node.cluster.to_string(),
+        node: node.id.number(),
+        standing: peer_table.standing().name().into(),
+        members: members.iter().map(describe).collect::<Vec<_>>(),
+        waiting: waiting
+            .map(|(id, address)| WaitingNode { id: id.number(), address: address.clone() })
             .collect::<Vec<_>>(),
-        "removed": removed
+        removed: removed
             .iter()
             .filter(|id| !members.contains(id))
             .map(|id| id.number())
             .collect::<Vec<_>>(),
-    })
+    }
 }
 
 /// Describes the role of a member in a group.
-fn describe_role(group: &GroupView, member: NodeId) -> Value {
+fn describe_role(group: &GroupView, member: NodeId) -> MemberInGroup {
     let GroupView { name, status, followers } = group;
     let membership = &status.membership;
     let matched = followers.get(&member);
     let joining = membership.joining().find(|(node, _)| *node == member);
-    json!({
-        "group": name,
-        "role": role(membership, member),
-        "leads": status.leader == Some(member),
-        "matched": matched.map(|matched| matched.0),
-        "behind": matched.map(|matched| status.last.0.saturating_sub(matched.0)),
-        "joining": joining.is_some(),
-        "replaces": joining.and_then(|(_, replaced)| replaced).map(NodeId::number),
-    })
+    MemberInGroup {
+        group: name.clone(),
+        role: role(membership, member).into(),
+        leads: status.leader == Some(member),
+        matched: matched.map(|matched| matched.0),
+        behind: matched.map(|matched| status.last.0.saturating_sub(matched.0)),
+        joining: joining.is_some(),
+        replaces: joining.and_then(|(_, replaced)| replaced).map(NodeId::number),
+    }
 }
 
 /// Returns the role of a member in a group. In a joint configuration, this is its role after the

@@ -88,7 +88,26 @@ use crate::{
 /// actix's.
 #[derive(Clone)]
 pub struct Node {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: SharedHandle,
+}
+
+/// An `Arc<Shared>` whose type is hidden. Otherwise each object file that names a [`Node`] would
+/// have a megabyte of debug information.
+#[derive(Clone)]
+pub(crate) struct SharedHandle(Arc<dyn std::any::Any + Send + Sync>);
+
+impl From<Arc<Shared>> for SharedHandle {
+    fn from(shared: Arc<Shared>) -> Self {
+        Self(Arc::new(shared))
+    }
+}
+
+impl std::ops::Deref for SharedHandle {
+    type Target = Arc<Shared>;
+
+    fn deref(&self) -> &Arc<Shared> {
+        self.0.downcast_ref().expect("it was made of this type")
+    }
 }
 
 /// The data that the node's handles and its HTTP server share.
@@ -113,6 +132,8 @@ pub(crate) struct Shared {
     /// type.
     pub(crate) sagas: Mutex<SortedMap<String, Box<dyn std::any::Any + Send>>>,
     pub(crate) transactions: Arc<TransactionServices>,
+    /// The functions that add the program's routes. Only `api` knows their type.
+    pub(crate) routes: Mutex<Vec<Box<dyn std::any::Any + Send>>>,
     /// Whether all groups are hosted. Until then, an unknown group may still be added.
     all_hosted: AtomicBool,
     started: Instant,
@@ -166,7 +187,7 @@ impl Node {
         const {
             assert!(!S::IS_KEYED, "this state is keyed: host it with `node.family::<..>(name)`");
         }
-        Hosting::new(Arc::clone(&self.shared), name.into())
+        Hosting::new(self.shared.clone(), name.into())
     }
 
     /// Runs until the process is asked to end (Ctrl-C or SIGTERM), then ends the node gracefully,
@@ -178,6 +199,16 @@ impl Node {
     /// # Errors
     /// [`Code::Application`](crate::Code::Application) when signals cannot be awaited.
     pub async fn run(self) -> Result {
+        self.run_boxed().await
+    }
+
+    /// The future is boxed here, so that a program does not compile it again.
+    #[inline(never)]
+    fn run_boxed(self) -> std::pin::Pin<Box<dyn Future<Output = Result> + Send>> {
+        Box::pin(self.run_until_signal())
+    }
+
+    async fn run_until_signal(self) -> Result {
         self.shared.all_hosted.store(true, Ordering::Release);
         self.shared.warn_of_unhosted();
         if self.shared.http.is_some() {
@@ -221,6 +252,8 @@ impl Node {
             thread.join().ok();
         }
         self.shared.identity.peer_table.close();
+        // Routes may own a handle of this node.
+        lock(&self.shared.routes).clear();
     }
 }
 
@@ -264,11 +297,6 @@ impl Shared {
     /// Returns the settings in use.
     pub(crate) fn settings(&self) -> Settings {
         lock(&self.settings).clone()
-    }
-
-    /// Returns the settings in use, and where each comes from.
-    pub(crate) fn configuration(&self) -> serde_json::Value {
-        lock(&self.settings).json()
     }
 
     /// Warns about settings for groups that are not hosted here. A name may be misspelled, or the

@@ -66,7 +66,8 @@ impl Shared {
                 reply_to.send(&self.decide_for_peer(name, value).await);
             }
             Question::Diagnosis => {
-                let text = super::diagnosis::of_node(&self).await.to_string();
+                let text =
+                    crate::answers::to_json(&super::diagnosis::of_node(&self).await).to_string();
                 if text.len() < FRAME_BYTES_MAX * 3 / 4 {
                     reply_to.send(&text);
                 }

@@ -24,8 +24,8 @@ use crate::{
     config::{
         protocols::Protocol,
         table::{
-            CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, THREADS,
-            VERSION_MAX,
+            CLOCK_ERROR_MAX, DEADLINE, ELECTION_TIMEOUT, IDEMPOTENCY_KEY_LIFETIME,
+            IDEMPOTENCY_KEYS_MAX, OWN_THREAD, THREADS, VERSION_MAX,
         },
     },
     group::{
@@ -150,8 +150,11 @@ impl NodeActor {
         config.retry_after = settings.get(&ELECTION_TIMEOUT) / 4;
         config.sync_every = settings.get(&ELECTION_TIMEOUT);
         config.clock_error_max = settings.get(&CLOCK_ERROR_MAX);
-        config.keys_max =
-            usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
+        config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
+        if !settings.is_default(&IDEMPOTENCY_KEYS_MAX) {
+            config.keys_max =
+                usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
+        }
         config.segment_bytes = journal_config(&self.settings).segment_bytes();
         config.version_max = version_max(settings.find(&VERSION_MAX));
 

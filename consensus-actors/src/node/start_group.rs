@@ -19,8 +19,8 @@ use crate::{
         protocols::Protocol,
         table::{
             DEADLINE, DIGEST_EVERY, ELECTION_TIMEOUT, HEARTBEAT, HEURISTIC_AFTER,
-            HEURISTIC_DECISION, IDEMPOTENCY_KEYS_MAX, OWN_THREAD, PROTOCOL, SNAPSHOT_KEEP,
-            SNAPSHOT_STANDBY, THREADS, VERSION_MAX,
+            HEURISTIC_DECISION, IDEMPOTENCY_KEY_LIFETIME, IDEMPOTENCY_KEYS_MAX, OWN_THREAD,
+            PROTOCOL, SNAPSHOT_KEEP, SNAPSHOT_STANDBY, THREADS, VERSION_MAX,
         },
     },
     group::{
@@ -259,8 +259,11 @@ impl NodeActor {
         config.deadline = settings.get(&DEADLINE);
         config.heartbeat = settings.get(&HEARTBEAT);
         config.version_max = version_max(settings.find(&VERSION_MAX));
-        config.keys_max =
-            usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
+        config.key_lifetime = settings.get(&IDEMPOTENCY_KEY_LIFETIME);
+        if !new.kind.keeps_sagas || !settings.is_default(&IDEMPOTENCY_KEYS_MAX) {
+            config.keys_max =
+                usize::try_from(settings.get(&IDEMPOTENCY_KEYS_MAX)).unwrap_or(usize::MAX);
+        }
         config.heuristic = settings.get(&HEURISTIC_DECISION).after(settings.get(&HEURISTIC_AFTER));
         config.faulty_max = signer.map(|signer| signer.verifier().keyring().faulty_max());
         if has_digest(new.kind) {
@@ -319,7 +322,7 @@ impl NodeActor {
             byzantine: signer.map(|signer| self.byzantine_context(signer, &status)),
         };
         let arbiter = own.or_else(|| thread.clone());
-        let replica = (kind.launch)(ReplicaHost::new(context, config, state), arbiter.as_ref());
+        let replica = (kind.launch)(ReplicaHost::boxed(context, config, state), arbiter.as_ref());
         let info = HostedGroupInfo {
             id: group,
             name,

@@ -17,7 +17,11 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     config::protocols::Protocol,
-    group::{hosted::HostedType, named_call::encode_call, replica::Replica},
+    group::{
+        hosted::HostedType,
+        named_call::{encode_command, encode_query},
+        replica::Replica,
+    },
     replicated::{client::Client, simulate::Sim},
     schema,
 };
@@ -96,8 +100,8 @@ impl HostedType {
                 trusted_field: S::TRUSTED_FIELD,
                 digest: |state| state.typed::<S>().state_digest(),
                 schema: schema::state_schema::<S>,
-                encode_command: encode_call::<S::Command>,
-                encode_query: encode_call::<S::Query>,
+                encode_command: encode_command::<S>,
+                encode_query: encode_query::<S>,
                 add_schemas: |arguments, replies| {
                     arguments.add_arguments::<S::Command>(true);
                     arguments.add_arguments::<S::Query>(false);

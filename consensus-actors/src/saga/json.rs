@@ -10,9 +10,12 @@ use super::{
     listed::{Listed, Saga, text},
     tree::{Now, Shown, ShownStep},
 };
-use crate::base::{
-    arguments::to_json,
-    error::{Code, Error, Result},
+use crate::{
+    answers::{SagaDetails, SagaRecord, SagaRow, SagaStep, StepRequest},
+    base::{
+        arguments::to_json,
+        error::{Code, Error, Result},
+    },
 };
 
 /// Parses the id of a saga.
@@ -25,83 +28,83 @@ pub(crate) fn read_id(text: &str) -> Result<SagaId> {
 }
 
 /// Returns the state of a saga.
-pub(crate) fn row(listed: &Listed) -> Value {
-    let Listed { id, definition, records, standing, waits } = listed;
-    let mut told = json!({
-        "id": format!("{:032x}", id.0),
-        "saga": definition,
-        "records": records,
-    });
-    let rest = match standing {
-        None => match waits {
-            None => json!({ "standing": "under_way" }),
-            Some((key, holder)) => json!({
-                "standing": "waiting", "for": key, "held_by": format!("{:032x}", holder.0),
-            }),
-        },
-        Some(Saga::Completed(output)) => {
-            json!({ "standing": "completed", "output": value(output) })
-        }
-        Some(Saga::Compensated { failed, cause }) => {
-            json!({ "standing": "compensated", "failed": failed, "cause": cause })
-        }
-        Some(Saga::Stuck { step, cause, hint }) => {
-            json!({ "standing": "stuck", "step": step, "cause": cause, "hint": hint })
-        }
-        Some(Saga::Abandoned) => json!({ "standing": "abandoned" }),
+pub(crate) fn row(listed: &Listed) -> SagaRow {
+    let hex = |id: &SagaId| format!("{:032x}", id.0);
+    let row = |standing: &str| SagaRow {
+        id: hex(&listed.id),
+        saga: listed.definition.clone(),
+        records: listed.records,
+        standing: standing.into(),
+        ..SagaRow::default()
     };
-    if let (Some(told), Value::Object(rest)) = (told.as_object_mut(), rest) {
-        told.extend(rest);
+    match (listed.standing.clone(), &listed.waits) {
+        (None, None) => row("under_way"),
+        (None, Some((key, holder))) => {
+            SagaRow { r#for: Some(key.clone()), held_by: Some(hex(holder)), ..row("waiting") }
+        }
+        (Some(Saga::Completed(output)), _) => {
+            SagaRow { output: Some(value(&output)), ..row("completed") }
+        }
+        (Some(Saga::Compensated { failed, cause }), _) => {
+            SagaRow { failed: Some(failed), cause: Some(cause), ..row("compensated") }
+        }
+        (Some(Saga::Stuck { step, cause, hint }), _) => {
+            SagaRow { step: Some(step), cause: Some(cause), hint: Some(hint), ..row("stuck") }
+        }
+        (Some(Saga::Abandoned), _) => row("abandoned"),
     }
-    told
 }
 
 /// Returns everything that is known about a saga. Steps in the log have names if the definition is
 /// known.
-pub(crate) fn shown(shown: &Shown, graph: Option<&Graph>) -> Value {
-    let mut told = row(&shown.listed);
-    told["input"] = shown.input.as_ref().map_or(Value::Null, value);
-    told["in_charge"] = shown.in_charge.into();
-    told["is_live"] = shown.is_live.into();
-    told["steps"] = shown.steps.iter().map(step).collect();
-    told["log"] = log(&shown.log, graph);
-    told
+pub(crate) fn shown(shown: &Shown, graph: Option<&Graph>) -> SagaDetails {
+    SagaDetails {
+        row: row(&shown.listed),
+        input: shown.input.as_ref().map_or(Value::Null, value),
+        in_charge: shown.in_charge,
+        is_live: shown.is_live,
+        steps: shown.steps.iter().map(step).collect(),
+        log: shown.log.iter().map(|entry| one(entry, graph)).collect(),
+    }
 }
 
 /// Returns the state of a step.
-fn step(step: &ShownStep) -> Value {
-    json!({
-        "step": step.name,
-        "depth": step.depth,
-        "class": format!("{:?}", step.class).to_lowercase(),
-        "after": step.after,
-        "standing": step.stands.name(),
-        "asked_ms": step.asked.map(millis),
-        "ended_ms": step.ended.map(millis),
-        "undone_ms": step.undone.map(millis),
-        "attempts": step.attempts,
-        "undo_attempts": step.undo_attempts,
-        "refused": step.refused,
-        "now": step.now.map(|now| match now {
-            Now::Asked(of, since) => json!({ "op": of.name(), "asked_ms_ago": millis(since) }),
-            Now::Rests(of, left) => json!({ "op": of.name(), "next_in_ms": millis(left) }),
+fn step(step: &ShownStep) -> SagaStep {
+    SagaStep {
+        step: step.name.clone(),
+        depth: step.depth,
+        class: format!("{:?}", step.class).to_lowercase(),
+        after: step.after.clone(),
+        standing: step.stands.name().into(),
+        asked_ms: step.asked.map(millis),
+        ended_ms: step.ended.map(millis),
+        undone_ms: step.undone.map(millis),
+        attempts: step.attempts,
+        undo_attempts: step.undo_attempts,
+        refused: step.refused,
+        now: step.now.map(|now| match now {
+            Now::Asked(of, since) => StepRequest {
+                op: of.name().into(),
+                asked_ms_ago: Some(millis(since)),
+                next_in_ms: None,
+            },
+            Now::Rests(of, left) => StepRequest {
+                op: of.name().into(),
+                next_in_ms: Some(millis(left)),
+                asked_ms_ago: None,
+            },
         }),
-        "output": step.output.as_ref().map(value),
-        "cause": step.cause,
-    })
+        output: step.output.as_ref().map(value),
+        cause: step.cause.clone(),
+    }
 }
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Returns the records of a log. Steps have names if the definition is known.
-fn log(log: &[Entry], graph: Option<&Graph>) -> Value {
-    log.iter().map(|entry| one(entry, graph)).collect()
-}
-
 /// Returns one record.
-pub(super) fn one(entry: &Entry, graph: Option<&Graph>) -> Value {
+pub(super) fn one(entry: &Entry, graph: Option<&Graph>) -> SagaRecord {
     let name = |step: &StepId| {
         let known = graph.and_then(|graph| graph.step(*step));
         known.map_or_else(|| Value::from(step.0), |step| Value::from(step.name.as_str()))
@@ -136,15 +139,15 @@ pub(super) fn one(entry: &Entry, graph: Option<&Graph>) -> Value {
             Order::Revoke => ("revoke", None, reason.as_str().into()),
         },
     };
-    json!({
-        "seq": entry.seq.0,
-        "epoch": entry.epoch.0,
-        "spent_ms": millis(entry.spent),
-        "record": what,
-        "step": step.map(name),
-        "detail": detail,
-        "attempts": entry.record.attempts().map(|(_, attempts)| attempts),
-    })
+    SagaRecord {
+        seq: entry.seq.0,
+        epoch: entry.epoch.0,
+        spent_ms: millis(entry.spent),
+        record: what.into(),
+        step: step.map_or(Value::Null, name),
+        detail,
+        attempts: entry.record.attempts().map(|(_, attempts)| attempts),
+    }
 }
 
 /// Returns an encoded value as JSON; `null` if it cannot be decoded.

@@ -10,7 +10,8 @@ use crate::{
     base::time::{Time, WallTime},
     contract::error::SubmitError,
     state::replica::{
-        BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, Rejection, copy_reply,
+        BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchReplies, KEY_BYTES_MAX, Rejection,
+        copy_reply,
     },
 };
 
@@ -18,6 +19,8 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(super) struct OpenBatch<W> {
     commands: Vec<Bytes>,
+    /// The idempotency keys of the first commands, as [`Batch::encode_with_keys`] takes them.
+    keys: Vec<Bytes>,
     pub(super) callers: Vec<W>,
     created_at: WallTime,
     deadline: Time,
@@ -26,7 +29,13 @@ pub(super) struct OpenBatch<W> {
 impl<W> Default for OpenBatch<W> {
     fn default() -> Self {
         let (commands, callers) = (Vec::new(), Vec::new());
-        Self { commands, callers, created_at: WallTime::default(), deadline: Time::ZERO }
+        Self {
+            commands,
+            keys: Vec::new(),
+            callers,
+            created_at: WallTime::default(),
+            deadline: Time::ZERO,
+        }
     }
 }
 
@@ -62,17 +71,39 @@ impl<W> Client<W> {
         Ok(())
     }
 
+    /// Starts a command with an idempotency key as [`Self::call_in_batch`] does.
+    pub(crate) fn call_in_batch_once(
+        &mut self,
+        key: Bytes,
+        command: Bytes,
+        caller: W,
+        created_at: WallTime,
+        deadline: Time,
+    ) -> Result<(), (CallError, W)> {
+        if command.len() > BATCH_COMMAND_BYTES_MAX || !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+            return self.call(Ask::Keyed { key, command }, caller, created_at, deadline).map(drop);
+        }
+        self.call_in_batch(command, caller, created_at, deadline)?;
+        self.batch.keys.resize(self.batch.commands.len() - 1, Bytes::new());
+        self.batch.keys.push(key);
+        Ok(())
+    }
+
     /// Makes one call of the collected commands. A single command is sent as it is.
     pub(super) fn close_batch(&mut self) {
-        let OpenBatch { commands, callers, created_at, deadline } = &mut self.batch;
+        let OpenBatch { commands, keys, callers, created_at, deadline } = &mut self.batch;
         let Some(last) = callers.pop() else { return };
-        let (command, earlier_callers) = match commands.len() {
-            1 => (commands.swap_remove(0), Vec::new()),
-            count => (Batch::encode(commands), mem::replace(callers, Vec::with_capacity(count))),
+        let (ask, earlier_callers) = match commands.len() {
+            1 => (ask(keys.pop(), commands.swap_remove(0)), Vec::new()),
+            count => (
+                Ask::Command(Batch::encode_with_keys(commands, keys)),
+                mem::replace(callers, Vec::with_capacity(count)),
+            ),
         };
         commands.clear();
+        keys.clear();
         self.earlier_callers += earlier_callers.len();
-        let call = Call::new(Some(Ask::Command(command)), Some(last), *created_at, Some(*deadline));
+        let call = Call::new(Some(ask), Some(last), *created_at, Some(*deadline));
         self.start(Call { earlier_callers, ..call });
     }
 
@@ -100,17 +131,25 @@ impl<W> Client<W> {
             // The reason may concern only one of the commands.
             Err(
                 CallError::Rejected(Rejection::Malformed)
-                | CallError::Refused(SubmitError::Forbidden),
+                | CallError::Refused(SubmitError::Forbidden | SubmitError::TooManyKeys { .. }),
             ) => {}
             Err(_) if self.bugs.has(Mutant::DoubtfulBatchSplit) => {}
             Err(error) => out.extend(std::iter::repeat(Err(error)).zip(&mut callers).map(finish)),
         }
         let Some(next) = callers.next() else { return };
         let commands = Batch::in_command(&batch).expect("the call was made of a batch");
-        let rest = commands.skip(out.len() - before).zip([next].into_iter().chain(callers));
-        for (command, caller) in rest {
-            let ask = Ask::Command(batch.slice_ref(command));
+        let rest =
+            commands.with_keys().skip(out.len() - before).zip([next].into_iter().chain(callers));
+        for ((key, command), caller) in rest {
+            let ask = ask(key.map(|key| batch.slice_ref(key)), batch.slice_ref(command));
             self.start(Call::new(Some(ask), Some(caller), created_at, deadline));
         }
+    }
+}
+
+fn ask(key: Option<Bytes>, command: Bytes) -> Ask {
+    match key {
+        Some(key) => Ask::Keyed { key, command },
+        None => Ask::Command(command),
     }
 }

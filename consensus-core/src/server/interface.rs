@@ -20,7 +20,7 @@ use crate::{
     state::{
         divergence::{Report, Verdict},
         releases::Release,
-        replica::{AnyReplica, ClockReading, KEYS_MAX, Reply},
+        replica::{AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Reply},
         transaction::{Action, Heuristic},
     },
     storage::snapshot::{Cut, SnapshotId},
@@ -46,6 +46,8 @@ pub struct Config {
     pub version_max: u32,
     /// The number of idempotency keys at which the leader refuses new ones.
     pub keys_max: usize,
+    /// This node's setting for the lifetime of idempotency keys.
+    pub key_lifetime: Duration,
     /// How often replicas compare their states; zero for never.
     pub digest_every: Duration,
     /// What the group decides alone for transactions that stay in doubt.
@@ -74,6 +76,7 @@ impl Config {
             heartbeat: timeout / 10,
             version_max: u32::MAX,
             keys_max: KEYS_MAX,
+            key_lifetime: KEY_LIFETIME,
             digest_every: Duration::ZERO,
             heuristic: None,
             faulty_max: None,

@@ -76,6 +76,11 @@ impl Locks {
         self.queue.take_ready(replica)
     }
 
+    /// Removes the entries whose locks are free once the entry with `ticket` is applied.
+    pub(super) fn take_behind(&mut self, replica: &AnyReplica, ticket: Ticket) -> Vec<Submission> {
+        self.queue.take_behind(replica, ticket)
+    }
+
     pub(super) fn hold_read(&mut self, ticket: Ticket, since: Time) {
         self.reads.push_back((ticket, since));
     }

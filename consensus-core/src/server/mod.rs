@@ -147,7 +147,7 @@ impl<C, R> Server<C, R> {
     }
 
     /// Handles an input.
-    #[inline]
+    #[inline(always)]
     pub fn step(&mut self, now: Now<'_>, input: Input<C, R>, out: &mut Effects<C, R>) {
         match input {
             Input::Call { ask, caller, deadline, may_batch } => {
@@ -318,8 +318,12 @@ impl<C, R> Server<C, R> {
         if let Err(refusal) = self.check_call(now, &ask) {
             return out.push(Effect::Refuse(caller, refusal));
         }
-        let (stamp, deadline) =
-            (self.stamp(now, out), now.time + deadline.unwrap_or(self.config.deadline));
+        let mut limit = deadline.unwrap_or(self.config.deadline);
+        if let Ask::Keyed { .. } = ask {
+            // A later attempt would not find the key of the first one.
+            limit = limit.min(self.replica.key_lifetime());
+        }
+        let (stamp, deadline) = (self.stamp(now, out), now.time + limit);
         // Replicas would end a batch at a locked command.
         let batches = may_batch
             && self.replica.knows_batches()
@@ -328,6 +332,9 @@ impl<C, R> Server<C, R> {
         let started = match ask {
             Ask::Command(command) if batches => {
                 self.client.call_in_batch(command, Some(caller), stamp, deadline)
+            }
+            Ask::Keyed { key, command } if batches && self.replica.knows_keys_in_batches() => {
+                self.client.call_in_batch_once(key, command, Some(caller), stamp, deadline)
             }
             ask => self
                 .client
@@ -456,7 +463,13 @@ impl<C, R> Server<C, R> {
                 if let Some(commands) = commands {
                     self.decoded.keep(entry.ticket, commands, entry.command.len());
                 }
+                let ticket = entry.ticket;
                 self.propose(now, entry, out);
+                if !self.locks.is_empty() {
+                    for entry in self.locks.take_behind(&self.replica, ticket) {
+                        self.propose(now, entry, out);
+                    }
+                }
             }
             transaction::Admission::Waits => {}
             transaction::Admission::Answered(ticket, answer) => {
@@ -504,7 +517,9 @@ impl<C, R> Server<C, R> {
     }
 
     fn on_flush(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        let stamp = self.stamp(now, out);
+        if self.stamps.is_due(now.time, self.replica.now()) {
+            self.stamp(now, out);
+        }
         self.report_behind(out);
         if self.releases.set_versions(self.replica.versions()) {
             out.push(Effect::Note(Event::ReleasesChanged));
@@ -513,7 +528,10 @@ impl<C, R> Server<C, R> {
             self.review_releases(now, out);
         }
         self.check_caught_up(now, out);
-        self.client.flush(now.time, stamp, &mut self.unsent.client);
+        let stamp = self.stamps.latest();
+        if !self.client.is_idle() {
+            self.client.flush(now.time, stamp, &mut self.unsent.client);
+        }
         // Requests that are refused at once produce new effects.
         while !self.unsent.client.is_empty() {
             let mut effects = mem::take(&mut self.unsent.client);
@@ -534,8 +552,10 @@ impl<C, R> Server<C, R> {
         if !reads.is_empty() {
             out.push(Effect::Protocol(ProtocolInput::Read(mem::take(reads))));
         }
-        for (ticket, admin) in admins.drain(..) {
-            out.push(Effect::Protocol(ProtocolInput::Admin(ticket, admin)));
+        if !admins.is_empty() {
+            for (ticket, admin) in admins.drain(..) {
+                out.push(Effect::Protocol(ProtocolInput::Admin(ticket, admin)));
+            }
         }
     }
 

@@ -18,6 +18,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) struct MemberReleases {
     node: NodeId,
     known: Releases,
+    key_lifetime: Duration,
     /// When the leader must check next whether it has to act.
     review_at: Option<Time>,
     /// The group's versions that the host knows of.
@@ -26,10 +27,17 @@ pub(super) struct MemberReleases {
 
 impl MemberReleases {
     pub(super) fn new(config: &Config, replica: &AnyReplica) -> Self {
-        let own = Release::of_type(replica.state_type(), replica.program());
+        let own = Release::of_type(replica.state_type(), replica.program())
+            .with_key_lifetime(config.key_lifetime);
         let known =
             Releases::new(own, config.version_max).tolerating(config.faulty_max.unwrap_or(0));
-        Self { node: config.node, known, review_at: None, reported: Versions::FIRST }
+        Self {
+            node: config.node,
+            known,
+            key_lifetime: config.key_lifetime,
+            review_at: None,
+            reported: Versions::FIRST,
+        }
     }
 
     pub(super) fn known(&self) -> &Releases {
@@ -74,9 +82,12 @@ impl MemberReleases {
     /// Returns what the leader must do. If there is something, it is reviewed again later.
     pub(super) fn duty(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<Duty> {
         let is_present = |peer| now.node.is_present(peer);
-        let duty = self.known.duty(replica, (self.node, &now.node.membership()), is_present)?;
-        self.review_at = Some(now.time + RETRY);
-        Some(duty)
+        let duty = self.known.duty(replica, (self.node, &now.node.membership()), is_present);
+        // A member with another key lifetime may go down, which no input reports.
+        if duty.is_some() || replica.key_lifetime() != self.key_lifetime {
+            self.review_at = Some(now.time + RETRY);
+        }
+        duty
     }
 
     /// Checks a command before it is sent, because a leader of the first release checks none.

@@ -11,6 +11,9 @@ use crate::{
 /// The first version of the framework in which replicas know `GroupCommand::Advance`.
 const ADVANCES_FROM: u32 = 1;
 
+/// The time in the log has jumped if it is this far ahead of the latest time stamp.
+const JUMP_MILLISECONDS: u64 = 100;
+
 pub(super) struct Stamps {
     clocks: VoterClocks,
     /// How often the peers' reports are evaluated. Their readings are advanced in between.
@@ -40,6 +43,12 @@ impl Stamps {
     #[inline]
     pub(super) fn is_current(&self, now: Time, log: WallTime) -> bool {
         now == self.read_at && now < self.due && log <= self.latest
+    }
+
+    /// Returns whether the clocks must be read although no command needs a time stamp.
+    #[inline]
+    pub(super) fn is_due(&self, now: Time, log: WallTime) -> bool {
+        now >= self.due || log.0.saturating_sub(self.latest.0) > JUMP_MILLISECONDS
     }
 
     /// Reads the clocks. Returns whether the time stamp may have jumped.

@@ -187,9 +187,17 @@ impl<'a> Replay<'a> {
             return self.check_execution(index, identity, command, reply);
         };
         // The client sends the commands without a reply again, as new requests.
-        for (place, (single, reply)) in batch.zip(BatchReplies::new(replies)).enumerate() {
-            let reply = reply.map(Bytes::copy_from_slice);
-            self.check_execution(index, identity.at(place), command.slice_ref(single), &reply)?;
+        for (place, ((key, single), reply)) in
+            batch.with_keys().zip(BatchReplies::new(replies)).enumerate()
+        {
+            let own =
+                key.map_or_else(|| identity.at(place), |key| Identity::Key(command.slice_ref(key)));
+            let (single, reply) = (command.slice_ref(single), reply.map(Bytes::copy_from_slice));
+            if reply != Err(Rejection::KeyReused)
+                || !self.may_refuse(Rejection::KeyReused, true, &own, &single)
+            {
+                self.check_execution(index, own, single, &reply)?;
+            }
         }
         Ok(())
     }
@@ -346,6 +354,8 @@ impl<'a> Replay<'a> {
                 self.now = WallTime(self.now.0 + by);
                 return encode_reply(&mut Vec::new(), &self.now.0, true);
             }
+            // No key expires within a run.
+            GroupCommand::KeyLifetime(_) => return encode_reply(&mut Vec::new(), &(), true),
             GroupCommand::Transaction(_) => return Err(Rejection::Malformed),
         };
         if to.program > self.versions.program || self.fields.is_empty() {

@@ -98,6 +98,9 @@ impl<P: LogProtocol> World<'_, P> {
         config.heartbeat = environment.heartbeat;
         config.keys_max = serving.keys_max.unwrap_or(config.keys_max);
         config.digest_every = serving.digest_every;
+        if serving.keys_max.is_some() && self.script.byzantine.is_none() {
+            config.key_lifetime *= 2;
+        }
         config.faulty_max = self.script.byzantine.as_ref().map(|it| it.faulty_max());
         let host = self.host(node);
         config.first_attempt = Attempt(1 | host.machine.generation << 32);
@@ -175,7 +178,7 @@ impl<P: LogProtocol> World<'_, P> {
         caller: Caller,
         deadline: Duration,
     ) {
-        let may_batch = matches!(&ask, Ask::Command(command) if self.workload.may_batch(command));
+        let may_batch = matches!(&ask, Ask::Command(command) | Ask::Keyed { command, .. } if self.workload.may_batch(command));
         if self.host(node).new_calls.is_empty() {
             self.schedule_delivery(node, Event::StartCalls);
         }
@@ -449,7 +452,10 @@ impl<P: LogProtocol> World<'_, P> {
         let (Some(identity), Some(host)) = (identity, self.hosts.get(&node)) else { return };
         for (place, caller) in host.server.callers(call).enumerate() {
             if let Caller::Operation(operation) = caller {
-                self.engine.operations.identify(*operation, identity.at(place));
+                let key = self.engine.operations.get(*operation).and_then(|it| it.key.clone());
+                self.engine
+                    .operations
+                    .identify(*operation, key.map_or_else(|| identity.at(place), Identity::Key));
             }
         }
     }

@@ -2,16 +2,17 @@
 
 use bytes::Bytes;
 use consensus_core::{
-    Cx, Decided, GroupId, Index, Interface, StateMachine, WallTime,
-    codec::Encode,
+    Cx, Decided, GroupId, Index, Interface, Members, StateMachine, WallTime,
+    codec::{Decode, Encode},
+    releases::{Duty, Release, Releases},
     replica::{
-        Body, GroupCommand, KEY_LIFETIME, LONG_REPLIES_BYTES_MAX, Rejection, Replica, Reply,
-        SHORT_REPLY_BYTES, Versions,
+        Batch, BatchReplies, Body, GroupCommand, KEY_LIFETIME, KEY_SETTINGS_FROM,
+        LONG_REPLIES_BYTES_MAX, Rejection, Replica, Reply, SHORT_REPLY_BYTES, Versions,
     },
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{bug, kv};
+use crate::{bug, kv, node::id};
 
 const NOON: WallTime = WallTime(43_200_000);
 
@@ -84,7 +85,10 @@ fn apply(replica: &mut Replica<Pages>, key: &str, at: WallTime, command: Bytes) 
 
 fn entry(key: &str, at: WallTime, command: Bytes) -> Bytes {
     let key = Bytes::copy_from_slice(key.as_bytes());
-    kv::envelope(at, Body::Keyed { key, digest: command.len() as u128, command })
+    kv::envelope(
+        at,
+        Body::Keyed { key, digest: twox_hash::XxHash3_128::oneshot(&command), command },
+    )
 }
 
 fn write(replica: &mut Replica<Pages>, key: &str, length: usize) -> Reply {
@@ -168,4 +172,99 @@ fn quoted_key_equals_the_unquoted_one() {
     assert_eq!(write(&mut replica, r#""b""#, 5).map(|reply| reply.len()), Ok(6));
     assert_ne!(write(&mut replica, r#""a""#, 4), first);
     assert_eq!(replica.machine().written, 3);
+}
+
+fn batch(calls: &[(&str, usize)]) -> Bytes {
+    let (keys, commands): (Vec<_>, Vec<_>) = calls
+        .iter()
+        .map(|(key, length)| (Bytes::from(key.to_string()), kv::encode(length)))
+        .unzip();
+    Batch::encode_with_keys(&commands, &keys)
+}
+
+// Goal: a key in a batch is the same key as in another batch, in the same one, or in no batch. It
+// also counts for the limit.
+#[test]
+pub(crate) fn keys_count_in_batches() {
+    let mut replica = raised();
+    write(&mut replica, "a", 1).unwrap();
+    let calls = batch(&[("a", 1), ("b", 2), ("", 3), ("b", 2), ("b", 9), ("", 4)]);
+    assert!(replica.lacks_room_for_key(&entry("a", NOON, calls.clone()), 2));
+    for (name, written) in [("first", 4), ("second", 6)] {
+        let replies = apply(&mut replica, name, NOON, calls.clone()).unwrap();
+        let lengths =
+            Vec::from_iter(BatchReplies::new(&replies).map(|it| it.map(|it| it.len() - 1)));
+        assert_eq!(lengths, [Ok(1), Ok(2), Ok(3), Ok(2), Err(Rejection::KeyReused), Ok(4)]);
+        assert_eq!(write(&mut replica, "b", 2), Ok(kv::encode(&"xx")));
+        assert_eq!(replica.machine().written, written);
+    }
+    assert!(!replica.lacks_room_for_key(&entry("a", NOON, calls), 2));
+}
+
+// Goal: a replica applies no entry that a member with the previous release could not read.
+#[test]
+pub(crate) fn new_entries_need_all_members() {
+    for command in [batch(&[("a", 1)]), GroupCommand::KeyLifetime(KEY_LIFETIME).encoded().into()] {
+        let mut replica = bug::replica(Replica::<Pages>::new(GroupId(3)));
+        let mut to = Versions::known(1);
+        to.framework = KEY_SETTINGS_FROM - 1;
+        apply(
+            &mut replica,
+            "",
+            NOON,
+            GroupCommand::Raise { to, fields: Vec::new() }.encoded().into(),
+        )
+        .unwrap();
+        assert!(replica.check(&entry("k", NOON, command.clone())).is_err());
+        let reply = replica.apply(&Decided {
+            index: Index(2),
+            command: Some(entry("k", NOON, command)),
+            ticket: None,
+        });
+        assert!(reply.is_none_or(|reply| reply.is_err()));
+    }
+}
+
+// Goal: a new lifetime holds for the stored keys, also after a snapshot of many keys. The forecast
+// follows the last minute.
+#[test]
+pub(crate) fn keys_expire_by_the_lifetime_in_the_log() {
+    let (mut replica, mut saved, hour) = (raised(), Vec::new(), KEY_LIFETIME / 24);
+    (0..4_998).for_each(|key| drop(write(&mut replica, &key.to_string(), key % 200)));
+    apply(&mut replica, "set", NOON, GroupCommand::KeyLifetime(hour).encoded().into()).unwrap();
+    replica.save(&mut saved).unwrap();
+    for mut replica in [replica, Replica::restore(GroupId(3), &mut &*saved).unwrap()] {
+        let usage = [NOON, NOON + hour, NOON + hour * 2].map(|it| replica.key_usage(it));
+        assert_eq!(usage.map(|it| (it.kept, it.forecast)), [(5_000, 300_000), (5_000, 0), (0, 0)]);
+        for key in 0..4_998 {
+            let reply =
+                apply(&mut replica, &key.to_string(), NOON + hour, kv::encode(&(key % 200)));
+            assert_eq!(reply, Ok(kv::encode(&"x".repeat(key % 200))));
+        }
+        assert_eq!(replica.machine().written, 4_998);
+        apply(&mut replica, "0", WallTime((NOON + hour).0 + 1), kv::encode(&0)).unwrap();
+        assert_eq!(replica.machine().written, 4_999);
+    }
+}
+
+// Goal: the leader sets a lifetime only if a majority, and each member that is up, has the setting.
+#[test]
+pub(crate) fn key_lifetime_changes_when_members_agree() {
+    let (replica, day, hour) = (raised(), KEY_LIFETIME, KEY_LIFETIME / 24);
+    let release = |lifetime| Release::of::<Pages>(replica.program()).with_key_lifetime(lifetime);
+    let members = Members::new([1, 2, 3].map(id)).unwrap().into();
+    for (peers, up_to, is_set) in [
+        ([hour, hour], 3, true),
+        ([hour, day], 3, false),
+        ([hour, day], 2, true),
+        ([day, day], 1, false),
+    ] {
+        let mut releases = Releases::new(release(hour), u32::MAX);
+        for (peer, lifetime) in (2..).zip(peers) {
+            releases
+                .hear(id(peer), Release::decode_all(release(lifetime).encoded().into()).unwrap());
+        }
+        let duty = releases.duty(&replica, (id(1), &members), |node| node <= id(up_to));
+        assert_eq!(duty, is_set.then_some(Duty::Raise(GroupCommand::KeyLifetime(hour))));
+    }
 }

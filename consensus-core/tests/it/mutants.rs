@@ -188,8 +188,23 @@ fn test(bug: Bug) -> fn() {
                 batch_with_unknown_outcome_is_not_split,
             }
         ),
-        Bug::Replica(mutant @ replica::Mutant::KeyGoesWithReply) => {
-            named!(mutant.test(), keys { key_outlives_its_reply })
+        Bug::Replica(
+            mutant @ (replica::Mutant::KeyGoesWithReply
+            | replica::Mutant::BatchIgnoresKeys
+            | replica::Mutant::KeyedBatchBeforeRaise
+            | replica::Mutant::KeyLifetimeNotSaved
+            | replica::Mutant::LeaderAloneSetsKeyLifetime),
+        ) => {
+            named!(
+                mutant.test(),
+                keys {
+                    key_outlives_its_reply,
+                    keys_count_in_batches,
+                    new_entries_need_all_members,
+                    keys_expire_by_the_lifetime_in_the_log,
+                    key_lifetime_changes_when_members_agree
+                }
+            )
         }
         Bug::Replica(mutant) => named!(
             mutant.test(),

@@ -32,6 +32,7 @@ pub(crate) fn harmful_commands_are_refused() {
     let entries = [
         Bytes::from_static(b"no envelope"),
         keyed(vec![7]),
+        keyed(GroupCommand::KeyLifetime(TIMEOUT).encoded()),
         keyed(GroupCommand::Advance { to: WallTime(u64::MAX) }.encoded()),
         keyed(GroupCommand::PassOver { index: Index(1) }.encoded()),
         keyed(GroupCommand::Raise { to: Versions::known(9), fields: Vec::new() }.encoded()),

@@ -16,8 +16,8 @@ fn snippets_are_compiled() {
         let path = folder.join(path);
         fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     };
-    let examples = ["counter.rs", "queue.rs"].map(read);
-    for page in ["../README.md", "../docs/guide.md"] {
+    let examples = ["counter.rs", "queue.rs", "booking.rs"].map(read);
+    for page in ["../README.md", "../docs/guide.md", "../docs/testing.md"] {
         let text = read(page);
         let snippets: Vec<&str> = text.split("```rust\n").skip(1).collect();
         assert!(!snippets.is_empty(), "{page} has snippets");
@@ -30,6 +30,44 @@ fn snippets_are_compiled() {
             assert!(examples.iter().any(stands_in), "{page}: no example has {snippet:#?}");
         }
     }
+}
+
+// Goal: the contents list every page, and each link between pages leads to a file and a heading.
+#[test]
+fn links_of_the_manual_lead_somewhere() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let contents = fs::read_to_string(root.join("docs/README.md")).unwrap();
+    let anchor = |heading: &str| {
+        heading
+            .trim_start_matches(['#', ' '])
+            .to_lowercase()
+            .replace(' ', "-")
+            .replace(|it: char| !it.is_alphanumeric() && !"-_".contains(it), "")
+    };
+    let mut broken = Vec::new();
+    for folder in ["", "docs", "docs/protocols"].map(|it| root.join(it)) {
+        let files = fs::read_dir(&folder).unwrap().map(|it| it.unwrap().path());
+        for page in files.filter(|it| it.extension().is_some_and(|it| it == "md")) {
+            let name = page.file_name().unwrap().to_str().unwrap();
+            assert!(contents.contains(&format!("{name})")), "docs/README.md lacks {name}");
+            let text = fs::read_to_string(&page).unwrap();
+            let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+            for link in links.filter(|it| !it.starts_with("http")) {
+                let (file, place) = link.split_once('#').unwrap_or((link, ""));
+                let target = folder.join(if file.is_empty() { name } else { file });
+                let has_heading = || {
+                    fs::read_to_string(&target)
+                        .unwrap()
+                        .lines()
+                        .any(|it| it.starts_with('#') && anchor(it) == place)
+                };
+                if !target.exists() || !place.is_empty() && !has_heading() {
+                    broken.push(format!("{name}: {link}"));
+                }
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
 }
 
 /// Returns the pitfall codes in a text, such as `RAFT-P17`.

@@ -9,7 +9,7 @@ use super::{
     options::{Output, PassOver, TransferLeader},
     say,
 };
-use crate::base::error::Result;
+use crate::{answers::Transferred, base::error::Result};
 
 /// Transfers the leadership of a group or a family, and prints the new leaders.
 pub(super) fn transfer_leader(options: &TransferLeader) -> Result<ExitCode> {
@@ -23,8 +23,8 @@ pub(super) fn transfer_leader(options: &TransferLeader) -> Result<ExitCode> {
         say(&body);
         return Ok(ExitCode::SUCCESS);
     }
-    for (group, body) in by_group(&body, &options.group) {
-        match body["leader"].as_u64() {
+    for (group, Transferred { leader }) in by_group(&body, &options.group)? {
+        match leader {
             Some(leader) => say(format_args!("n{leader} leads {group}")),
             None => say(format_args!("{group} has transferred its leadership")),
         }

@@ -7,11 +7,14 @@ use serde_json::Value;
 
 use super::{
     http,
-    json::{items, plain_text},
+    json::{plain_text, typed},
     options::{self, Output},
     say, warn,
 };
-use crate::base::error::{Code, Error, Result};
+use crate::{
+    answers::{Interface, Problem, Reply, to_json},
+    base::error::{Code, Error, Result},
+};
 
 /// Calls a command or query. Returns exit code 0 with the reply, 1 if the call failed or was not
 /// applied, and 3 if the outcome is unknown.
@@ -21,18 +24,18 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
     if status != 200 {
         return Ok(print_error(&interface, options.target.output));
     }
-    let queries = items(&interface, "queries");
-    let named = |operation: &&Value| operation.get("name").and_then(Value::as_str) == Some(name);
+    let Interface { queries, deadline_ms, .. } = typed(&interface)?;
     // The node finishes the call at the group's deadline, and its answer arrives a little later.
-    let deadline = interface.get("deadline_ms").and_then(Value::as_u64).unwrap_or_default();
-    let time_limit = http::TIME_LIMIT.max(Duration::from_millis(deadline) + http::TIME_LIMIT / 3);
+
+    let time_limit =
+        http::TIME_LIMIT.max(Duration::from_millis(deadline_ms) + http::TIME_LIMIT / 3);
     let path = |kind| match &options.key {
         Some(key) => http::path(&["v1", "groups", group, "keys", key, kind, name]),
         None => http::path(&["v1", "groups", group, kind, name]),
     };
     // An unknown name is sent as a command, and the node's error lists the known names.
     let mut headers = options.headers().map_err(|text| Error::new(Code::InvalidArgument, text))?;
-    let (status, body) = if queries.clone().find(named).is_some() {
+    let (status, body) = if queries.iter().any(|query| query.name == *name) {
         if options.write.is_some() {
             let message = format!("{name:?} is a query, and --write applies to commands only");
             return Err(Error::new(Code::InvalidArgument, message));
@@ -50,7 +53,7 @@ pub(super) fn call(options: &options::Call) -> Result<ExitCode> {
     }
     match options.target.output {
         Output::Json => say(&body),
-        Output::Table => print_reply(body.get("reply").unwrap_or(&Value::Null)),
+        Output::Table => print_reply(&typed::<Reply>(&body)?.reply),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -72,15 +75,19 @@ pub(super) fn delete(options: &options::Delete) -> Result<ExitCode> {
 
 /// Prints an error and returns the exit code for its outcome.
 pub(super) fn print_error(problem: &Value, output: Output) -> ExitCode {
-    let text = |name: &str| problem.get(name).and_then(Value::as_str).unwrap_or_default();
+    let Problem { code, detail, outcome, .. } = typed(problem).unwrap_or_default();
     match output {
         Output::Json => say(problem),
         Output::Table => {
-            let (code, detail, outcome) = (text("code"), text("detail"), text("outcome"));
+            let outcome = outcome.map(|it| plain_text(&to_json(&it))).unwrap_or_default();
             warn(format_args!("error: {code} {detail} ({outcome})"));
         }
     }
-    if text("outcome") == "unknown" { ExitCode::from(3) } else { ExitCode::FAILURE }
+    if outcome == Some(consensus_core::Outcome::Unknown) {
+        ExitCode::from(3)
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Prints a reply: a list of lists as a table, a text without quotes, and all other values as JSON.

@@ -18,11 +18,12 @@ use super::{
     call::print_error,
     endpoint::Endpoint,
     http::{self, Answer},
+    json::typed,
     members,
     options::{AcceptLoss, Add, Changing, Demote, Output, Promote, Remove, Replace},
     say, warn,
 };
-use crate::base::error::Result;
+use crate::{answers::Change, base::error::Result};
 
 /// The interval at which a change in progress is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -105,13 +106,12 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
     if status >= 300 {
         return Ok(print_error(&preview, output));
     }
-    let effect = preview.get("effect").and_then(Value::as_str).unwrap_or_default();
-    let is_done = preview.get("done") == Some(&Value::Bool(true));
+    let Change { effect, done: is_done, .. } = typed(&preview)?;
     if is_done || options.yes {
         if output == Output::Table {
             say(effect);
         }
-    } else if !is_confirmed(effect)? {
+    } else if !is_confirmed(&effect)? {
         return Ok(ExitCode::from(USAGE));
     }
 
@@ -123,7 +123,7 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
             return Ok(print_error(&body, output));
         }
         let is_over = Instant::now() >= until;
-        let is_done = body.get("done") == Some(&Value::Bool(true));
+        let is_done = typed::<Change>(&body)?.done;
         if is_done || is_over {
             return Ok(finish(&body, is_done, output));
         }
@@ -163,7 +163,7 @@ fn is_confirmed(effect: &str) -> Result<bool> {
 /// Prints how far the new node has caught up, as the called node knows it.
 fn show_progress(addr: &Endpoint, request: &Request, shown: &mut String) -> Result {
     let Some(new_node) = request.new_node else { return Ok(()) };
-    let line = match members::behind(&members::request_members(addr)?, new_node) {
+    let line = match members::behind(&members::request_members(addr)?.0, new_node) {
         Some(0) => format!("n{new_node} has caught up"),
         Some(behind) => format!("n{new_node} is catching up: {behind} entries behind"),
         None => format!("n{new_node} is catching up"),

@@ -6,12 +6,20 @@ use serde_json::Value;
 
 use super::{
     USAGE, flags, http,
+    json::typed,
     options::{Config, ConfigVerb, Output, Show, Target},
     report_error, say, serve,
 };
 use crate::{
+    answers::to_json,
     base::error::{Code, Error, Result},
-    config::{Layers, join_names, table::ID, toml_string},
+    config::{
+        Layers,
+        effective::{ShownSetting, ShownSettings},
+        join_names,
+        table::ID,
+        toml_string,
+    },
 };
 
 /// Shows or checks the configuration. If it is invalid, prints all errors and returns exit code 2.
@@ -21,7 +29,7 @@ pub(super) fn config(options: &Config) -> Result<ExitCode> {
             print(&request_settings(addr, &show.settings)?, show);
             Ok(())
         }
-        ConfigVerb::Show(show) => show.settings.0.read().map(|layers| print(&layers.json(), show)),
+        ConfigVerb::Show(show) => show.settings.0.read().map(|layers| print(&layers.shown(), show)),
         ConfigVerb::Check(check) => check.settings.0.read().and_then(|layers| verify(&layers)),
     };
     Ok(match problems {
@@ -66,55 +74,54 @@ fn verify(layers: &Layers) -> Result<(), Vec<Error>> {
 }
 
 /// Requests the effective settings from a running node.
-fn request_settings(addr: &str, settings: &flags::Settings) -> Result<Value> {
+fn request_settings(addr: &str, settings: &flags::Settings) -> Result<ShownSettings> {
     if settings.0.file.is_some() || !settings.0.flags.is_empty() {
         let message = "--addr shows the settings of a running node; give no other settings with it";
         return Err(Error::new(Code::Config, message));
     }
     let target = Target { addr: Some(addr.to_owned()), ..Target::default() };
     let (code, body) = http::get(&target.address()?, "/v1/config", &[])?;
-    if code == 200 && body.get("settings").is_some_and(Value::is_array) {
-        return Ok(body);
+    if code == 200
+        && let Ok(settings) = typed(&body)
+    {
+        return Ok(settings);
     }
     let message = format!("the server at {addr} is not a node; check --addr");
     Err(Error::new(Code::Unreachable, message))
 }
 
-fn print(settings: &Value, show: &Show) {
+fn print(settings: &ShownSettings, show: &Show) {
     match show.output {
-        Output::Json => say(settings),
-        Output::Table => {
-            let rows = settings.get("settings").and_then(Value::as_array);
-            print_file(rows.map(Vec::as_slice).unwrap_or_default(), show.origin);
-        }
+        Output::Json => say(to_json(settings)),
+        Output::Table => print_file(&settings.settings, show.origin),
     }
 }
 
 /// Prints the settings as a configuration file. With `origin`, the source follows each value.
-fn print_file(rows: &[Value], origin: bool) {
+fn print_file(rows: &[ShownSetting], origin: bool) {
     let lines: Vec<String> = rows.iter().map(line).collect();
     let width = lines.iter().map(|line| line.chars().count()).max().unwrap_or_default();
     let mut above = String::new();
     for (row, line) in rows.iter().zip(&lines) {
-        let parts = row["section"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let parts = row.section.iter().map(String::as_str);
         let section = parts.map(name).collect::<Vec<_>>().join(".");
         if section != above {
             say(format_args!("\n[{section}]"));
             above = section;
         }
-        match row["origin"].as_str().filter(|_| origin) {
+        match row.origin.as_ref().filter(|_| origin) {
             Some(origin) => say(format_args!("{line:width$}  # {origin}")),
             None => say(line),
         }
     }
 }
 
-fn line(row: &Value) -> String {
-    let name = name(row["name"].as_str().unwrap_or_default());
-    match &row["value"] {
-        Value::Null => format!("# {name} is not set"),
-        Value::String(text) => format!("{name} = {}", toml_string(text)),
-        value => format!("{name} = {value}"),
+fn line(row: &ShownSetting) -> String {
+    let name = name(&row.name);
+    match &row.value {
+        None => format!("# {name} is not set"),
+        Some(Value::String(text)) => format!("{name} = {}", toml_string(text)),
+        Some(value) => format!("{name} = {value}"),
     }
 }
 

@@ -3,17 +3,19 @@
 use std::{collections::BTreeSet, process::ExitCode};
 
 use clap::Subcommand;
-use serde_json::Value;
 
 use super::{
     call::print_error,
     endpoint::Endpoint,
     http,
-    json::items,
+    json::typed,
     options::{Output, Target},
     say, warn,
 };
-use crate::base::error::{Code, Error, Result};
+use crate::{
+    answers::NodeStatus,
+    base::error::{Code, Error, Result},
+};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum DevVerb {
@@ -78,6 +80,6 @@ fn members(base_port: u16) -> Result<BTreeSet<u16>> {
         let message = "no `dev` cluster answers; start one, or give its --base-port";
         Error::new(Code::Unreachable, message)
     })?;
-    let ids = items(&status, "groups").flat_map(|group| items(group, "members"));
-    Ok(ids.filter_map(Value::as_u64).filter(|id| *id < 100).map(|id| id as u16).collect())
+    let ids = typed::<NodeStatus>(&status)?.groups.into_iter().flat_map(|group| group.members);
+    Ok(ids.filter(|id| *id < 100).map(|id| id as u16).collect())
 }

@@ -4,8 +4,17 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
-use super::{call, http, json::plain_text, options, options::Output, say};
-use crate::base::error::{Code, Error, Result};
+use super::{
+    call, http,
+    json::{plain_text, typed},
+    options,
+    options::Output,
+    say,
+};
+use crate::{
+    answers::Decided,
+    base::error::{Code, Error, Result},
+};
 
 /// Decides on a value, or shows the decided one. Returns exit code 0 with the value, 1 if there is
 /// none, and 3 if the outcome is unknown.
@@ -33,7 +42,7 @@ pub(super) fn decide(options: &options::Decide) -> Result<ExitCode> {
     }
     match options.target.output {
         Output::Json => say(&body),
-        Output::Table => say(plain_text(body.get("value").unwrap_or(&Value::Null))),
+        Output::Table => say(plain_text(&typed::<Decided>(&body)?.value)),
     }
     Ok(ExitCode::SUCCESS)
 }

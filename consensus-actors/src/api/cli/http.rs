@@ -6,8 +6,11 @@ use consensus_core::Outcome;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use super::endpoint::Endpoint;
-use crate::base::error::{Code, Error, Result};
+use super::{endpoint::Endpoint, json::typed};
+use crate::{
+    answers::Problem,
+    base::error::{Code, Error, Result},
+};
 
 /// How long a node may take to answer. It is longer than the node's own limit for a call.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(15);
@@ -105,11 +108,13 @@ pub(super) fn read(
         let message = format!("the server at {addr} is not a node: {error}; check --addr");
         Error::new(Code::Unreachable, message)
     })?;
+    let problem: Problem =
+        if status >= 400 { typed(&body).unwrap_or_default() } else { Problem::default() };
     match [Code::Unauthenticated, Code::Forbidden]
         .into_iter()
-        .find(|it| body["code"] == it.as_str())
+        .find(|it| problem.code == it.as_str())
     {
-        Some(code) => Err(Error::new(code, body["detail"].as_str().unwrap_or_default())),
+        Some(code) => Err(Error::new(code, problem.detail)),
         None => Ok((status, body)),
     }
 }

@@ -18,6 +18,8 @@ mod keys;
 mod members;
 mod options;
 mod recover;
+#[cfg(test)]
+mod reference_tests;
 mod saga;
 mod serve;
 mod snapshot;
@@ -54,6 +56,10 @@ where
     F: FnOnce(Node) -> Fut + Send + 'static,
     Fut: Future<Output = Result>,
 {
+    run_verb(name, version, Box::new(|node| Box::pin(run(node))))
+}
+
+fn run_verb(name: &'static str, version: &'static str, run: serve::Program<'_>) -> ExitCode {
     let application = Application { name, version };
     crate::node::diagnosis::PROGRAM_RELEASE.set(version).ok();
     let command = Options::command().name(name).bin_name(name).version(application.version);

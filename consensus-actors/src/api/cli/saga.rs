@@ -10,11 +10,14 @@ use super::{
     call::print_error,
     endpoint::Endpoint,
     http,
-    json::items,
+    json::typed,
     options::{Output, Target},
     say,
 };
-use crate::base::error::Result;
+use crate::{
+    answers::{Done, SagaDetails, SagaRow, SagaStep, Sagas, StepRequest},
+    base::error::Result,
+};
 
 #[derive(Debug, Args)]
 pub(super) struct Options {
@@ -110,12 +113,12 @@ pub(super) fn saga(options: &Options) -> Result<ExitCode> {
     }
     match (output, &options.verb) {
         (Output::Json, _) => say(&body),
-        (Output::Table, Verb::List { .. }) => print_list(&body),
-        (Output::Table, Verb::Show(_)) => print_one(&body),
+        (Output::Table, Verb::List { .. }) => print_list(typed(&body)?),
+        (Output::Table, Verb::Show(_)) => print_one(typed(&body)?),
         (
             Output::Table,
             Verb::Retry(_) | Verb::Skip { .. } | Verb::Cancel(_) | Verb::Abandon(_),
-        ) => say(format_args!("done: {}", text(&body, "done"))),
+        ) => say(format_args!("done: {}", typed::<Done>(&body)?.done)),
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -133,57 +136,77 @@ fn send_request(
 }
 
 /// Returns a text without quotes, an empty text for a missing value, and all other values as JSON.
-fn text(value: &Value, name: &str) -> String {
-    match value.get(name) {
-        None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => text.clone(),
-        Some(other) => other.to_string(),
+fn text(value: impl Into<Value>) -> String {
+    match value.into() {
+        Value::Null => String::new(),
+        value => super::json::plain_text(&value),
     }
 }
 
-fn print_list(body: &Value) {
+fn print_list(list: Sagas) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["ID", "SAGA", "RECORDS", "STATE", "STEP", "CAUSE", "WAITS FOR"]);
-    for saga in items(body, "sagas") {
-        let columns = ["id", "saga", "records", "standing", "step", "cause"];
-        let columns = columns.map(|column| text(saga, column));
-        table.add_row(columns.into_iter().chain([locked_key(saga)]));
+    for saga in list.sagas {
+        let key = locked_key(&saga);
+        table.add_row([
+            saga.id,
+            saga.saga,
+            text(saga.records),
+            saga.standing,
+            text(saga.step),
+            text(saga.cause),
+            key,
+        ]);
     }
     say(table);
 }
 
 /// Returns the key that a saga waits for, with the saga that holds the key.
-fn locked_key(saga: &Value) -> String {
-    if saga.get("held_by").is_none() {
-        return String::new();
-    }
-    format!("{}, held by {}", clipped(text(saga, "for")), text(saga, "held_by"))
+fn locked_key(saga: &SagaRow) -> String {
+    text(
+        saga.held_by
+            .as_ref()
+            .map(|holder| format!("{}, held by {holder}", clipped(text(saga.r#for.clone())))),
+    )
 }
 
-/// The columns after the step's name: the title, and the name of the JSON field.
-const COLUMNS: [(&str, &str); 10] = [
-    ("CLASS", "class"),
-    ("STATE", "standing"),
-    ("ASKED MS", "asked_ms"),
-    ("ENDED MS", "ended_ms"),
-    ("UNDONE MS", "undone_ms"),
-    ("ATTEMPTS", "attempts"),
-    ("UNDO ATTEMPTS", "undo_attempts"),
-    ("REFUSED", "refused"),
-    ("OUTPUT", "output"),
-    ("CAUSE", "cause"),
+const COLUMNS: [&str; 12] = [
+    "STEP",
+    "CLASS",
+    "STATE",
+    "ASKED MS",
+    "ENDED MS",
+    "UNDONE MS",
+    "ATTEMPTS",
+    "UNDO ATTEMPTS",
+    "REFUSED",
+    "NOW",
+    "OUTPUT",
+    "CAUSE",
 ];
 
 /// The maximum number of characters of an output or a cause in the table. The log has the full
 /// text.
 const TEXT_CHARS_MAX: usize = 60;
 
-/// Returns the content of a step's column. Counts of zero are left out.
-fn cell(step: &Value, column: &str) -> String {
-    let content = text(step, column);
-    let counts = matches!(column, "attempts" | "undo_attempts" | "refused");
-    if counts && content == "0" { String::new() } else { clipped(content) }
+/// Returns the cells of a step. Counts of zero are left out.
+fn cells(step: SagaStep) -> [String; COLUMNS.len()] {
+    let count = |count: u32| text((count > 0).then_some(count));
+    [
+        indented_name(&step),
+        step.class,
+        step.standing,
+        text(step.asked_ms),
+        text(step.ended_ms),
+        text(step.undone_ms),
+        count(step.attempts),
+        count(step.undo_attempts),
+        count(step.refused),
+        text(step.now.map(request_in_progress)),
+        clipped(text(step.output)),
+        clipped(text(step.cause)),
+    ]
 }
 
 fn clipped(text: String) -> String {
@@ -194,92 +217,81 @@ fn clipped(text: String) -> String {
 }
 
 /// Returns the step's request in progress, such as `undo asked 120 ms ago` or `next in 300 ms`.
-fn request_in_progress(step: &Value) -> String {
-    let Some(request) = step.get("now").filter(|now| now.is_object()) else {
-        return String::new();
-    };
-    let undo = if text(request, "op") == "undo" { "undo " } else { "" };
-    match request.get("asked_ms_ago") {
+fn request_in_progress(request: StepRequest) -> String {
+    let undo = if request.op == "undo" { "undo " } else { "" };
+    match request.asked_ms_ago {
         Some(ago) => format!("{undo}asked {ago} ms ago"),
-        None => format!("{undo}next in {} ms", text(request, "next_in_ms")),
+        None => format!("{undo}next in {} ms", text(request.next_in_ms)),
     }
 }
 
 /// Prints the steps as a tree. Each step is indented more than the steps that it waits for. Empty
 /// columns are left out.
-fn print_steps(body: &Value) {
-    let steps: Vec<&Value> = items(body, "steps").collect();
+fn print_steps(steps: Vec<SagaStep>) {
     if steps.is_empty() {
         return;
     }
-    let cells = COLUMNS.map(|(title, column)| {
-        (title, steps.iter().map(|step| cell(step, column)).collect::<Vec<_>>())
-    });
-    let names: Vec<String> = steps.iter().map(|step| indented_name(step)).collect();
-    let requests: Vec<String> = steps.iter().map(|step| request_in_progress(step)).collect();
-    let mut columns = vec![("STEP", names)];
-    columns.extend(cells);
-    columns.insert(columns.len() - 2, ("NOW", requests));
-    columns.retain(|(_, cells)| cells.iter().any(|cell| !cell.is_empty()));
+    let rows = Vec::from_iter(steps.into_iter().map(cells));
+    let shown = (0..COLUMNS.len()).filter(|at| rows.iter().any(|row| !row[*at].is_empty()));
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
-    table.set_header(columns.iter().map(|(title, _)| *title));
-    for row in 0..steps.len() {
-        table.add_row(columns.iter().map(|(_, cells)| &cells[row]));
-    }
+    table.set_header(shown.clone().map(|at| COLUMNS[at]));
+    table.add_rows(rows.iter().map(|row| shown.clone().map(|at| &row[at])));
     say(table);
     say("");
 }
 
 /// Returns the name of a step, indented by its depth.
-fn indented_name(step: &Value) -> String {
-    let depth = step.get("depth").and_then(Value::as_u64).unwrap_or_default();
-    let depth = usize::try_from(depth).unwrap_or_default();
-    let branch = if depth == 0 { "" } else { "└ " };
-    format!("{}{branch}{}", "  ".repeat(depth.saturating_sub(1)), text(step, "step"))
+fn indented_name(SagaStep { step, depth, .. }: &SagaStep) -> String {
+    let branch = if *depth == 0 { "" } else { "└ " };
+    format!("{}{branch}{step}", "  ".repeat(depth.saturating_sub(1)))
 }
 
 /// Prints which node knows the requests in progress, unless they are printed.
-fn print_executor(body: &Value) {
-    let is_in_progress = matches!(&*text(body, "standing"), "under_way" | "stuck");
-    let is_live = body.get("is_live").and_then(Value::as_bool).unwrap_or_default();
-    if !is_in_progress || is_live {
+fn print_executor(saga: &SagaDetails) {
+    if !matches!(&*saga.row.standing, "under_way" | "stuck") || saga.is_live {
         return;
     }
-    match &*text(body, "in_charge") {
-        "" => say("executor: none at the moment"),
-        node => {
+    match saga.in_charge {
+        None => say("executor: none at the moment"),
+        Some(node) => {
             say(format_args!("executor: node {node}; call it with --addr for current requests"));
         }
     }
 }
 
-fn print_one(body: &Value) {
-    say(format_args!("{} is {}", text(body, "saga"), text(body, "standing")));
-    for (name, label) in [
-        ("failed", "failed"),
-        ("step", "step"),
-        ("cause", "cause"),
-        ("hint", "hint"),
-        ("input", "input"),
-        ("output", "output"),
+fn print_one(saga: SagaDetails) {
+    let row = &saga.row;
+    say(format_args!("{} is {}", row.saga, row.standing));
+    for (label, what) in [
+        ("failed", text(row.failed.clone())),
+        ("step", text(row.step.clone())),
+        ("cause", text(row.cause.clone())),
+        ("hint", text(row.hint.clone())),
+        ("input", text(saga.input.clone())),
+        ("output", text(row.output.clone())),
     ] {
-        let what = text(body, name);
         if !what.is_empty() {
             say(format_args!("{label}: {what}"));
         }
     }
-    print_executor(body);
-    if items(body, "log").next().is_none() {
+    print_executor(&saga);
+    if saga.log.is_empty() {
         return say("the log of this saga has been removed");
     }
-    print_steps(body);
+    print_steps(saga.steps);
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["SEQ", "EPOCH", "AFTER MS", "RECORD", "STEP", "DETAIL"]);
-    for entry in items(body, "log") {
-        let columns = ["seq", "epoch", "spent_ms", "record", "step", "detail"];
-        table.add_row(columns.map(|column| text(entry, column)));
+    for it in saga.log {
+        table.add_row([
+            text(it.seq),
+            text(it.epoch),
+            text(it.spent_ms),
+            it.record,
+            text(it.step),
+            text(it.detail),
+        ]);
     }
     say(table);
 }
@@ -294,8 +306,9 @@ mod tests {
     // Method: one saga that waits, and one that runs.
     #[test]
     fn waiting_saga_names_its_key_and_holder() {
-        let waits = json!({ "standing": "waiting", "for": "account-7", "held_by": "5f0c" });
+        let waits = typed(&json!({ "standing": "waiting", "for": "account-7", "held_by": "5f0c" }))
+            .unwrap();
         assert_eq!(locked_key(&waits), "account-7, held by 5f0c");
-        assert_eq!(locked_key(&json!({ "standing": "under_way" })), "");
+        assert_eq!(locked_key(&typed(&json!({ "standing": "under_way" })).unwrap()), "");
     }
 }

@@ -21,16 +21,16 @@ use crate::{
     node::Node,
 };
 
+/// The user's `main`. It is boxed, so that a program compiles neither the runtime nor the verbs.
+pub(super) type Program<'a> =
+    Box<dyn FnOnce(Node) -> std::pin::Pin<Box<dyn Future<Output = Result> + 'a>> + 'a>;
+
 /// Runs a single node that needs no configuration.
-pub(super) fn run_single<F, Fut>(
+pub(super) fn run_single(
     application: Application,
     configured: Configured,
-    run: F,
-) -> Result<ExitCode>
-where
-    F: FnOnce(Node) -> Fut,
-    Fut: Future<Output = Result>,
-{
+    run: Program<'_>,
+) -> Result<ExitCode> {
     let started = node::signals::watch_from_start()?;
     let name = application.name;
     let sources = Sources { file: configured.config, flags: Vec::new() };
@@ -58,11 +58,7 @@ where
 }
 
 /// Runs one node of a cluster.
-pub(super) fn serve<F, Fut>(_: Application, options: Serve, run: F) -> Result<ExitCode>
-where
-    F: FnOnce(Node) -> Fut,
-    Fut: Future<Output = Result>,
-{
+pub(super) fn serve(_: Application, options: Serve, run: Program<'_>) -> Result<ExitCode> {
     let started = node::signals::watch_from_start()?;
     let mut layers = options.settings.0.read().map_err(config::first_error)?;
     if options.dev_defaults {
@@ -80,16 +76,12 @@ pub(super) fn complete(layers: Layers) -> Result<Settings> {
     Settings::new(layers)
 }
 
-fn run_node<F, Fut>(
+fn run_node(
     settings: Settings,
     started: &OnceLock<Node>,
     ends_with_stdin: bool,
-    run: F,
-) -> Result<ExitCode>
-where
-    F: FnOnce(Node) -> Fut,
-    Fut: Future<Output = Result>,
-{
+    run: Program<'_>,
+) -> Result<ExitCode> {
     trace(&settings.get(&LOG));
     crate::telemetry::trace::with_exporter(&settings.cluster.clone(), || {
         let node = node::launch::launch(settings, crate::api::http::serve)?;

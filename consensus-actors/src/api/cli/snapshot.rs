@@ -1,23 +1,25 @@
 //! `snapshot`: takes a snapshot of a group or a family on a node, or lists those that are there.
 
 use std::{
-    collections::BTreeMap,
     process::ExitCode,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use comfy_table::{Table, presets};
-use serde_json::{Value, json};
+use consensus_core::sorted::SortedMap;
 
 use super::{
     call::print_error,
     endpoint::Endpoint,
     http,
-    json::{by_group, items},
+    json::{by_group, typed},
     options::{Output, Snapshot, SnapshotAction},
     say,
 };
-use crate::base::error::Result;
+use crate::{
+    answers::{Groups, SnapshotFile, SnapshotTaken, Snapshots, to_json},
+    base::error::Result,
+};
 
 /// Takes a snapshot, or lists the existing ones.
 pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
@@ -27,7 +29,7 @@ pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
     let (mut status, mut body) = http::get(&addr, &path, &[])?;
     if status == 200 && options.action == SnapshotAction::Save {
         // The node takes the snapshots of a family one after the other.
-        let time_limit = http::TIME_LIMIT * by_group(&body, group).len() as u32;
+        let time_limit = http::TIME_LIMIT * by_group::<Snapshots>(&body, group)?.len() as u32;
         (status, body) = http::post_within(&addr, &path, &[], time_limit)?;
     }
     if status != 200 {
@@ -36,19 +38,16 @@ pub(super) fn snapshot(options: &Snapshot) -> Result<ExitCode> {
     match (output, options.action) {
         (Output::Json, _) => say(&body),
         (Output::Table, SnapshotAction::Save) => {
-            for (group, body) in by_group(&body, group) {
-                say(format_args!("snapshot of {group} up to {}", number(body, "index")));
+            for (group, SnapshotTaken { index, .. }) in by_group(&body, group)? {
+                say(format_args!("snapshot of {group} up to {index}"));
             }
-        }
-        (Output::Table, SnapshotAction::List) if body.get("groups").is_some() => {
-            print_groups(by_group(&body, group))
         }
         (Output::Table, SnapshotAction::List) => {
-            let mut table = table(&COLUMNS);
-            for snapshot in items(&body, "snapshots") {
-                table.add_row(row(snapshot));
+            let groups = by_group::<Snapshots>(&body, group)?;
+            match groups.get(group) {
+                Some(it) => say(table(&COLUMNS).add_rows(it.snapshots.iter().map(row))),
+                None => print_groups(groups),
             }
-            say(table);
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -60,27 +59,27 @@ fn list_all(addr: &Endpoint, output: Output) -> Result<ExitCode> {
     if status != 200 {
         return Ok(print_error(&body, output));
     }
-    let names = items(&body, "groups");
-    let mut groups = BTreeMap::new();
-    for name in names.filter_map(Value::as_str) {
-        let (status, body) = http::get(addr, &path_of(name), &[])?;
+    let names = typed::<Groups<Vec<String>>>(&body)?.groups;
+    let mut groups = SortedMap::new();
+    for name in names {
+        let (status, body) = http::get(addr, &path_of(&name), &[])?;
         if status != 200 {
             return Ok(print_error(&body, output));
         }
         groups.insert(name, body);
     }
-    if output == Output::Json {
-        say(json!({ "groups": groups }));
-        return Ok(ExitCode::SUCCESS);
+    let all = to_json(&Groups { groups });
+    match output {
+        Output::Json => say(all),
+        Output::Table => print_groups(by_group(&all, "")?),
     }
-    print_groups(groups.iter().map(|(name, body)| (*name, body)).collect());
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_groups(groups: Vec<(&str, &Value)>) {
+fn print_groups(groups: SortedMap<String, Snapshots>) {
     let mut table = table(&["GROUP"].iter().chain(&COLUMNS).copied().collect::<Vec<_>>());
     for (name, body) in groups {
-        for snapshot in items(body, "snapshots") {
+        for snapshot in &body.snapshots {
             table.add_row(std::iter::once(name.to_owned()).chain(row(snapshot)));
         }
     }
@@ -100,9 +99,10 @@ pub(super) fn table(columns: &[&str]) -> Table {
     table
 }
 
-fn row(snapshot: &Value) -> [String; 4] {
-    let [index, term, bytes] = ["index", "term", "bytes"].map(|name| number(snapshot, name));
-    [index, term, bytes, age(snapshot["time"].as_u64(), SystemTime::now())]
+fn row(snapshot: &SnapshotFile) -> [String; 4] {
+    let [index, term, bytes] =
+        [snapshot.index, snapshot.term, snapshot.bytes].map(|it| it.to_string());
+    [index, term, bytes, age(Some(snapshot.time), SystemTime::now())]
 }
 
 /// Returns the time between `moment` and `now`. `moment` is in milliseconds since 1970.
@@ -116,10 +116,6 @@ pub(super) fn age(moment: Option<u64>, now: SystemTime) -> String {
         7_200..172_800 => format!("{} h ago", seconds / 3_600),
         _ => format!("{} days ago", seconds / 86_400),
     }
-}
-
-fn number(value: &Value, name: &str) -> String {
-    value.get(name).map_or_else(|| "-".to_owned(), Value::to_string)
 }
 
 #[cfg(test)]

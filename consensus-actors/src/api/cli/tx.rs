@@ -9,11 +9,14 @@ use serde_json::{Value, json};
 use super::{
     call::print_error,
     http,
-    json::{items, plain_text},
+    json::{plain_text, typed},
     options::{self, Output, Target},
     say,
 };
-use crate::base::error::{Code, Error, Result};
+use crate::{
+    answers::{Done, Replies, Transactions},
+    base::error::{Code, Error, Result},
+};
 
 #[derive(Debug, Args)]
 pub(super) struct Options {
@@ -124,11 +127,11 @@ pub(super) fn tx(options: &Options) -> Result<ExitCode> {
     match (target.output, &options.verb) {
         (Output::Json, _) => say(&body),
         (Output::Table, Verb::Run(_)) => {
-            items(&body, "replies").for_each(|reply| say(plain_text(reply)));
+            typed::<Replies>(&body)?.replies.iter().for_each(|reply| say(plain_text(reply)));
         }
-        (Output::Table, Verb::List { .. } | Verb::Show { .. }) => print_list(&body),
+        (Output::Table, Verb::List { .. } | Verb::Show { .. }) => print_list(typed(&body)?),
         (Output::Table, Verb::Resolve { .. } | Verb::Forget { .. }) => {
-            let groups: Vec<String> = items(&body, "groups").map(plain_text).collect();
+            let groups = typed::<Done>(&body)?.groups.unwrap_or_default();
             say(format_args!("done for {}", groups.join(", ")));
         }
     }
@@ -176,23 +179,22 @@ fn parse(words: &[String]) -> Result<Value> {
     Ok(call)
 }
 
-fn print_list(body: &Value) {
+fn print_list(list: Transactions) {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
     table.set_header(["ID", "GROUP", "STATE", "AGE MS", "WAITS FOR"]);
-    for it in items(body, "transactions") {
-        let text = |name: &str| it.get(name).map(plain_text).unwrap_or_default();
-        let waits_for = match &*text("state") {
-            "in_doubt" => format!("the decision of {}", text("home")),
-            "committed" => items(it, "waits_for").map(plain_text).collect::<Vec<_>>().join(", "),
+    for it in list.transactions {
+        let home = it.home.unwrap_or_default();
+        let waits_for = match &*it.state {
+            "in_doubt" => format!("the decision of {home}"),
+            "committed" => it.waits_for.unwrap_or_default().join(", "),
             _ => format!(
-                "`tx forget`: decided {}, and {} decided {}",
-                text("decision"),
-                text("home"),
-                it.get("actual").and_then(Value::as_str).unwrap_or("has not answered")
+                "`tx forget`: decided {}, and {home} decided {}",
+                it.decision.unwrap_or_default(),
+                it.actual.flatten().as_deref().unwrap_or("has not answered")
             ),
         };
-        table.add_row([text("id"), text("group"), text("state"), text("age_ms"), waits_for]);
+        table.add_row([it.id, it.group, it.state, it.age_ms.to_string(), waits_for]);
     }
     say(table);
 }

@@ -3,10 +3,10 @@
 use actix_web::{HttpRequest, HttpResponse, web};
 use consensus_core::{Index, NodeId, client::Admin};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::deadline;
+use super::{Request, deadline, ok};
 use crate::{
+    answers::{Groups, PassedOver, Transferred},
     base::error::{Code, Error, Result},
     config::sharding::group_name,
     node::Shared,
@@ -20,18 +20,14 @@ struct Transfer {
 }
 
 /// Transfers the leadership of a group or a family, and answers with the new leaders.
-pub(super) async fn transfer(
-    node: web::Data<Shared>,
-    group: web::Path<String>,
-    request: HttpRequest,
-    body: web::Bytes,
-) -> Result<HttpResponse> {
-    let Transfer { to } = if body.is_empty() { read_url(&request)? } else { read_body(&body)? };
-    if !body.is_empty() && to.is_some() && read_url(&request).is_ok_and(|url| url.to.is_some()) {
+pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, path: [group, ..], body, .. } = request;
+    let Transfer { to } = if body.is_empty() { read_url(&http)? } else { read_body(&body)? };
+    if !body.is_empty() && to.is_some() && read_url(&http).is_ok_and(|url| url.to.is_some()) {
         let message = "`to` is named twice; give it in the URL or in the body";
         return Err(Error::new(Code::InvalidArgument, message));
     }
-    let deadline = deadline(&request)?;
+    let deadline = deadline(&http)?;
     let names = group_names(&node, &group);
     let groups: Vec<_> = names.iter().map(|name| node.group(name)).collect::<Result<_>>()?;
     // All transfers run at once, so that one deadline holds for the request.
@@ -39,7 +35,7 @@ pub(super) async fn transfer(
     let results = crate::base::runtime::join_all(transfers)
         .await
         .into_iter()
-        .map(|replied| Ok(json!({ "leader": replied?.reply })));
+        .map(|replied| Ok(Transferred { leader: replied?.reply.as_u64() }));
     answer_for_groups(&group, names.into_iter().zip(results).collect())
 }
 
@@ -52,20 +48,20 @@ pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
 /// Answers with the result of a group, or with those of a family under `groups`.
 pub(super) fn answer_for_groups(
     name: &str,
-    results: Vec<(String, Result<Value>)>,
+    results: Vec<(String, Result<impl serde::Serialize>)>,
 ) -> Result<HttpResponse> {
     let (all, failed) = (results.len(), results.iter().filter(|(_, it)| it.is_err()).count());
-    let mut groups = serde_json::Map::new();
+    let mut groups = consensus_core::sorted::SortedMap::new();
     for (group, result) in results {
         if group == name {
-            return Ok(HttpResponse::Ok().json(result?));
+            return ok(&result?);
         }
         let value = result.map_err(|error| {
             error.with_prefix(&format!("failed for {failed} of {all} groups, first for {group}: "))
         })?;
         groups.insert(group, value);
     }
-    Ok(HttpResponse::Ok().json(json!({ "groups": groups })))
+    ok(&Groups { groups })
 }
 
 /// The entry to skip.
@@ -76,13 +72,10 @@ struct PassOver {
 }
 
 /// Makes all replicas skip an entry at which they have stopped because no program can read it.
-pub(super) async fn pass_over(
-    node: web::Data<Shared>,
-    group: web::Path<String>,
-    request: HttpRequest,
-) -> Result<HttpResponse> {
+pub(super) async fn pass_over(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, path: [group, ..], .. } = request;
     let group = node.group(&group)?;
-    let query = web::Query::<PassOver>::from_query(request.query_string()).map_err(|error| {
+    let query = web::Query::<PassOver>::from_query(http.query_string()).map_err(|error| {
         let message = format!(
             "the URL does not say which entry to skip: {error}; add ?index=12, with the index at \
              which the group has stopped, as `status` shows it"
@@ -90,8 +83,8 @@ pub(super) async fn pass_over(
         Error::new(Code::InvalidArgument, message)
     })?;
     let index = query.index;
-    group.pass_over(Index(index), deadline(&request)?).await?;
-    Ok(HttpResponse::Ok().json(json!({ "passed_over": index })))
+    group.pass_over(Index(index), deadline(&http)?).await?;
+    ok(&PassedOver { passed_over: index })
 }
 
 fn read_url(request: &HttpRequest) -> Result<Transfer> {

@@ -1,16 +1,14 @@
 //! Authenticates each request, checks the role that its route needs, and logs what operators do.
 
+use std::net::SocketAddr;
+
 use actix_web::{
-    Error as WebError, HttpMessage, HttpRequest,
-    body::MessageBody,
-    dev::{Extensions, ServiceRequest, ServiceResponse},
-    http::{Method, header::AUTHORIZATION},
-    middleware::Next,
-    web,
+    HttpRequest,
+    dev::Extensions,
+    http::{StatusCode, header::AUTHORIZATION},
 };
 use rustls::{ServerConnection, Side};
 
-use super::routes::ROUTES;
 use crate::{
     base::{
         error::{Code, Error, Result},
@@ -38,24 +36,7 @@ pub(super) fn note_certificate(
     }
 }
 
-/// Returns the caller of a request that needs a role.
-pub(super) fn principal(request: &HttpRequest) -> Principal {
-    request.extensions().get::<Principal>().cloned().expect("the middleware has stored it")
-}
-
-/// Returns the role that a request needs. A route that is not listed needs an operator.
-fn needed_role(request: &ServiceRequest) -> Option<Role> {
-    let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
-    let pattern = super::routes::matched_path(request.request()).unwrap_or_default();
-    // The answer is 404. An encoded path may still lead to a route.
-    if pattern.is_empty() && !request.path().contains('%') {
-        return Some(Role::Read);
-    }
-    let route = ROUTES.iter().find(|route| route.path == pattern && route.method == method);
-    route.map_or(Some(Role::Operate), |route| route.role)
-}
-
-fn authenticate(node: &Shared, request: &ServiceRequest) -> Result<Principal> {
+pub(super) fn authenticate(node: &Shared, request: &HttpRequest) -> Result<Principal> {
     if !super::server::is_secure(request) {
         return Ok(Principal::LOCAL);
     }
@@ -79,30 +60,40 @@ fn authenticate(node: &Shared, request: &ServiceRequest) -> Result<Principal> {
     Err(Error::new(Code::Unauthenticated, refusal))
 }
 
-pub(super) async fn check_role<B: MessageBody>(
-    node: web::Data<Shared>,
-    mut request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<B>, WebError> {
-    let Some(needed) = needed_role(&request) else { return next.call(request).await };
-    let principal = authenticate(&node, &request)?;
-    request.extensions_mut().insert(principal.clone());
+/// An operator's request that may change something.
+pub(super) struct Audit {
+    caller: String,
+    from: Option<SocketAddr>,
+    line: String,
+}
+
+/// Checks the role of a caller. Returns the entry for the audit log, if the request needs one.
+pub(super) fn require(
+    principal: &Principal,
+    needed: Role,
+    request: &HttpRequest,
+) -> Result<Option<Audit>> {
     if needed < Role::Operate || request.method().is_safe() {
-        principal.require(needed)?;
-        return next.call(request).await;
+        return principal.require(needed).map(|()| None);
+    }
+    let (caller, from) = (principal.label().to_owned(), request.peer_addr());
+    let line = format!("{} {}", request.method(), request.uri());
+    principal.require(needed).inspect_err(|_| {
+        let from = from.map(tracing::field::display);
+        tracing::warn!(target: "audit", ?caller, from, request = ?line, "refused");
+    })?;
+    Ok(Some(Audit { caller, from, line }))
+}
+
+impl Audit {
+    pub(super) fn on_request(&self, body: &[u8]) {
+        let (Self { caller, line, .. }, from) = (self, self.from.map(tracing::field::display));
+        let body = String::from_utf8_lossy(&body[..body.len().min(LOGGED_BYTES_MAX)]);
+        tracing::info!(target: "audit", ?caller, from, request = ?line, ?body, "requested");
     }
 
-    let (caller, from) = (principal.label(), request.peer_addr().map(tracing::field::display));
-    let line = format!("{} {}", request.method(), request.uri());
-    principal.require(needed).inspect_err(
-        |_| tracing::warn!(target: "audit", ?caller, from, request = ?line, "refused"),
-    )?;
-    let body = super::read_body(request.extract::<web::Bytes>().await)?;
-    let logged = String::from_utf8_lossy(&body[..body.len().min(LOGGED_BYTES_MAX)]);
-    // A request may take effect without an answer, so it is logged first.
-    tracing::info!(target: "audit", ?caller, from, request = ?line, body = ?logged, "requested");
-    request.set_payload(body.into());
-    let response = next.call(request).await?;
-    tracing::info!(target: "audit", ?caller, request = ?line, status = response.status().as_u16(), "answered");
-    Ok(response)
+    pub(super) fn on_answer(&self, status: StatusCode) {
+        let (Self { caller, line, .. }, status) = (self, status.as_u16());
+        tracing::info!(target: "audit", ?caller, request = ?line, status, "answered");
+    }
 }

@@ -10,17 +10,16 @@ use std::{
 use actix_web::{
     HttpResponse,
     body::{BodySize, MessageBody},
-    web,
 };
 use bytes::Bytes;
 use serde::Deserialize;
 use tokio::sync::mpsc;
 
-use super::{Parameters, read_parameters};
+use super::{Request, read_parameters};
 use crate::{
     base::{duration::IntoDuration, error::Result},
     group::write_pause::PAUSE_DEFAULT,
-    node::{Shared, launch::run_on_new_thread},
+    node::launch::run_on_new_thread,
 };
 
 /// How many pieces of up to about 1 MiB wait for the caller.
@@ -28,17 +27,15 @@ const PIECES_MAX: usize = 8;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct BackupArguments {
+struct BackupArguments {
     pause_max: Option<String>,
 }
 
-pub(super) async fn backup(
-    node: web::Data<Shared>,
-    arguments: Parameters<BackupArguments>,
-) -> Result<HttpResponse> {
-    let pause_max = read_parameters(arguments, "?pause_max=2s")?.pause_max;
+pub(super) async fn backup(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, .. } = request;
+    let pause_max = read_parameters::<BackupArguments>(&http, "?pause_max=2s")?.pause_max;
     let pause_max = pause_max.map_or(Ok(PAUSE_DEFAULT), |text| text.into_duration())?;
-    let backup = node.into_inner().backup(pause_max).await?;
+    let backup = node.backup(pause_max).await?;
     let (sender, receiver) = mpsc::channel(PIECES_MAX);
     run_on_new_thread(Box::new(move || {
         if let Err(error) = backup.write(BufWriter::new(BodyWriter(sender))) {

@@ -2,14 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
-use actix_web::{Handler, HttpRequest, HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use consensus_core::{NodeId, client::Admin, replica::Versions};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 
-use super::deadline;
+use super::{Request, deadline, ok};
 use crate::{
+    answers::{Change, GroupChange, GroupMember, to_json},
     base::error::{ACCEPTORS_LOST, Code, Error, Result},
     config::constants::DIRECTORY,
     group::hosted::Group,
@@ -106,63 +107,62 @@ fn parse_member_id(text: &str) -> Result<NodeId> {
 }
 
 /// Adds a member.
-pub(super) async fn add(
-    node: web::Data<Shared>,
-    request: HttpRequest,
-    body: web::Bytes,
-) -> Result<HttpResponse> {
-    let arguments = ChangeArguments::read(&request, &body)?;
+pub(super) async fn add(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, body, .. } = request;
+    let arguments = ChangeArguments::read(&http, &body)?;
     let (id, address) = arguments.new_node(&node)?;
     let role = arguments.r#as.unwrap_or_default();
     let change_request = MembershipRequest::Add { node: id, address, role };
-    carry_out(&node, change_request, arguments, &request).await
+    carry_out(&node, change_request, arguments, &http).await
 }
 
-/// The arguments of the handler for one member.
-type MemberRequest = (web::Data<Shared>, web::Path<String>, HttpRequest, web::Bytes);
+pub(super) async fn promote(request: Request) -> Result<HttpResponse> {
+    change_member(request, |node| MembershipRequest::Promote { node }).await
+}
 
-/// Returns a handler that promotes, demotes or removes the member in the path. `change` creates the
-/// membership request from the member's id.
-pub(super) fn change_member(
+pub(super) async fn demote(request: Request) -> Result<HttpResponse> {
+    change_member(request, |node| MembershipRequest::Demote { node }).await
+}
+
+pub(super) async fn remove(request: Request) -> Result<HttpResponse> {
+    change_member(request, |node| MembershipRequest::Remove { node }).await
+}
+
+async fn change_member(
+    request: Request,
     change: fn(NodeId) -> MembershipRequest,
-) -> impl Handler<MemberRequest, Output = Result<HttpResponse>> {
-    use web::{Bytes, Data, Path};
-
-    move |node: Data<Shared>, id: Path<String>, request: HttpRequest, body: Bytes| async move {
-        let arguments = ChangeArguments::read(&request, &body)?;
-        carry_out(&node, change(parse_member_id(&id)?), arguments, &request).await
-    }
+) -> Result<HttpResponse> {
+    let Request { node, http, path: [id, ..], body, .. } = &request;
+    let arguments = ChangeArguments::read(http, body)?;
+    carry_out(node, change(parse_member_id(id)?), arguments, http).await
 }
 
 /// Replaces a member with another node.
-pub(super) async fn replace(
-    node: web::Data<Shared>,
-    dead: web::Path<String>,
-    request: HttpRequest,
-    body: web::Bytes,
-) -> Result<HttpResponse> {
-    let arguments = ChangeArguments::read(&request, &body)?;
+pub(super) async fn replace(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, path: [dead, ..], body, .. } = request;
+    let arguments = ChangeArguments::read(&http, &body)?;
     let (new, address) = arguments.new_node(&node)?;
     carry_out(
         &node,
         MembershipRequest::Replace { dead: parse_member_id(&dead)?, new, address },
         arguments,
-        &request,
+        &http,
     )
     .await
 }
 
 /// Replaces the acceptors, although too few of them are left.
-pub(super) async fn accept_loss(
-    node: web::Data<Shared>,
-    request: HttpRequest,
-) -> Result<HttpResponse> {
+pub(super) async fn accept_loss(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, .. } = request;
     node.check_membership()?;
-    let is_preview = ChangeArguments::read(&request, &[])?.preview == Some(true);
+    let is_preview = ChangeArguments::read(&http, &[])?.preview == Some(true);
     node.await_directory(Instant::now() + FOUNDING_TIMEOUT).await;
     let Some(set) = node.lost_acceptors() else {
-        return Ok(HttpResponse::Ok()
-            .json(json!({ "done": true, "effect": "no acceptors are known to be lost" })));
+        return ok(&Change {
+            done: true,
+            effect: "no acceptors are known to be lost".into(),
+            groups: None,
+        });
     };
     if !is_preview {
         node.accept_loss(set).await?;
@@ -171,7 +171,7 @@ pub(super) async fn accept_loss(
         "{ACCEPTORS_LOST}; its name can then get another value, and an open transaction may end \
          differently at its participants"
     );
-    Ok(HttpResponse::Ok().json(json!({ "done": !is_preview, "effect": effect })))
+    ok(&Change { done: !is_preview, effect, groups: None })
 }
 
 /// A group whose membership is to be changed.
@@ -195,7 +195,7 @@ async fn carry_out(
         && node.identity.peer_table.standing() == Standing::Removed
     {
         let effect = describe(&change_request, &[]);
-        return Ok(HttpResponse::Ok().json(json!({ "done": true, "effect": effect, "groups": [] })));
+        return ok(&Change { done: true, effect, groups: Some(Vec::new()) });
     }
     node.check_membership()?;
     if node.identity.auth.is_some() {
@@ -208,7 +208,7 @@ async fn carry_out(
     let effect = describe(&change_request, &affected) + &warn_of_loss(&change_request, &affected);
     if arguments.preview == Some(true) {
         let done = affected.iter().all(|it| it.effect.is_none());
-        return Ok(HttpResponse::Ok().json(json!({ "done": done, "effect": effect })));
+        return ok(&Change { done, effect, groups: None });
     }
 
     let timeout = deadline(request)?.unwrap_or(CHANGE_TIMEOUT);
@@ -217,7 +217,7 @@ async fn carry_out(
         Some((it.name.clone(), actix_web::rt::spawn(it.change(&change_request, timeout)?)))
     };
     let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
-    let (mut parts, mut refused, mut all_done) = (Vec::<Value>::new(), None, true);
+    let (mut parts, mut refused, mut all_done) = (Vec::new(), None, true);
     for (name, answer) in begun {
         let done = match answer.await.map_err(Error::application)? {
             Ok(_) => true,
@@ -230,7 +230,7 @@ async fn carry_out(
             }
         };
         all_done &= done;
-        parts.push(json!({ "group": name, "done": done }));
+        parts.push(GroupChange { group: name, done });
     }
     if let Some(error) = refused {
         return Err(error);
@@ -239,11 +239,11 @@ async fn carry_out(
         all_done = node.change_directory(&change_request.change(), until).await;
         // A group may have begun meanwhile, with the former members. The next request changes it.
         let groups = affected_groups(node, &change_request, None)?;
-        all_done &= groups.iter().all(|(name, _)| parts.iter().any(|it| it["group"] == **name));
+        all_done &= groups.iter().all(|(name, _)| parts.iter().any(|it| it.group == **name));
     }
-    let body = json!({ "done": all_done, "effect": effect, "groups": parts });
+    let body = Change { done: all_done, effect, groups: Some(parts) };
     let mut response = if all_done { HttpResponse::Ok() } else { HttpResponse::Accepted() };
-    Ok(response.json(body))
+    Ok(response.json(to_json(&body)))
 }
 
 impl AffectedGroup {
@@ -459,20 +459,20 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
 }
 
 /// Returns why `add` would refuse the nodes that wait to be added, by their ids.
-pub(super) async fn unfit_to_join(node: &Shared) -> serde_json::Map<String, Value> {
+pub(super) async fn unfit_to_join(node: &Shared) -> consensus_core::sorted::SortedMap<u64, String> {
     let checks = node.identity.peer_table.waiting().into_iter().map(|(id, address)| async move {
         let error = check_new_node(node, id, &address).await.err()?;
-        Some((id.number().to_string(), error.message().into()))
+        Some((id.number(), error.message().into()))
     });
     crate::base::runtime::join_all(checks).await.into_iter().flatten().collect()
 }
 
 /// Returns the role of each member in a group.
-pub(super) fn member_roles(group: &Group) -> Vec<Value> {
+pub(super) fn member_roles(group: &Group) -> Vec<GroupMember> {
     let (_, status, _) = group.status();
     let part = |member: NodeId| {
         let role = members::role(&status.membership, member);
-        json!({ "id": member.number(), "role": role, "leads": status.leader == Some(member) })
+        GroupMember { id: member.number(), role: role.into(), leads: status.leader == Some(member) }
     };
     status.membership.members().map(part).collect()
 }

@@ -2,13 +2,7 @@
 
 use std::sync::Arc;
 
-use actix_web::{
-    Error as WebError,
-    body::{BoxBody, MessageBody},
-    dev::{Extensions, ServiceRequest, ServiceResponse},
-    http::header::{CONNECTION, HeaderValue},
-    middleware::Next,
-};
+use actix_web::{HttpRequest, dev::Extensions};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::base::error::{Code, Error};
@@ -41,25 +35,12 @@ impl HttpConnections {
     }
 }
 
-/// Refuses requests on a connection without a permit, and closes it. Health checks of load
-/// balancers are answered first.
-pub(super) async fn refuse_without_permit<B: MessageBody + 'static>(
-    request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<BoxBody>, WebError> {
-    let permit = request.conn_data::<ConnectionPermit>();
-    let has_permit = permit.is_none_or(|permit| permit.0.is_some());
-    if has_permit {
-        return next.call(request).await.map(ServiceResponse::map_into_boxed_body);
-    }
-    let mut response = match request.path() {
-        "/livez" | "/readyz" => next.call(request).await?.map_into_boxed_body(),
-        _ => {
-            let message = "this node has reached its maximum number of connections; reuse or close \
-                           connections, or raise the limit of open files (`ulimit -n`)";
-            request.error_response(Error::new(Code::Busy, message))
-        }
-    };
-    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    Ok(response)
+pub(super) fn has_permit(request: &HttpRequest) -> bool {
+    request.conn_data::<ConnectionPermit>().is_none_or(|permit| permit.0.is_some())
+}
+
+pub(super) fn too_many() -> Error {
+    let message = "this node has reached its maximum number of connections; reuse or close \
+                   connections, or raise the limit of open files (`ulimit -n`)";
+    Error::new(Code::Busy, message)
 }

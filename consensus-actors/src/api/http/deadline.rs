@@ -10,19 +10,10 @@ use std::{
     time::Duration,
 };
 
-use actix_web::{
-    Error as WebError,
-    body::{BoxBody, MessageBody},
-    dev::{ServiceRequest, ServiceResponse},
-    middleware::Next,
-    web,
-};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Instant, Sleep, sleep},
 };
-
-use super::request_gate::GuardedBody;
 
 /// How long a client may send nothing while its request is incomplete.
 pub(super) const READ_TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -52,10 +43,10 @@ impl ReadDeadline {
 }
 
 /// Suspends a deadline until it is dropped.
-struct Answering(Rc<ReadDeadline>);
+pub(super) struct Answering(Rc<ReadDeadline>);
 
 impl Answering {
-    fn begin(deadline: &Rc<ReadDeadline>) -> Self {
+    pub(super) fn begin(deadline: &Rc<ReadDeadline>) -> Self {
         deadline.answers.update(|count| count + 1);
         Self(Rc::clone(deadline))
     }
@@ -66,23 +57,6 @@ impl Drop for Answering {
         self.0.answers.update(|count| count - 1);
         self.0.renew();
     }
-}
-
-/// Reads the body of a request, and then suspends the deadline until the answer is complete.
-pub(super) async fn read_in_time<B: MessageBody + 'static>(
-    mut request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<BoxBody>, WebError> {
-    // No route reads the body of a GET, and some need no credentials.
-    if !request.method().is_safe() {
-        match super::read_body(request.extract::<web::Bytes>().await) {
-            Ok(body) => request.set_payload(body.into()),
-            Err(error) => return Ok(request.error_response(error)),
-        }
-    }
-    let answering = request.conn_data().map(Answering::begin);
-    let response = next.call(request).await?.map_into_boxed_body();
-    Ok(response.map_body(|_, body| BoxBody::new(GuardedBody { body, _guard: answering })))
 }
 
 /// A connection, with or without TLS.
@@ -156,7 +130,7 @@ impl AsyncWrite for TimedStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = self.stream.as_mut().poll_write(cx, bytes);
-        // A refusal by a middleware is an answer, too.
+        // A refusal before the body is an answer, too.
         self.deadline.renew();
         self.limit_write(written, cx)
     }

@@ -3,28 +3,19 @@
 //! Such bytes would be replaced when they are decoded, so two different keys or names could become
 //! equal.
 
-use actix_web::{
-    Error as WebError,
-    body::MessageBody,
-    dev::{ServiceRequest, ServiceResponse},
-    middleware::Next,
-};
+use actix_web::HttpRequest;
 use percent_encoding::percent_decode_str;
 
-use crate::base::error::{Code, Error};
+use crate::base::error::{Code, Error, Result};
 
-/// Passes a request on if its URL is valid UTF-8.
-pub(super) async fn refuse_invalid_utf8<B: MessageBody>(
-    request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<B>, WebError> {
+pub(super) fn refuse_invalid_utf8(request: &HttpRequest) -> Result {
     let uri = request.uri();
     if is_utf8(uri.path()) && is_utf8(uri.query().unwrap_or_default()) {
-        return next.call(request).await;
+        return Ok(());
     }
     let message = "the URL has bytes that are not UTF-8; encode text as UTF-8, and each of its bytes \
                    as %XX";
-    Err(Error::new(Code::InvalidArgument, message).into())
+    Err(Error::new(Code::InvalidArgument, message))
 }
 
 /// Returns whether a part of a URL is valid UTF-8 after decoding.

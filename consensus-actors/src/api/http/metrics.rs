@@ -8,8 +8,13 @@ use metrics::{Label, describe_gauge, gauge, with_local_recorder};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::timeout;
 
-use super::connections::HttpConnections;
-use crate::{base::sync::lock, group::hosted::Group, node::Shared};
+use super::{Request, connections::HttpConnections};
+use crate::{
+    answers::KeyReport,
+    base::{error::Result, sync::lock},
+    group::hosted::Group,
+    node::Shared,
+};
 
 /// How long a request waits for the gauges that actors must answer.
 const TIME_LIMIT: Duration = Duration::from_secs(1);
@@ -36,24 +41,27 @@ impl Gauges<'_> {
     }
 }
 
-pub(super) async fn metrics(
-    node: web::Data<Shared>,
-    connections: web::Data<HttpConnections>,
-) -> HttpResponse {
+pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, .. } = request;
     let recorder = PrometheusBuilder::new().build_recorder();
     let gauges = Gauges { recorder: &recorder, labels: Vec::new() };
-    read_node(&node, &connections, &gauges);
+    let connections = http.app_data::<web::Data<HttpConnections>>().expect("the server has set it");
+    read_node(&node, connections, &gauges);
     let groups = node.groups.all();
     groups.iter().for_each(|(name, group)| read_group(&node, group, &gauges.with("group", name)));
+    let reports = Vec::from_iter(groups.iter().map(|(name, group)| (name, group.key_report())));
+    for (name, report) in reports {
+        report.await.inspect(|it| read_keys(it, &gauges.with("group", name)));
+    }
     let asked = async {
         for (name, group) in groups.iter().filter(|(_, it)| it.status().1.leader == Some(node.id)) {
             read_as_leader(&node, name, group, &gauges.with("group", name)).await;
         }
     };
     timeout(TIME_LIMIT, asked).await.ok();
-    HttpResponse::Ok()
+    Ok(HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
-        .body(recorder.handle().render() + &node.metrics.render())
+        .body(recorder.handle().render() + &node.metrics.render()))
 }
 
 fn read_node(node: &Shared, connections: &HttpConnections, gauges: &Gauges<'_>) {
@@ -144,6 +152,21 @@ fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
         gauges.set("eventual_hints", "Keys that peers may lack.", hints as f64);
         gauges.set("eventual_pending_keys", "Keys with marks.", data.pending_keys as f64);
     }
+}
+
+fn read_keys(keys: &KeyReport, gauges: &Gauges<'_>) {
+    gauges.set("idempotency_keys", "Keys that have not expired.", keys.kept as f64);
+    gauges.set("idempotency_keys_max", "The setting of this name.", keys.max as f64);
+    gauges.set(
+        "idempotency_keys_forecast",
+        "Keys after one idempotency_key_lifetime at this rate; see idempotency_keys_max.",
+        keys.forecast as f64,
+    );
+    gauges.set(
+        "idempotency_key_lifetime_seconds",
+        "The lifetime that the group uses.",
+        keys.lifetime_ms as f64 / 1e3,
+    );
 }
 
 async fn read_as_leader(node: &Shared, name: &str, group: &Group, gauges: &Gauges<'_>) {

@@ -8,6 +8,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::{
+    Request,
     levels::SESSION_TOKEN,
     routes::{ROUTES, RouteInfo},
 };
@@ -19,7 +20,8 @@ use crate::{
     schema::Schemas,
 };
 
-pub(super) async fn openapi(node: web::Data<Shared>) -> Result<HttpResponse> {
+pub(super) async fn openapi(request: Request) -> Result<HttpResponse> {
+    let Request { node, .. } = request;
     // Tracing a type runs the application's `Deserialize`, which may be slow or panic.
     let document = web::block(move || describe_node(&node)).await;
     let message = "the `Deserialize` of an argument or a reply has panicked; see the node's log";

@@ -7,40 +7,33 @@
 use std::sync::Arc;
 
 use actix_web::{
-    Error as WebError,
-    body::MessageBody,
-    dev::{ServiceRequest, ServiceResponse},
+    HttpRequest,
     http::header::{HOST, HeaderName, ORIGIN},
-    middleware::Next,
 };
 
-use crate::base::error::{Code, Error};
+use crate::base::error::{Code, Error, Result};
 
 /// The host names under which a reverse proxy forwards requests, in lower case.
 pub(super) struct Hosts(pub(super) Vec<String>);
 
-/// Passes a request on unless it comes from a foreign web page.
-pub(super) async fn refuse_foreign<B: MessageBody>(
-    request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<B>, WebError> {
+pub(super) fn refuse_foreign(request: &HttpRequest) -> Result {
     for header in [ORIGIN, HOST] {
         // With TLS, a browser has checked the host. It may still send a certificate for any page.
-        let is_checked = header == HOST && super::server::is_secure(&request);
-        if !is_checked && !is_local(&request, &header) {
+        let is_checked = header == HOST && super::server::is_secure(request);
+        if !is_checked && !is_local(request, &header) {
             let message = format!(
                 "the header {header} names another machine; a node answers programs on its own \
                  machine, not web pages from elsewhere: call it as 127.0.0.1 or localhost, or, behind \
                  a reverse proxy, name the host in `http_hosts`"
             );
-            return Err(Error::new(Code::ForeignOrigin, message).into());
+            return Err(Error::new(Code::ForeignOrigin, message));
         }
     }
-    next.call(request).await
+    Ok(())
 }
 
 /// Returns whether a header is missing, or names this machine or a host of the reverse proxy.
-fn is_local(request: &ServiceRequest, header: &HeaderName) -> bool {
+fn is_local(request: &HttpRequest, header: &HeaderName) -> bool {
     let Some(value) = request.headers().get(header) else { return true };
     let Ok(value) = value.to_str() else { return false };
     let authority = value.split_once("://").map_or(value, |(_, authority)| authority);
@@ -63,7 +56,7 @@ mod tests {
 
     fn local(header: HeaderName, value: &'static str) -> bool {
         is_local(
-            &TestRequest::default().insert_header((header.clone(), value)).to_srv_request(),
+            &TestRequest::default().insert_header((header.clone(), value)).to_http_request(),
             &header,
         )
     }
@@ -80,7 +73,7 @@ mod tests {
             ("", false),
         ] {
             let request = TestRequest::default().app_data(Arc::clone(&hosts));
-            let request = request.insert_header((ORIGIN, value)).to_srv_request();
+            let request = request.insert_header((ORIGIN, value)).to_http_request();
             assert_eq!(is_local(&request, &ORIGIN), expected, "{value}");
         }
     }

@@ -2,9 +2,11 @@
 
 use actix_web::{HttpResponse, ResponseError, http::StatusCode};
 use consensus_core::Outcome;
-use serde_json::json;
 
-use crate::base::error::{Code, Error};
+use crate::{
+    answers::{Problem, to_json},
+    base::error::{Code, Error},
+};
 
 impl ResponseError for Error {
     fn status_code(&self) -> StatusCode {
@@ -87,19 +89,16 @@ impl ResponseError for Error {
         if status == StatusCode::UNAUTHORIZED {
             response.insert_header(("WWW-Authenticate", "Bearer"));
         }
-        let mut problem = json!({
-            "type": "about:blank",
-            "title": status.canonical_reason().unwrap_or_default(),
-            "status": status.as_u16(),
-            "code": self.code().as_str(),
-            "outcome": self.outcome(),
-            "detail": self.message(),
-        });
-        // Which call has refused a transaction, and its reply.
-        if let Some(call) = self.refused_call() {
-            problem["call"] = (call + 1).into();
-            problem["reply"] = self.refusal_json();
-        }
-        response.content_type("application/problem+json").body(problem.to_string())
+        let problem = Problem {
+            r#type: "about:blank".into(),
+            title: status.canonical_reason().unwrap_or_default().into(),
+            status: status.as_u16(),
+            code: self.code().as_str().into(),
+            outcome: Some(self.outcome()),
+            detail: self.message().into(),
+            call: self.refused_call().map(|call| call + 1),
+            reply: self.refused_call().map(|_| self.refusal_json()),
+        };
+        response.content_type("application/problem+json").body(to_json(&problem).to_string())
     }
 }

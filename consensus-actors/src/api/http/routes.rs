@@ -1,115 +1,208 @@
-//! The list of routes, for the check of roles and for `/openapi.json`. `mod.rs` has the handlers.
+//! The table of routes, for dispatch, roles, `/openapi.json` and `docs/http.md`.
 
-use crate::net::access::{
-    Role,
-    Role::{Operate, Read, Write},
+use actix_service::boxed::BoxFuture;
+use actix_web::{HttpResponse, http::Method};
+use percent_encoding::percent_decode_str;
+
+use super::Request;
+use crate::{
+    base::error::Result,
+    net::access::Role::{self, Operate, Read, Write},
 };
 
-/// Returns the path of the route that a request matches, as it is listed here.
-pub(crate) fn matched_path(request: &actix_web::HttpRequest) -> Option<String> {
-    // The router's pattern also accepts the empty key.
-    request.match_pattern().map(|pattern| pattern.replace("{key:[^/]*}", "{key}"))
-}
-
-pub(super) struct RouteInfo {
-    pub(super) name: &'static str,
-    pub(super) summary: &'static str,
-    pub(super) method: &'static str,
-    pub(super) path: &'static str,
+pub(crate) struct RouteInfo {
+    pub(crate) name: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) method: &'static str,
+    pub(crate) path: &'static str,
     /// The parameters after the `?`.
-    pub(super) parameters: &'static [&'static str],
+    pub(crate) parameters: &'static [&'static str],
     /// `None` if the caller needs no credentials.
-    pub(super) role: Option<Role>,
+    pub(crate) role: Option<Role>,
+    pub(super) handler: fn(Request) -> BoxFuture<Result<HttpResponse>>,
 }
 
 macro_rules! routes {
     ($(
         #[doc = $summary:literal]
-        $name:ident($($parameter:literal),*): $method:ident $path:literal, $role:expr;
+        $name:ident($($parameter:literal),*): $method:ident $path:literal, $role:expr
+            => $module:ident::$handler:ident $(($argument:ident))?;
     )+) => {
-        pub(super) const ROUTES: &[RouteInfo] = &[$(RouteInfo {
+        pub(crate) const ROUTES: &[RouteInfo] = &[$(RouteInfo {
             name: stringify!($name),
             summary: $summary.trim_ascii(),
             method: stringify!($method),
             path: $path,
             parameters: &[$($parameter),*],
             role: $role,
+            handler: |request| Box::pin(super::$module::$handler(request $(, $argument)?)),
         }),+];
     };
 }
 
+/// Whether a call is for one state of a family.
+const FOR_KEY: bool = true;
+const PLAIN: bool = false;
+
+// The table is searched from the top, so calls come first.
 routes! {
+    /// Applies a command.
+    command(): POST "/v1/groups/{group}/commands/{name}", Some(Write) => calls::command(PLAIN);
+    /// Answers a query.
+    query(): GET "/v1/groups/{group}/queries/{name}", Some(Read) => calls::query(PLAIN);
+    /// Applies a command to a state of a family.
+    command_for_key(): POST "/v1/groups/{group}/keys/{key}/commands/{name}", Some(Write)
+        => calls::command(FOR_KEY);
+    /// Answers a query to a state of a family.
+    query_for_key():
+        GET "/v1/groups/{group}/keys/{key}/queries/{name}", Some(Read) => calls::query(FOR_KEY);
     /// Answers while the process runs.
-    livez(): GET "/livez", None;
+    livez(): GET "/livez", None => status::livez;
     /// Answers 200 while the node serves all its groups, or the given group or family.
-    readyz("group"): GET "/readyz", None;
+    readyz("group"): GET "/readyz", None => status::readyz;
     /// Returns metrics for Prometheus.
-    metrics(): GET "/metrics", Some(Read);
+    metrics(): GET "/metrics", Some(Read) => metrics::metrics;
     /// Describes this interface.
-    openapi(): GET "/openapi.json", Some(Read);
+    openapi(): GET "/openapi.json", Some(Read) => openapi::openapi;
     /// Returns the state of the node and its groups, or the diagnoses of all nodes.
-    status("diagnose"): GET "/v1/status", Some(Read);
+    status("diagnose"): GET "/v1/status", Some(Read) => status::status;
     /// Returns the settings in use, with their sources.
-    config(): GET "/v1/config", Some(Operate);
+    config(): GET "/v1/config", Some(Operate) => status::config;
     /// Returns a backup of all groups.
-    backup("pause_max"): POST "/v1/backup", Some(Operate);
+    backup("pause_max"): POST "/v1/backup", Some(Operate) => backup::backup;
     /// Lists the members.
-    list_members(): GET "/v1/members", Some(Read);
+    list_members(): GET "/v1/members", Some(Read) => status::members;
     /// Adds a node.
-    add_member("id", "address", "as", "group", "preview"): POST "/v1/members", Some(Operate);
+    add_member("id", "address", "as", "group", "preview"):
+        POST "/v1/members", Some(Operate) => changes::add;
     /// Removes a member for good.
-    remove_member("group", "preview"): DELETE "/v1/members/{id}", Some(Operate);
+    remove_member("group", "preview"): DELETE "/v1/members/{id}", Some(Operate) => changes::remove;
     /// Makes a learner a voter.
-    promote_member("group", "preview"): POST "/v1/members/{id}/promote", Some(Operate);
+    promote_member("group", "preview"):
+        POST "/v1/members/{id}/promote", Some(Operate) => changes::promote;
     /// Makes a voter a learner.
-    demote_member("group", "preview"): POST "/v1/members/{id}/demote", Some(Operate);
+    demote_member("group", "preview"):
+        POST "/v1/members/{id}/demote", Some(Operate) => changes::demote;
     /// Replaces a member with a new node.
     replace_member("id", "address", "group", "preview"):
-        POST "/v1/members/{id}/replace", Some(Operate);
+        POST "/v1/members/{id}/replace", Some(Operate) => changes::replace;
     /// Lists the groups.
-    list_groups(): GET "/v1/groups", Some(Read);
+    list_groups(): GET "/v1/groups", Some(Read) => status::groups;
     /// Lists the commands and queries of a group.
-    show_group(): GET "/v1/groups/{group}", Some(Read);
-    /// Applies a command.
-    command(): POST "/v1/groups/{group}/commands/{name}", Some(Write);
-    /// Answers a query.
-    query(): GET "/v1/groups/{group}/queries/{name}", Some(Read);
-    /// Applies a command to a state of a family.
-    command_for_key(): POST "/v1/groups/{group}/keys/{key}/commands/{name}", Some(Write);
-    /// Answers a query to a state of a family.
-    query_for_key(): GET "/v1/groups/{group}/keys/{key}/queries/{name}", Some(Read);
+    show_group(): GET "/v1/groups/{group}", Some(Read) => status::group;
     /// Deletes the state of an eventual group.
-    delete_state(): DELETE "/v1/groups/{group}/state", Some(Write);
+    delete_state(): DELETE "/v1/groups/{group}/state", Some(Write) => calls::delete(PLAIN);
     /// Deletes a state of an eventual family.
-    delete_key(): DELETE "/v1/groups/{group}/keys/{key}", Some(Write);
+    delete_key(): DELETE "/v1/groups/{group}/keys/{key}", Some(Write) => calls::delete(FOR_KEY);
     /// Cuts a node of a `dev` cluster off from these peers, and from no others.
-    cut_links("peers"): POST "/v1/dev/cut", Some(Operate);
+    cut_links("peers"): POST "/v1/dev/cut", Some(Operate) => cut::cut;
     /// Transfers the leadership of a group, or of all groups of a family.
-    transfer_leader("to"): POST "/v1/groups/{group}/transfer", Some(Operate);
+    transfer_leader("to"): POST "/v1/groups/{group}/transfer", Some(Operate) => admin::transfer;
     /// Skips an entry that cannot be read.
-    skip_entry("index"): POST "/v1/groups/{group}/pass-over", Some(Operate);
+    skip_entry("index"): POST "/v1/groups/{group}/pass-over", Some(Operate) => admin::pass_over;
     /// Lists the snapshots on this node.
-    list_snapshots(): GET "/v1/groups/{group}/snapshots", Some(Read);
+    list_snapshots(): GET "/v1/groups/{group}/snapshots", Some(Read) => snapshots::list;
     /// Takes a snapshot on this node, of a group or of all groups of a family.
-    take_snapshot(): POST "/v1/groups/{group}/snapshots", Some(Operate);
+    take_snapshot(): POST "/v1/groups/{group}/snapshots", Some(Operate) => snapshots::take;
     /// Lists the unfinished transactions.
-    list_transactions("all"): GET "/v1/transactions", Some(Read);
+    list_transactions("all"): GET "/v1/transactions", Some(Read) => transactions::list;
     /// Runs a transaction.
-    run_transaction(): POST "/v1/transactions", Some(Write);
+    run_transaction(): POST "/v1/transactions", Some(Write) => transactions::run;
     /// Shows an unfinished transaction.
-    show_transaction(): GET "/v1/transactions/{id}", Some(Read);
+    show_transaction(): GET "/v1/transactions/{id}", Some(Read) => transactions::show;
     /// Carries out an order: resolve or forget.
-    order_transaction("decision", "reason"): POST "/v1/transactions/{id}/{order}", Some(Operate);
+    order_transaction("decision", "reason"):
+        POST "/v1/transactions/{id}/{order}", Some(Operate) => transactions::order;
     /// Returns the decided value.
-    decided(): GET "/v1/decisions/{name}", Some(Read);
+    decided(): GET "/v1/decisions/{name}", Some(Read) => decisions::decided;
     /// Proposes a value, and returns the decided one.
-    decide(): PUT "/v1/decisions/{name}", Some(Write);
+    decide(): PUT "/v1/decisions/{name}", Some(Write) => decisions::decide;
     /// Replaces the acceptors of decisions and Paxos Commit, although too few of them are left.
-    accept_loss("preview"): POST "/v1/acceptors/accept-loss", Some(Operate);
+    accept_loss("preview"): POST "/v1/acceptors/accept-loss", Some(Operate) => changes::accept_loss;
     /// Lists the sagas that have not ended.
-    list_sagas("stuck", "after"): GET "/v1/sagas/{group}", Some(Read);
+    list_sagas("stuck", "after"): GET "/v1/sagas/{group}", Some(Read) => sagas::list;
     /// Shows a saga.
-    show_saga(): GET "/v1/sagas/{group}/{id}", Some(Read);
+    show_saga(): GET "/v1/sagas/{group}/{id}", Some(Read) => sagas::show;
     /// Carries out an order: cancel, retry, skip or abandon.
-    order_saga("reason", "step"): POST "/v1/sagas/{group}/{id}/{order}", Some(Operate);
+    order_saga("reason", "step"):
+        POST "/v1/sagas/{group}/{id}/{order}", Some(Operate) => sagas::order;
+}
+
+impl RouteInfo {
+    /// Returns the encoded values of the placeholders, if the path is this route's.
+    fn capture<'a>(&self, mut path: &'a str) -> Option<[&'a str; 3]> {
+        let (mut values, mut pattern) = ([""; 3], self.path);
+        for value in &mut values {
+            let Some((literal, rest)) = pattern.split_once('{') else { break };
+            path = path.strip_prefix(literal)?;
+            (*value, path) = path.split_at(path.find('/').unwrap_or(path.len()));
+            // Only the key of a state may be empty.
+            (_, pattern) =
+                rest.split_once('}').filter(|(name, _)| !value.is_empty() || *name == "key")?;
+        }
+        (path == pattern).then_some(values)
+    }
+}
+
+/// Returns the route of a request, and the values of its placeholders. Some load balancers send HEAD
+/// for GET.
+pub(super) fn find(method: &Method, path: &str) -> Option<(&'static RouteInfo, [String; 3])> {
+    let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+    let (route, values) = ROUTES
+        .iter()
+        .filter(|it| it.method == method)
+        .find_map(|it| Some((it, it.capture(path)?)))?;
+    Some((route, values.map(|it| percent_decode_str(it).decode_utf8_lossy().into_owned())))
+}
+
+/// Returns the methods that a path accepts.
+pub(super) fn methods(path: &str) -> Vec<&'static str> {
+    ROUTES.iter().filter(|it| it.capture(path).is_some()).map(|it| it.method).collect()
+}
+
+/// The first segments of the framework's paths, in this release and in later ones.
+pub(super) const RESERVED: [&str; 6] =
+    ["/v1", "/livez", "/readyz", "/metrics", "/openapi.json", "/console"];
+
+pub(super) fn is_reserved(path: &str) -> bool {
+    RESERVED
+        .iter()
+        .filter_map(|it| path.strip_prefix(it))
+        .any(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_web::dev::{Path, ResourceDef};
+    use consensus_core::sim::Random;
+
+    use super::*;
+
+    // Goal: a path has the same route and values as with the regular expressions of actix-web.
+    // Method: change random segments of each route's own path.
+    #[test]
+    fn paths_match_as_in_actix_web() {
+        let mut random = Random::new(1, 0);
+        let words = ["", "a", "keys", "commands", "é", "a%2Fb", "a/b", "{key}", "state", "groupsx"];
+        for route in ROUTES {
+            assert!(is_reserved(route.path));
+            assert_eq!(
+                find(&route.method.parse().unwrap(), route.path).unwrap().0.name,
+                route.name
+            );
+            let oracle = ResourceDef::new(route.path.replace("{key}", "{key:[^/]*}"));
+            for _ in 0..300 {
+                let segments = route
+                    .path
+                    .split('/')
+                    .map(|it| *words.get(random.below(30) as usize).unwrap_or(&it));
+                let text = Vec::from_iter(segments).join("/");
+                let mut path = Path::new(&*text);
+                let expected = oracle.capture_match_info(&mut path).then(|| {
+                    [0, 1, 2].map(|at| path.iter().nth(at).map_or("", |(_, value)| value))
+                });
+                assert_eq!(route.capture(&text), expected, "{text}");
+            }
+        }
+    }
 }

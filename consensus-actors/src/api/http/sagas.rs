@@ -1,20 +1,19 @@
 //! `/v1/sagas/{group}`: shows sagas, and accepts operators' requests about them.
 
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::HttpResponse;
 use serde::Deserialize;
-use serde_json::json;
 
-use super::{Parameters, read_parameters};
+use super::{Request, ok, read_parameters};
 use crate::{
+    answers::{Done, Sagas},
     base::error::{Code, Error, Result},
-    node::Shared,
     saga::json,
 };
 
 /// The sagas to list.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ListArguments {
+struct ListArguments {
     #[serde(default)]
     stuck: bool,
     after: Option<String>,
@@ -23,49 +22,39 @@ pub(super) struct ListArguments {
 /// The arguments of an operator's request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct OrderArguments {
+struct OrderArguments {
     #[serde(default)]
     reason: String,
     step: Option<String>,
 }
 
 /// Lists sagas that have not ended.
-pub(super) async fn list(
-    node: web::Data<Shared>,
-    group: web::Path<String>,
-    arguments: Parameters<ListArguments>,
-) -> Result<HttpResponse> {
+pub(super) async fn list(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, path: [group, ..], .. } = request;
     let sagas = node.sagas(&group)?;
-    let ListArguments { stuck, after } = read_parameters(arguments, "?stuck=true&after=ID")?;
+    let ListArguments { stuck, after } = read_parameters(&http, "?stuck=true&after=ID")?;
     let after = after.as_deref().map(json::read_id).transpose()?;
     let listed = if stuck { sagas.stuck(after).await? } else { sagas.list(after).await? };
     let listed: Vec<_> = listed.iter().map(json::row).collect();
-    Ok(HttpResponse::Ok().json(json!({ "sagas": listed })))
+    ok(&Sagas { sagas: listed })
 }
 
 /// Returns the state of a saga and its steps, the requests in progress, and its log.
-pub(super) async fn show(
-    node: web::Data<Shared>,
-    path: web::Path<(String, String)>,
-) -> Result<HttpResponse> {
-    let (group, id) = path.into_inner();
+pub(super) async fn show(request: Request) -> Result<HttpResponse> {
+    let Request { node, path: [group, id, ..], .. } = request;
     let sagas = node.sagas(&group)?;
     let shown = sagas.show(json::read_id(&id)?).await?;
-    Ok(HttpResponse::Ok().json(json::shown(&shown, sagas.graph_of(&shown.log))))
+    ok(&json::shown(&shown, sagas.graph_of(&shown.log)))
 }
 
 /// Carries out an operator's request.
-pub(super) async fn order(
-    node: web::Data<Shared>,
-    path: web::Path<(String, String, String)>,
-    arguments: Parameters<OrderArguments>,
-    request: HttpRequest,
-) -> Result<HttpResponse> {
-    let (group, id, order) = path.into_inner();
+pub(super) async fn order(request: Request) -> Result<HttpResponse> {
+    let caller = request.caller().clone();
+    let Request { node, http, path: [group, id, order], .. } = request;
     let (sagas, id) = (node.sagas(&group)?, json::read_id(&id)?);
     let wanted = "?reason=WHY, and &step=NAME to skip one";
-    let OrderArguments { reason, step } = read_parameters(arguments, wanted)?;
-    let reason = match super::auth::principal(&request).name {
+    let OrderArguments { reason, step } = read_parameters(&http, wanted)?;
+    let reason = match caller.name {
         Some(caller) if !reason.trim().is_empty() => format!("{caller}: {reason}"),
         Some(_) | None => reason,
     };
@@ -87,5 +76,5 @@ pub(super) async fn order(
             return Err(Error::new(Code::UnknownPath, message));
         }
     }
-    Ok(HttpResponse::Ok().json(json!({ "done": order })))
+    ok(&Done { done: order, groups: None })
 }

@@ -4,23 +4,24 @@
 use std::{io, net::TcpListener, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
 use actix_http::{HttpService, Protocol};
-use actix_service::{ServiceFactoryExt, fn_service, map_config};
+use actix_service::{ServiceFactoryExt, fn_factory, fn_service};
 use actix_web::{
-    App,
-    dev::{AppConfig, Extensions, Server, ServiceRequest},
-    middleware::from_fn,
+    HttpRequest,
+    dev::{Extensions, Server},
     web,
 };
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::{
-    BODY_BYTES_MAX, add_routes, auth,
-    connections::{self, HttpConnections},
-    deadline::{self, READ_TIME_LIMIT, Stream, TimedStream},
-    encoding, origin, request_gate, unknown_path,
+    auth,
+    connections::HttpConnections,
+    deadline::{READ_TIME_LIMIT, Stream, TimedStream},
+    origin,
+    user_routes::{AppData, Router},
 };
 use crate::{
+    config::table::HTTP_WORKERS,
     net::{tls::Tls, transport::network::keep_alive},
     node::Shared,
 };
@@ -38,7 +39,7 @@ const CLOSE_TIME_LIMIT: Duration = Duration::from_secs(1);
 struct Plain;
 
 /// Returns whether a request has come over TLS.
-pub(super) fn is_secure(request: &ServiceRequest) -> bool {
+pub(super) fn is_secure(request: &HttpRequest) -> bool {
     request.conn_data::<Plain>().is_none()
 }
 
@@ -55,31 +56,19 @@ pub(crate) fn serve(
     });
     let hosts = Arc::new(origin::Hosts(node.http_hosts()));
     let permits = web::Data::new(HttpConnections::new(connections));
+    let workers =
+        node.settings().find(&HTTP_WORKERS).map_or_else(default_workers, |it| it as usize);
+    let data = AppData { node, hosts, permits: permits.clone() };
     let acceptor = Arc::new(Acceptor { tls, permits });
     let service = move || {
-        let app = App::new()
-            .app_data(Arc::clone(&hosts))
-            .app_data(acceptor.permits.clone())
-            .app_data(web::Data::from(Arc::clone(&node)))
-            .app_data(web::PayloadConfig::new(BODY_BYTES_MAX))
-            .wrap(from_fn(deadline::read_in_time))
-            .wrap(from_fn(|request, next| {
-                crate::telemetry::trace::trace_request(super::routes::matched_path, request, next)
-            }))
-            .wrap(from_fn(encoding::refuse_invalid_utf8))
-            .wrap(from_fn(request_gate::count_requests))
-            .wrap(from_fn(auth::check_role))
-            .wrap(from_fn(origin::refuse_foreign))
-            .wrap(from_fn(connections::refuse_without_permit))
-            .configure(add_routes)
-            .default_service(web::to(unknown_path));
+        let data = data.clone();
         let http = HttpService::build()
             .client_disconnect_timeout(CLOSE_TIME_LIMIT)
             .on_connect_ext(|stream: &TimedStream, data| {
                 *data = stream.data.take();
                 data.insert(Rc::clone(&stream.deadline));
             })
-            .finish(map_config(app, |()| AppConfig::default()));
+            .finish(fn_factory(move || Router::new(data.clone())));
         let acceptor = Arc::clone(&acceptor);
         let accept = fn_service(move |stream: TcpStream| {
             let (acceptor, peer) = (Arc::clone(&acceptor), stream.peer_addr().ok());
@@ -87,10 +76,15 @@ pub(crate) fn serve(
         });
         accept.and_then(http)
     };
-    let server = Server::build().workers(1).disable_signals().shutdown_timeout(2);
+    let server = Server::build().workers(workers).disable_signals().shutdown_timeout(2);
     // Some more connections are accepted, so that their requests can be refused with a message.
-    let server = server.max_concurrent_connections(connections + connections / 8 + 1);
+    let server =
+        server.max_concurrent_connections((connections + connections / 8 + 1).div_ceil(workers));
     Ok(server.listen("http", listener, service)?.run())
+}
+
+fn default_workers() -> usize {
+    std::thread::available_parallelism().map_or(1, |cores| cores.get().min(16))
 }
 
 struct Acceptor {
@@ -101,6 +95,7 @@ struct Acceptor {
 impl Acceptor {
     async fn accept(&self, stream: TcpStream) -> io::Result<TimedStream> {
         keep_alive(&stream);
+        stream.set_nodelay(true).ok();
         let mut data = Extensions::new();
         let time_limit =
             if self.permits.assign(&mut data) { READ_TIME_LIMIT } else { SURPLUS_TIME_LIMIT };

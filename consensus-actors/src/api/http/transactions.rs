@@ -2,26 +2,24 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::HttpResponse;
 use consensus_core::{
     GroupId, WallTime,
     transaction::{Decision, Participant, TransactionCommand, TransactionId, Unfinished, WaitsFor},
 };
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::{Body, Parameters, deadline, header, read_body, read_parameters};
+use super::{Request, deadline, header, ok, read_parameters};
 use crate::{
+    answers::{Done, OpenTransaction, Replies, Transactions},
     base::{
         arguments,
+        arguments::Arguments,
         duration::IntoDuration,
         error::{Code, Error, Result},
     },
-    group::{
-        calls::encoding::idempotency_key,
-        hosted::Group,
-        named_call::{Arguments, NamedCall},
-    },
+    group::{calls::encoding::idempotency_key, hosted::Group, named_call::NamedCall},
     node::Shared,
     transactions,
 };
@@ -46,7 +44,7 @@ struct CallInTransaction {
     /// The command or query.
     call: String,
     #[serde(default)]
-    arguments: serde_json::Map<String, Value>,
+    arguments: BTreeMap<String, Box<serde_json::value::RawValue>>,
     /// The arguments as texts, each of which is read as the type that the operation expects.
     #[serde(default)]
     texts: BTreeMap<String, String>,
@@ -56,17 +54,14 @@ const FORM: &str = "{\"calls\":[{\"group\":\"bank\",\"key\":\"alice\",\"call\":\
                     \"arguments\":{\"cents\":30}}]}";
 
 /// Runs a transaction.
-pub(super) async fn run(
-    node: web::Data<Shared>,
-    request: HttpRequest,
-    body: Body,
-) -> Result<HttpResponse> {
+pub(super) async fn run(request: Request) -> Result<HttpResponse> {
+    let caller = request.caller().clone();
+    let Request { node, http, body, .. } = request;
     node.check_membership()?;
-    let Transaction { calls, timeout } =
-        crate::base::json::read(&read_body(body)?).map_err(|error| {
-            let message = format!("the body is not a transaction: {error}; write {FORM}");
-            Error::new(Code::MalformedBody, message)
-        })?;
+    let Transaction { calls, timeout } = crate::base::json::read(&body).map_err(|error| {
+        let message = format!("the body is not a transaction: {error}; write {FORM}");
+        Error::new(Code::MalformedBody, message)
+    })?;
     if calls.is_empty() || calls.len() > CALLS_MAX {
         let message = format!("a transaction has 1 to {CALLS_MAX} calls, not {}", calls.len());
         return Err(Error::new(Code::InvalidArgument, message));
@@ -79,29 +74,31 @@ pub(super) async fn run(
             Error::new(Code::InvalidArgument, format!("call {}: {reason}", position + 1))
         })?;
         let arguments = match it.texts.is_empty() {
-            true => Arguments::Json(it.arguments),
+            true => Arguments::Json(
+                it.arguments.iter().map(|(name, it)| (name.clone(), &**it)).collect(),
+            ),
             false => Arguments::Text(it.texts.into_iter().collect()),
         };
         let named = NamedCall { state, name: &it.call, arguments, eventual: Default::default() };
         let call = node.group_of(&it.group, state).and_then(|group| {
             let is_command =
                 group.kind.state.interface.queries.iter().all(|query| query.name != it.call);
-            node.authorize(&super::auth::principal(&request), &it.group, (&it.call, is_command))?;
+            node.authorize(&caller, &it.group, &it.call, is_command)?;
             group
                 .transaction_call(named)
                 .map(|ask| transactions::PlannedCall::Group { sink: group.sink(), ask })
         });
         planned.push(call.map_err(|error| error.with_prefix(&format!("call {}: ", position + 1)))?);
     }
-    let key = header(&request, "Idempotency-Key", Code::InvalidKey)?;
+    let key = header(&http, "Idempotency-Key", Code::InvalidKey)?;
     let key = key.map(idempotency_key).transpose()?;
     let timeout = timeout.map(|timeout| timeout.into_duration()).transpose()?;
-    let timeout = timeout.or(deadline(&request)?);
+    let timeout = timeout.or(deadline(&http)?);
     let home = transactions::Home::Node(Arc::clone(&node.transactions));
     let replies = transactions::run(home, planned, key, timeout).await?;
     let replies: Vec<Value> =
         replies.iter().map(|reply| arguments::to_json(reply)).collect::<Result<_>>()?;
-    Ok(HttpResponse::Ok().json(json!({ "replies": replies })))
+    ok(&Replies { replies })
 }
 
 /// A transaction that a group has not finished.
@@ -129,40 +126,40 @@ async fn find(node: &Shared, only: Option<TransactionId>) -> Vec<Found> {
     found
 }
 
-fn describe(node: &Shared, Found { group, unfinished, age }: &Found) -> Value {
+fn describe(node: &Shared, Found { group, unfinished, age }: &Found) -> OpenTransaction {
     let name = |id: &GroupId| {
         let name = node.groups.name(*id);
         name.map_or_else(|| format!("{id:?}"), |name| name.to_string())
     };
     let decision = |decision: &Decision| match decision {
-        Decision::Commit => "commit",
-        Decision::Abort => "abort",
+        Decision::Commit => "commit".to_owned(),
+        Decision::Abort => "abort".to_owned(),
     };
-    let mut described = json!({
-        "id": unfinished.id.to_string(),
-        "group": group,
-        "age_ms": age.as_millis() as u64,
-    });
-    let more = match &unfinished.waits_for {
-        WaitsFor::Decision { home, .. } => json!({ "state": "in_doubt", "home": name(home) }),
+    let with_state = |state: &str| OpenTransaction {
+        id: unfinished.id.to_string(),
+        group: group.clone(),
+        age_ms: age.as_millis() as u64,
+        state: state.into(),
+        ..OpenTransaction::default()
+    };
+    match &unfinished.waits_for {
+        WaitsFor::Decision { home, .. } => {
+            OpenTransaction { home: Some(name(home)), ..with_state("in_doubt") }
+        }
         WaitsFor::Participants(participants) => {
             let participants = participants.iter().map(|participant| match participant {
                 Participant::Group(id) => name(id),
                 Participant::Service(name) => name.clone(),
             });
-            json!({ "state": "committed", "waits_for": participants.collect::<Vec<_>>() })
+            OpenTransaction { waits_for: Some(participants.collect()), ..with_state("committed") }
         }
-        WaitsFor::Operator { decision: own, actual, home, .. } => json!({
-            "state": "overridden",
-            "home": name(home),
-            "decision": decision(own),
-            "actual": actual.as_ref().map(decision),
-        }),
-    };
-    if let (Some(described), Value::Object(more)) = (described.as_object_mut(), more) {
-        described.extend(more);
+        WaitsFor::Operator { decision: own, actual, home, .. } => OpenTransaction {
+            home: Some(name(home)),
+            decision: Some(decision(own)),
+            actual: Some(actual.as_ref().map(decision)),
+            ..with_state("overridden")
+        },
     }
-    described
 }
 
 /// A transaction is usually finished within this time, and not listed before that.
@@ -171,22 +168,20 @@ const USUAL_AGE: Duration = Duration::from_secs(1);
 /// The transactions to list.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ListArguments {
+struct ListArguments {
     /// Whether young ones are listed, too.
     #[serde(default)]
     all: bool,
 }
 
 /// Lists the transactions that the groups on this node have not finished.
-pub(super) async fn list(
-    node: web::Data<Shared>,
-    arguments: Parameters<ListArguments>,
-) -> Result<HttpResponse> {
-    let ListArguments { all } = read_parameters(arguments, "?all=true, or no parameters")?;
+pub(super) async fn list(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, .. } = request;
+    let ListArguments { all } = read_parameters(&http, "?all=true, or no parameters")?;
     let found = find(&node, None).await;
     let found = found.iter().filter(|it| all || it.age >= USUAL_AGE);
-    let found: Vec<Value> = found.map(|it| describe(&node, it)).collect();
-    Ok(HttpResponse::Ok().json(json!({ "transactions": found })))
+    let found = found.map(|it| describe(&node, it)).collect();
+    ok(&Transactions { transactions: found })
 }
 
 fn read_id(text: &str) -> Result<TransactionId> {
@@ -209,30 +204,27 @@ async fn find_one(node: &Shared, id: &str) -> Result<(TransactionId, Vec<Found>)
 }
 
 /// Shows an unfinished transaction, with a row for each group.
-pub(super) async fn show(node: web::Data<Shared>, id: web::Path<String>) -> Result<HttpResponse> {
+pub(super) async fn show(request: Request) -> Result<HttpResponse> {
+    let Request { node, path: [id, ..], .. } = request;
     let (_, found) = find_one(&node, &id).await?;
-    let found: Vec<Value> = found.iter().map(|it| describe(&node, it)).collect();
-    Ok(HttpResponse::Ok().json(json!({ "transactions": found })))
+    let found = found.iter().map(|it| describe(&node, it)).collect();
+    ok(&Transactions { transactions: found })
 }
 
 /// The arguments of an operator's request.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct OrderArguments {
+struct OrderArguments {
     reason: Option<String>,
     decision: Option<String>,
 }
 
 /// Carries out an operator's request. `resolve` decides for the groups that are in doubt, and
 /// `forget` deletes what is known of such a decision.
-pub(super) async fn order(
-    node: web::Data<Shared>,
-    path: web::Path<(String, String)>,
-    arguments: Parameters<OrderArguments>,
-) -> Result<HttpResponse> {
+pub(super) async fn order(request: Request) -> Result<HttpResponse> {
+    let Request { node, http, path: [id, order, ..], .. } = request;
     const WANTED: &str = "?decision=commit&reason=WHY, or ?decision=abort&reason=WHY";
-    let (id, order) = path.into_inner();
-    let OrderArguments { reason, decision } = read_parameters(arguments, WANTED)?;
+    let OrderArguments { reason, decision } = read_parameters(&http, WANTED)?;
     let (id, found) = find_one(&node, &id).await?;
     let reason = reason.filter(|reason| !reason.trim().is_empty());
     let (command, is_concerned): (_, fn(&WaitsFor) -> bool) = match (&*order, decision.as_deref()) {
@@ -278,7 +270,7 @@ pub(super) async fn order(
     for Found { group, .. } in concerned {
         node.transactions.send_to_group(GroupId::named(group), &command, None).await?;
         tracing::warn!(transaction = %id, %group, %order, ?decision, ?reason, "an operator decided");
-        groups.push(group);
+        groups.push(group.clone());
     }
-    Ok(HttpResponse::Ok().json(json!({ "done": order, "groups": groups })))
+    ok(&Done { done: order, groups: Some(groups) })
 }

@@ -174,9 +174,9 @@ impl Error {
             CallError::Refused(SubmitError::Change(error)) => describe_change_error(error, group),
             CallError::Refused(SubmitError::TooManyKeys { limit }) => {
                 let message = format!(
-                    "{group:?} has {limit} idempotency keys of the last day, which is the maximum; \
-                     call without a key, wait until some have expired, or raise \
-                     `idempotency_keys_max` on all nodes"
+                    "{group:?} has {limit} idempotency keys, which is the maximum; wait until some \
+                     have expired, or on all nodes lower `idempotency_key_lifetime` or raise \
+                     `idempotency_keys_max`"
                 );
                 (Code::Busy, message)
             }

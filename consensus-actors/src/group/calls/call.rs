@@ -256,6 +256,11 @@ impl<R, K> Call<R, K> {
         Ok(answered)
     }
 
+    /// Sends the call. With `may_batch`, other commands may have the same commit token.
+    pub(crate) async fn answer_as(self, may_batch: bool) -> Result<Answer> {
+        await_answer(self.send_as(may_batch)?).await
+    }
+
     /// Sends the call and returns the encoded reply.
     pub(crate) async fn encoded_answer(self) -> Result<Answer> {
         await_answer(self.send()?).await
@@ -264,7 +269,7 @@ impl<R, K> Call<R, K> {
 
 impl<R, K: Changes> Call<R, K> {
     /// Applies the command once for a key that the caller chooses, such as `"order-17"`. A call
-    /// that repeats the key within a day gets the first reply.
+    /// that repeats the key within the group's `idempotency_key_lifetime` gets the first reply.
     ///
     /// The same key with another command is refused, with
     /// [`Code::KeyReused`](crate::Code::KeyReused).

@@ -16,12 +16,13 @@ use consensus_core::{
 use tokio::{sync::oneshot, time::sleep};
 
 use super::{
-    Mail, Origin, ReplicaContext, ReplicaHandle,
+    BoxedHost, Mail, Origin, ReplicaContext, ReplicaHandle,
     byzantine::{SignedReplies, report_evidence},
     slice::{LEADER_COMMANDS_MIN, Slice},
     snapshots::Snapshots,
 };
 use crate::{
+    answers::KeyReport,
     base::{
         abort::AbortOnPanic,
         error::{Code, Error, Result},
@@ -80,11 +81,11 @@ pub(crate) struct ReplicaHost {
 
 /// Inputs.
 impl ReplicaHost {
-    pub(crate) fn new(
+    pub(crate) fn boxed(
         context: ReplicaContext,
         mut config: server::Config,
         replica: Box<AnyReplica>,
-    ) -> Box<Self> {
+    ) -> BoxedHost {
         let marker = context.data.as_ref().map(|data| divergence_marker(data, context.group));
         config.divergence = marker.and_then(|path| std::fs::read_to_string(path).ok());
         if config.divergence.is_some() {
@@ -92,7 +93,7 @@ impl ReplicaHost {
         }
         context.group_status.set_applied(replica.applied());
         let mut effects = Vec::new();
-        Box::new(Self {
+        BoxedHost(std::sync::Mutex::new(Box::new(Self {
             server: Server::new(config, replica, &mut effects),
             spans: Spans::new(context.node, &context.name),
             context,
@@ -107,7 +108,7 @@ impl ReplicaHost {
             signed_replies: SignedReplies::default(),
             idle: Vec::new(),
             resigning: Vec::new(),
-        })
+        })))
     }
 
     pub(super) fn on_started(&mut self, me: ReplicaHandle) {
@@ -137,6 +138,19 @@ impl ReplicaHost {
 
     pub(crate) fn replica(&self) -> &AnyReplica {
         self.server.replica()
+    }
+
+    /// Returns how full the table of idempotency keys is, unless the state is away.
+    pub(crate) fn key_report(&self) -> Option<KeyReport> {
+        let usage = self.replica().key_usage(self.context.group_status.voter_time());
+        let config = self.server.config();
+        (!self.server.is_lent() && !self.server.is_restoring()).then_some(KeyReport {
+            kept: usage.kept,
+            forecast: usage.forecast,
+            max: config.keys_max,
+            lifetime_ms: usage.lifetime.as_millis() as u64,
+            setting_ms: config.key_lifetime.as_millis() as u64,
+        })
     }
 
     /// Handles mail. Returns the mail with which the actor must go on, if work is left.
@@ -181,7 +195,7 @@ impl ReplicaHost {
     }
 
     /// Passes an input to the server. Its effects wait for [`Self::carry_out`].
-    #[inline]
+    #[inline(always)]
     fn step(&mut self, time: Time, input: ServerInput) {
         self.server.step(Now { time, node: &self.context }, input, &mut self.effects);
     }
@@ -271,7 +285,9 @@ impl ReplicaHost {
     /// Sends what a handler has produced, each kind as one batch.
     fn flush(&mut self, now: Time) {
         self.step(now, Input::Flush);
-        self.carry_out(now);
+        if !self.effects.is_empty() {
+            self.carry_out(now);
+        }
         self.context.group_status.set_calls(self.server.needs_ticks());
         while let Some((to, items)) = self.items.pop_first() {
             self.context.links.send(to, items);

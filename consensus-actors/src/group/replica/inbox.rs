@@ -2,9 +2,12 @@
 //! is handled.
 
 use std::{
+    cell::RefCell,
     mem,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, MutexGuard},
 };
+
+use consensus_core::replica::BATCH_COMMANDS_MAX;
 
 use super::{Mail, ReplicaHandle};
 use crate::{
@@ -33,7 +36,45 @@ pub(crate) struct Wake {
     is_handled: bool,
 }
 
+thread_local! {
+/// On a thread that collects calls: the inboxes whose replicas it will wake.
+static TO_WAKE: RefCell<Option<Vec<Arc<Inbox>>>> = const { RefCell::new(None) };
+}
+
 impl Inbox {
+    /// From now on, a call on this thread wakes its replica only when the other ready tasks have run.
+    /// Otherwise the replica would wake for each HTTP request, and find too few calls for a batch.
+    pub(crate) fn collect_calls_on_this_thread() {
+        TO_WAKE.set(Some(Vec::new()));
+    }
+
+    /// Returns false if this thread collects no calls.
+    fn wake_later(self: &Arc<Self>) -> bool {
+        TO_WAKE.with_borrow_mut(|inboxes| {
+            let Some(inboxes) = inboxes else { return false };
+            if inboxes.is_empty() {
+                crate::base::runtime::spawn(async { Self::wake_collected() });
+            }
+            if !inboxes.iter().any(|it| Arc::ptr_eq(it, self)) {
+                inboxes.push(Arc::clone(self));
+            }
+            true
+        })
+    }
+
+    fn wake_collected() {
+        for inbox in TO_WAKE.replace(Some(Vec::new())).into_iter().flatten() {
+            inbox.wake(lock(&inbox.waiting));
+        }
+    }
+
+    fn wake(self: &Arc<Self>, mut waiting: MutexGuard<'_, Waiting>) {
+        if !waiting.calls.is_empty() && !mem::replace(&mut waiting.is_wake_sent, true) {
+            drop(waiting);
+            self.replica.post(Mail::Wake(Wake { inbox: Arc::clone(self), is_handled: false }));
+        }
+    }
+
     /// Creates the inbox of a replica.
     pub(crate) fn new(replica: ReplicaHandle) -> Self {
         Self { replica, group: None, waiting: Mutex::default() }
@@ -58,10 +99,9 @@ impl CallSink for Inbox {
             return call.refuse(Error::too_many_waiting(WAITING_MAX));
         }
         waiting.calls.push(call);
-        let is_wake_sent = mem::replace(&mut waiting.is_wake_sent, true);
-        drop(waiting);
-        if !is_wake_sent {
-            self.replica.post(Mail::Wake(Wake { inbox: Arc::clone(&self), is_handled: false }));
+        let is_few = waiting.calls.len() < BATCH_COMMANDS_MAX;
+        if !(waiting.is_wake_sent || is_few && self.wake_later()) {
+            self.wake(waiting);
         }
     }
 

@@ -58,6 +58,11 @@ impl Memory {
         }
     }
 
+    /// Leaves out memory that a copy of the state shares.
+    pub(super) fn without(self, shared: usize) -> Self {
+        Self { used: self.used.saturating_sub(shared as u64), ..self }
+    }
+
     pub(crate) fn free(self) -> u64 {
         self.free
     }

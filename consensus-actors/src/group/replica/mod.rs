@@ -44,9 +44,23 @@ use crate::{
 /// Its address accepts the messages that `#[replicated]` generates for commands and queries:
 /// `addr.send(counter::Add { by: 1 }).await??`.
 pub struct Replica<S: StateMachine> {
-    /// The mutex is never locked. It makes the actor `Sync`.
-    host: Mutex<Box<ReplicaHost>>,
+    host: BoxedHost,
     state: PhantomData<fn() -> S>,
+}
+
+/// A [`ReplicaHost`] whose type is hidden, which keeps its debug information out of a program's
+/// object files. The mutex is never locked. It makes the actor `Sync`.
+pub(crate) struct BoxedHost(Mutex<Box<dyn Any + Send>>);
+
+impl BoxedHost {
+    #[inline]
+    pub(crate) fn get(&mut self) -> &mut ReplicaHost {
+        self.0
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner)
+            .downcast_mut()
+            .expect("it was made of this type")
+    }
 }
 
 /// A message of the framework to a replica.
@@ -135,8 +149,8 @@ impl ReplicaHandle {
 
 impl<S: StateMachine> Replica<S> {
     /// Starts the actor on an arbiter, or else on this thread.
-    pub(crate) fn launch(host: Box<ReplicaHost>, arbiter: Option<&ArbiterHandle>) -> ReplicaHandle {
-        let replica = Self { host: Mutex::new(host), state: PhantomData };
+    pub(crate) fn launch(host: BoxedHost, arbiter: Option<&ArbiterHandle>) -> ReplicaHandle {
+        let replica = Self { host, state: PhantomData };
         ReplicaHandle::new(match arbiter {
             Some(arbiter) => Self::start_in_arbiter(arbiter, move |_| replica),
             None => replica.start(),
@@ -151,7 +165,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(crate) fn host(&mut self) -> &mut ReplicaHost {
-        self.host.get_mut().unwrap_or_else(PoisonError::into_inner)
+        self.host.get()
     }
 }
 

@@ -275,7 +275,8 @@ impl ReplicaHost {
 
     fn has_room_for_copy(&self) -> bool {
         // A node in memory behaves the same on every machine.
-        self.context.data.is_none() || Memory::read().has_room_for_copy()
+        self.context.data.is_none()
+            || Memory::read().without(self.replica().key_bytes()).has_room_for_copy()
     }
 
     /// Calls `receive`, on any thread, with the state as it is now.
@@ -285,7 +286,7 @@ impl ReplicaHost {
             (true, None) => receive(StateView::of_copy(self.replica().copy())),
             (_, Some(standby)) => standby.with_copy(move |copy| {
                 // The standby copy may have grown while it caught up.
-                if !is_limited || Memory::read().has_room_for_copy() {
+                if !is_limited || Memory::read().without(copy.key_bytes()).has_room_for_copy() {
                     return receive(StateView::of_copy(copy.copy()));
                 }
                 let (sender, returned) = mpsc::channel();

@@ -15,7 +15,7 @@ impl EventLog {
     /// Adds a record that is durable.
     pub(super) fn record(&mut self, entry: &Entry, graph: &Graph) {
         let told = json::one(entry, Some(graph));
-        let detail = match &told["detail"] {
+        let detail = match &told.detail {
             Value::Null => String::new(),
             detail => format!(" {detail}"),
         };
@@ -25,7 +25,7 @@ impl EventLog {
     /// Returns a record as text, like `goods done`.
     pub(super) fn record_name(entry: &Entry, graph: &Graph) -> String {
         let told = json::one(entry, Some(graph));
-        let words = ["step", "record"].map(|word| told[word].as_str().unwrap_or_default());
+        let words = [told.step.as_str().unwrap_or_default(), &told.record];
         words.join(" ").trim_start().replace('_', " ")
     }
 

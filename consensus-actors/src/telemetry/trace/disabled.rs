@@ -1,10 +1,6 @@
 //! Stands in for the tracing of calls in builds without the feature `opentelemetry`.
 
-use actix_web::{
-    Error,
-    dev::{ServiceRequest, ServiceResponse},
-    middleware::Next,
-};
+use actix_web::HttpRequest;
 use bytes::Bytes;
 use consensus_core::{
     Decided, NodeId, Ticket,
@@ -58,12 +54,8 @@ impl Spans {
     pub(crate) fn on_finish(&mut self, _: CallId, _: Option<&CallError>) {}
 }
 
-pub(crate) async fn trace_request<B>(
-    _: impl Fn(&actix_web::HttpRequest) -> Option<String>,
-    request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<B>, Error> {
-    next.call(request).await
+pub(crate) fn in_span<F>(_: &str, _: &HttpRequest, response: F) -> F {
+    response
 }
 
 pub(crate) fn with_exporter<T>(

@@ -8,11 +8,7 @@ mod exporter;
 
 use std::collections::BTreeMap;
 
-use actix_web::{
-    Error,
-    dev::{ServiceRequest, ServiceResponse},
-    middleware::Next,
-};
+use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use consensus_core::{
     Decided, NodeId, Ticket,
@@ -184,15 +180,11 @@ impl Spans {
 }
 
 /// Runs an HTTP request in a span, which continues the trace in the header `traceparent`.
-pub(crate) async fn trace_request<B>(
-    route: impl Fn(&actix_web::HttpRequest) -> Option<String>,
-    request: ServiceRequest,
-    next: Next<B>,
-) -> Result<ServiceResponse<B>, Error> {
-    let route = route(request.request());
-    let Some(route) = route.filter(|route| route.starts_with("/v1/")) else {
-        return next.call(request).await;
-    };
+pub(crate) async fn in_span(
+    route: &str,
+    request: &HttpRequest,
+    response: impl Future<Output = HttpResponse>,
+) -> HttpResponse {
     let header = |name: &str| {
         Some((name.to_owned(), request.headers().get(name)?.to_str().ok()?.to_owned()))
     };
@@ -201,10 +193,10 @@ pub(crate) async fn trace_request<B>(
     let span =
         tracer.span_builder(format!("{} {route}", request.method())).with_kind(SpanKind::Server);
     let context = parent.with_span(span.start_with_context(&tracer, &parent));
-    let response = next.call(request).with_context(context.clone()).await?;
+    let response = response.with_context(context.clone()).await;
     context.span().set_attribute(KeyValue::new(
         "http.response.status_code",
         i64::from(response.status().as_u16()),
     ));
-    Ok(response)
+    response
 }

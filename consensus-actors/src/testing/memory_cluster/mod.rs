@@ -103,7 +103,7 @@ impl MemoryCluster {
                 });
             })?;
         let shared = start.recv().map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied));
-        let nodes = shared?.into_iter().map(|shared| Node { shared }).collect();
+        let nodes = shared?.into_iter().map(|shared| Node { shared: shared.into() }).collect();
         Ok(Self { nodes, stop: Some(stop), thread: Some(thread) })
     }
 

@@ -218,7 +218,7 @@ fn saga_costs_what_is_documented() {
                 [committed, frames].into_iter().chain(disks).collect::<Vec<u64>>()
             };
             let mut costs = Vec::new();
-            for _ in 0..9 {
+            for _ in 0..99 {
                 sleep(Duration::from_secs(5)).await;
                 let before = seen();
                 run_empty_saga().await;
@@ -230,8 +230,10 @@ fn saga_costs_what_is_documented() {
             costs.sort();
             // There is one write for the start of the saga, one before each step, and one after the
             // last step. The first two are sent together. Two nodes answer each time. Now and then
-            // two answers share a frame, so this takes the median.
-            assert_eq!(costs[4], [5, 16, 4, 4, 4], "{protocol:?}: {costs:?}");
+            // two answers share a frame, or two writes a sync, so this takes the most frequent cost.
+            let usual =
+                costs.chunk_by(|one, other| one == other).max_by_key(|same| same.len()).unwrap();
+            assert_eq!(usual[0], [5, 16, 4, 4, 4], "{protocol:?}: {costs:?}");
             cluster.stop();
         });
     }

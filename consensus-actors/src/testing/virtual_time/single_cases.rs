@@ -315,7 +315,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
         is_apart: false,
     };
     let config = server::Config::new(node, GroupId(1), Duration::from_secs(9));
-    let host = ReplicaHost::new(context, config, kind.state.replica(GroupId(1)));
+    let host = ReplicaHost::boxed(context, config, kind.state.replica(GroupId(1)));
     (kind.launch)(host, None).address().expect("it has this type").clone()
 }
 

@@ -22,7 +22,7 @@ use crate::{
     },
     state::{
         dot::{Dot, Writer},
-        replica::KEYS_MAX,
+        replica::{KEY_LIFETIME, KEYS_MAX},
     },
 };
 
@@ -48,6 +48,8 @@ pub struct Config {
     pub clock_error_max: Duration,
     /// The maximum number of idempotency keys.
     pub keys_max: usize,
+    /// How long an idempotency key is kept. One replica removes keys for all.
+    pub key_lifetime: Duration,
     /// The highest version of the program to which the group is raised.
     pub version_max: u32,
     /// The journal is not compacted before it has grown by this many bytes.
@@ -70,6 +72,7 @@ impl Config {
             sync_every: Duration::from_secs(1),
             clock_error_max: Duration::from_secs(10),
             keys_max: KEYS_MAX,
+            key_lifetime: KEY_LIFETIME,
             version_max: u32::MAX,
             checkpoint_bytes: 16 << 20,
             segment_bytes: 16 << 20,
@@ -129,7 +132,8 @@ pub enum Effect {
 }
 
 /// The state of a replica, for operators.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 #[non_exhaustive]
 pub struct Status {
     /// Whether this node is one of the replicas.

@@ -12,7 +12,7 @@ use super::{
     replica::Replica,
     store::{ATTEMPT, Position},
 };
-use crate::{base::time::Time, state::replica::KEY_LIFETIME};
+use crate::base::time::Time;
 
 /// The number of keys that one tick looks at.
 const KEYS_PER_TICK: usize = 1_024;
@@ -45,7 +45,7 @@ impl Sweep {
 impl Replica {
     pub(super) fn tick_sweep(&mut self, out: &mut Vec<Effect>) {
         if self.now >= self.sweep.expire_at && self.store.attempts > 0 && self.may_expire() {
-            let pause = KEY_LIFETIME / EXPIRIES_PER_LIFETIME;
+            let pause = self.config.key_lifetime / EXPIRIES_PER_LIFETIME;
             self.sweep.expire_at = self.now + pause;
             self.sweep.all.get_or_insert(None);
         }
@@ -92,7 +92,7 @@ impl Replica {
         if key.first() == Some(&ATTEMPT)
             && let Some(written) = record.times().max()
             && let Some(now) = self.agreed_time().filter(|_| self.is_first_trusted())
-            && now.since(written.wall) > KEY_LIFETIME
+            && now.since(written.wall) > self.config.key_lifetime
         {
             record.items.clear();
             record.context.add(last.advance());

@@ -78,6 +78,9 @@ impl State {
             && match GroupCommand::in_entry(entry) {
                 None => true,
                 Some(GroupCommand::Raise { .. } | GroupCommand::Transaction(_)) => is_replica,
+                Some(GroupCommand::KeyLifetime(it)) => {
+                    is_replica && it == self.config.byzantine.key_lifetime
+                }
                 Some(GroupCommand::Advance { .. } | GroupCommand::PassOver { .. }) => false,
             }
     }

@@ -15,6 +15,8 @@ pub struct ByzantineConfig {
     pub signer: Signer,
     /// How far the time of a proposal may be from a backup's clock.
     pub clock_error_max: Duration,
+    /// The only lifetime of idempotency keys that this replica votes for.
+    pub key_lifetime: Duration,
     /// After how many batches the watermarks move, from 1 to 16. All replicas use the same value.
     pub watermark_every: u64,
     /// Returns whether this program can read all these entries.
@@ -40,6 +42,7 @@ impl ByzantineConfig {
         Self {
             signer,
             clock_error_max: Duration::from_secs(10),
+            key_lifetime: crate::state::replica::KEY_LIFETIME,
             watermark_every: WATERMARK_EVERY,
             can_read: |_| true,
         }

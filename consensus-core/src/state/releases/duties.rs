@@ -9,7 +9,8 @@ use crate::{
     contract::membership::{Membership, voters::NodeId},
     state::{
         replica::{
-            AnyState, Batch, Commands, Decoded, EnvelopeRef, GroupCommand, Mutant, Replica, Typed,
+            AnyState, Batch, Commands, Decoded, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM,
+            Mutant, Replica, Typed,
         },
         state_machine::StateMachine,
         transaction::Call,
@@ -122,6 +123,10 @@ impl Releases {
             }
             return replica.check_entry(entry).map_err(NotAdmitted::Unreadable);
         }
+        if matches!(group_command, Some(GroupCommand::KeyLifetime(it)) if it != self.own().key_lifetime)
+        {
+            return Err(NotAdmitted::Unreadable("this node has another key lifetime".to_owned()));
+        }
         if replica.bugs().has(Mutant::ProposedUnchecked) {
             return Ok(None);
         }
@@ -149,7 +154,19 @@ impl Releases {
         let is_early = replica.bugs().has(Mutant::RaisedTooEarly);
         let members =
             members_with_commands(membership).filter(|member| !is_early || *member == here);
-        self.raise(here, replica.versions(), members).map(Duty::Raise)
+        if let Some(raise) = self.raise(here, replica.versions(), members) {
+            return Some(Duty::Raise(raise));
+        }
+        // During a rolling change of the setting, a leader with the former value must not undo it.
+        let lifetime = self.own().key_lifetime;
+        let agrees =
+            |node| node == here || self.of(node).is_some_and(|it| it.key_lifetime == lifetime);
+        let is_agreed = membership.reached_by_majority(|node| u8::from(agrees(node))) == 1
+            && membership.members().all(|node| agrees(node) || !is_reached(node));
+        (lifetime != replica.key_lifetime()
+            && replica.versions().framework >= KEY_SETTINGS_FROM
+            && (is_agreed || replica.bugs().has(Mutant::LeaderAloneSetsKeyLifetime)))
+        .then_some(Duty::Raise(GroupCommand::KeyLifetime(lifetime)))
     }
 }
 

@@ -35,7 +35,10 @@
 
 mod duties;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use serde::de::IgnoredAny;
@@ -50,7 +53,7 @@ use crate::{
     contract::membership::voters::NodeId,
     state::{
         keyed::without_key,
-        replica::{GroupCommand, Program, StateType, Versions},
+        replica::{GroupCommand, KEY_LIFETIME, Program, StateType, Versions},
         state_machine::{StateMachine, operation_name},
     },
 };
@@ -60,6 +63,10 @@ const NAMES_MAX: usize = 1 << 16;
 
 /// The version of the framework that every node with PBFT knows, whatever it reports.
 const BYZANTINE_FROM: u32 = 2;
+
+/// A key lifetime other than the default is sent as a command of this name, with the milliseconds as
+/// its argument. Earlier releases ignore a command that they lack, but would refuse a new field.
+const KEY_LIFETIME_NAME: &str = "#key lifetime";
 
 /// The versions, commands and fields that a node's program knows for a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +78,8 @@ pub struct Release {
     /// Whether the node's replica has stopped at an entry or a snapshot that its program cannot
     /// read.
     is_stopped: bool,
+    /// The node's setting for the lifetime of idempotency keys.
+    key_lifetime: Duration,
 }
 
 impl Release {
@@ -90,6 +99,7 @@ impl Release {
             commands: commands.collect(),
             fields: fields(state, program),
             is_stopped: false,
+            key_lifetime: KEY_LIFETIME,
         }
     }
 
@@ -124,6 +134,12 @@ impl Release {
     pub fn stopped(mut self, is_stopped: bool) -> Self {
         self.is_stopped = is_stopped;
         self
+    }
+
+    /// Sets the node's setting for the lifetime of idempotency keys.
+    #[must_use]
+    pub fn with_key_lifetime(self, key_lifetime: Duration) -> Self {
+        Self { key_lifetime, ..self }
     }
 
     /// Returns the versions.
@@ -374,7 +390,14 @@ fn take_name(input: &mut Bytes) -> Result<String, DecodeError> {
 
 impl Encode for Release {
     fn encode(&self, out: &mut Vec<u8>) {
-        let Self { versions, commands, fields, is_stopped } = self;
+        let Self { versions, commands, fields, is_stopped, key_lifetime } = self;
+        let mut commands = commands.clone();
+        if *key_lifetime != KEY_LIFETIME {
+            commands.insert(
+                KEY_LIFETIME_NAME.to_owned(),
+                [key_lifetime.as_millis().to_string()].into(),
+            );
+        }
         put_u32(out, versions.framework);
         put_u32(out, versions.program);
         out.push(u8::from(*is_stopped));
@@ -399,6 +422,10 @@ impl Decode for Release {
             let arguments = (0..take_count(input)?).map(|_| take_name(input));
             commands.insert(command, arguments.collect::<Result<_, _>>()?);
         }
-        Ok(Self { versions, commands, fields, is_stopped })
+        let key_lifetime = commands
+            .remove(KEY_LIFETIME_NAME)
+            .and_then(|it: BTreeSet<String>| it.first()?.parse().ok())
+            .map_or(KEY_LIFETIME, Duration::from_millis);
+        Ok(Self { versions, commands, fields, is_stopped, key_lifetime })
     }
 }

@@ -10,15 +10,16 @@
 //!
 //! ```text
 //! batch   0xc1, 5, count u8, then for each command: length u16, the command
+//!     or  0xc1, 6, count u8, then for each: length u8, its idempotency key if any, and as above
 //! reply   count u8, then for each executed command: 0, length u32, the reply
-//!                                               or: 1 (it panicked), or 2 (its reply is too long)
+//!                                               or: the tag of its rejection
 //! ```
 
 use bytes::Bytes;
 
 use super::{
-    AnyState, Commands, EnvelopeRef, GroupCommand, Mutant, Rejection, Replica, Reply, StopReason,
-    group_command::MARK, put_reply,
+    AnyState, Commands, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM, Mutant, Rejection, Replica,
+    Reply, StopReason, group_command::MARK, put_reply,
 };
 use crate::base::codec::DecodeError;
 
@@ -37,10 +38,12 @@ const REPLIES_BYTES_MAX: usize = 256 << 10;
 
 /// The first bytes of a batch. To earlier releases, it is an unknown command of the framework.
 const PREFIX: [u8; 2] = [MARK, 5];
+const PREFIX_WITH_KEYS: [u8; 2] = [MARK, 6];
 
 /// The encoded commands of a batch, as an iterator.
 #[derive(Clone, Debug)]
 pub struct Batch<'a> {
+    has_keys: bool,
     left: usize,
     rest: &'a [u8],
 }
@@ -49,8 +52,13 @@ impl<'a> Batch<'a> {
     /// Returns the batch that is encoded as a command; `None` for any other command.
     #[inline]
     pub fn in_command(command: &'a [u8]) -> Option<Self> {
-        let (count, rest) = command.strip_prefix(&PREFIX)?.split_first()?;
-        Some(Self { left: usize::from(*count), rest })
+        let (prefix, rest) = command.split_first_chunk()?;
+        let (has_keys, (count, rest)) = (*prefix == PREFIX_WITH_KEYS, rest.split_first()?);
+        (has_keys || *prefix == PREFIX).then_some(Self {
+            has_keys,
+            left: usize::from(*count),
+            rest,
+        })
     }
 
     /// Returns the batch in an entry of the log; `None` for any other entry.
@@ -64,17 +72,48 @@ impl<'a> Batch<'a> {
         self.left
     }
 
+    /// Returns each command with its idempotency key.
+    pub fn with_keys(mut self) -> impl Iterator<Item = (Option<&'a [u8]>, &'a [u8])> {
+        std::iter::from_fn(move || self.read())
+    }
+
+    #[inline]
+    fn read(&mut self) -> Option<(Option<&'a [u8]>, &'a [u8])> {
+        let (left, mut key, mut rest) = (self.left.checked_sub(1)?, &[][..], self.rest);
+        if self.has_keys {
+            let (length, after) = rest.split_first()?;
+            (key, rest) = after.split_at_checked(usize::from(*length))?;
+        }
+        let (length, rest) = rest.split_first_chunk()?;
+        let (command, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes(*length)))?;
+        (self.left, self.rest) = (left, rest);
+        Some((Some(key).filter(|key| !key.is_empty()), command))
+    }
+
     /// Encodes commands as a batch.
     ///
     /// # Panics
     /// Beyond [`BATCH_COMMANDS_MAX`] or [`BATCH_COMMAND_BYTES_MAX`].
     pub fn encode(commands: &[Bytes]) -> Bytes {
+        Self::encode_with_keys(commands, &[])
+    }
+
+    /// Encodes commands with their idempotency keys. A key that is empty or missing means none.
+    ///
+    /// # Panics
+    /// As [`Self::encode`], and beyond [`KEY_BYTES_MAX`](super::KEY_BYTES_MAX).
+    pub fn encode_with_keys(commands: &[Bytes], keys: &[Bytes]) -> Bytes {
         assert!(commands.len() <= BATCH_COMMANDS_MAX, "a batch has a limited number of commands");
-        let length: usize = commands.iter().map(|command| 2 + command.len()).sum();
+        let length: usize = commands.iter().chain(keys).map(|it| 2 + it.len()).sum();
         let mut bytes = Vec::with_capacity(PREFIX.len() + 1 + length);
-        bytes.extend_from_slice(&PREFIX);
+        bytes.extend_from_slice(if keys.is_empty() { &PREFIX } else { &PREFIX_WITH_KEYS });
         bytes.push(commands.len() as u8);
-        for command in commands {
+        for (place, command) in commands.iter().enumerate() {
+            if !keys.is_empty() {
+                let key = keys.get(place).map_or(&[][..], |key| key);
+                bytes.push(u8::try_from(key.len()).expect("a batch has short keys"));
+                bytes.extend_from_slice(key);
+            }
             assert!(command.len() <= BATCH_COMMAND_BYTES_MAX, "a batch has short commands");
             bytes.extend_from_slice(&(command.len() as u16).to_le_bytes());
             bytes.extend_from_slice(command);
@@ -89,11 +128,7 @@ impl<'a> Iterator for Batch<'a> {
     /// Returns the next command. A truncated batch ends early.
     #[inline]
     fn next(&mut self) -> Option<&'a [u8]> {
-        let left = self.left.checked_sub(1)?;
-        let (length, rest) = self.rest.split_first_chunk()?;
-        let (command, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes(*length)))?;
-        (self.left, self.rest) = (left, rest);
-        Some(command)
+        self.read().map(|(_, command)| command)
     }
 }
 
@@ -122,8 +157,8 @@ impl<'a> BatchReplies<'a> {
                 let (reply, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
                 (Ok(reply), rest)
             }
-            1 => (Err(Rejection::Panicked), rest),
-            2 => (Err(Rejection::ReplyTooLarge), rest),
+            // No other rejection concerns a single command.
+            1 | 2 | 8 | 9 => (Err(Rejection::of_tag(*tag)?), rest),
             _ => return None,
         };
         self.rest = rest;
@@ -148,6 +183,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.versions.framework >= BATCHES_FROM || self.bugs.has(Mutant::BatchBeforeRaise)
     }
 
+    /// Returns whether all members of the group know batches with idempotency keys.
+    pub fn knows_keys_in_batches(&self) -> bool {
+        self.versions.framework >= KEY_SETTINGS_FROM || self.bugs.has(Mutant::KeyedBatchBeforeRaise)
+    }
+
     /// Checks each command of a batch as a single one is checked. Returns the decoded commands.
     pub(super) fn check_batch(&self, batch: Batch<'_>) -> Result<Box<dyn Commands>, String> {
         batch.clone().try_for_each(|command| self.check_limits(command))?;
@@ -163,7 +203,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// It does not ask `may_batch`, since releases of a program may differ in that.
     pub(super) fn read_batch(&self, mut batch: Batch<'_>) -> Result<Box<dyn Commands>, StopReason> {
         let invalid = |what| StopReason::UnreadableEntry(DecodeError::Invalid(what));
-        if !self.knows_batches() {
+        if !self.knows_batches() || batch.has_keys && !self.knows_keys_in_batches() {
             return Err(invalid("batch before all members know batches"));
         }
         let mut all = (self.state_type.commands)(Some(batch.left));
@@ -177,17 +217,30 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Executes commands in order, as far as possible. Returns the batch's reply.
-    pub(super) fn execute_batch(&mut self, commands: &mut dyn Commands, count: usize) -> Reply {
+    pub(super) fn execute_batch(
+        &mut self,
+        commands: &mut dyn Commands,
+        count: usize,
+        batch: &[u8],
+    ) -> Reply {
+        let mut keyed = Batch::in_command(batch)
+            .filter(|it| it.has_keys && !self.bugs.has(Mutant::BatchIgnoresKeys));
         // A reply of one byte takes six.
         let mut replies = Vec::with_capacity(1 + 6 * count);
         replies.push(0);
         let mut executed = 0;
         for _ in 0..count {
-            match self.execute_in_batch(commands, &mut replies) {
+            let result = match keyed.as_mut().and_then(Batch::read) {
+                Some((Some(key), command)) => self
+                    .execute_with_key(commands, key, command)
+                    .map(|reply| put_reply(&mut replies, &Ok(reply))),
+                Some((None, _)) | None => self.execute_in_batch(commands, &mut replies),
+            };
+            match result {
                 Ok(()) => {}
                 Err(Rejection::Locked) if self.bugs.has(Mutant::BatchPassesLock) => continue,
                 Err(Rejection::Locked) => break,
-                Err(rejection) => put_reply(&mut replies, &Err(rejection)),
+                Err(rejection) => replies.push(rejection.tag()),
             }
             executed += 1;
             if replies.len() >= REPLIES_BYTES_MAX && !self.bugs.has(Mutant::BatchReplyUnbounded) {
@@ -196,6 +249,25 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
         replies.first_mut().into_iter().for_each(|count| *count = executed);
         Ok(replies.into_boxed_slice().into())
+    }
+
+    /// Removes the first command, and executes it unless its key is known.
+    #[inline(never)]
+    fn execute_with_key(
+        &mut self,
+        commands: &mut dyn Commands,
+        key: &[u8],
+        command: &[u8],
+    ) -> Reply {
+        let (digest, mut is_repeat) = (twox_hash::XxHash3_128::oneshot(command), true);
+        let reply = self.apply_keyed(key, digest, command, |replica| {
+            is_repeat = false;
+            replica.execute_single(commands)
+        });
+        if is_repeat {
+            commands.skip_first();
+        }
+        reply
     }
 
     /// Executes a command and appends its reply with tag and length. An error appends nothing.

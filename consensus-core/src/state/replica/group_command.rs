@@ -4,6 +4,8 @@
 //! when they are applied. Their first byte never occurs in MessagePack, so that a user's command is
 //! never mistaken for one.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::{
@@ -52,6 +54,8 @@ pub enum GroupCommand {
     },
     /// An entry of a transaction.
     Transaction(TransactionCommand),
+    /// Idempotency keys are kept for this time from now on, also those that are stored already.
+    KeyLifetime(Duration),
 }
 
 impl GroupCommand {
@@ -94,6 +98,10 @@ impl Encode for GroupCommand {
                 out.push(3);
                 put_u64(out, to.0);
             }
+            Self::KeyLifetime(lifetime) => {
+                out.push(7);
+                put_u64(out, lifetime.as_millis() as u64);
+            }
             Self::Transaction(command) => {
                 out.push(4);
                 command.encode(out);
@@ -115,7 +123,8 @@ impl Decode for GroupCommand {
             2 => Ok(Self::PassOver { index: Index(take_u64(input)?) }),
             3 => Ok(Self::Advance { to: WallTime(take_u64(input)?) }),
             4 => TransactionCommand::decode(input).map(Self::Transaction),
-            // The tag 5 is that of a batch.
+            // The tags 5 and 6 are those of batches.
+            7 => Ok(Self::KeyLifetime(Duration::from_millis(take_u64(input)?))),
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

@@ -1,30 +1,57 @@
 //! Applies commands with idempotency keys.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, time::Duration};
 
 use super::{
-    AnyState, KEYS_STAY_FROM, Read, Rejection, Replica, Reply,
-    keys::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
+    AnyState, KEYS_STAY_FROM, Rejection, Replica, Reply,
+    keys::{KeyUsage, SCOPED_KEYS_FROM, earlier, scoped_to_state, unquoted},
     mutant::Mutant,
 };
-use crate::{base::hash::keyed_digest, state::keyed::split_key};
+use crate::{
+    base::{hash::keyed_digest, time::WallTime},
+    state::keyed::split_key,
+};
 
 impl<S: AnyState + ?Sized> Replica<S> {
+    /// Returns how long the group keeps an idempotency key.
+    pub fn key_lifetime(&self) -> Duration {
+        self.key_lifetime
+    }
+
+    /// Returns how full the table of idempotency keys is at `now`.
+    pub fn key_usage(&self, now: WallTime) -> KeyUsage {
+        self.keys.usage(now.max(self.now), self.key_lifetime)
+    }
+
+    /// Returns about how much memory the idempotency keys take. Copies of the replica share it.
+    pub fn key_bytes(&self) -> usize {
+        self.keys.bytes()
+    }
+
+    pub(crate) fn saved_key_bytes(&self) -> usize {
+        self.keys.encoded_bytes()
+    }
+
+    pub(super) fn expire_keys(&mut self) {
+        self.keys.expire_before(earlier(self.now, self.key_lifetime));
+    }
+
+    /// Calls `execute`, unless the key is known.
     pub(super) fn apply_keyed(
         &mut self,
         key: &[u8],
         digest: u128,
         command: &[u8],
-        read: Read,
+        execute: impl FnOnce(&mut Self) -> Reply,
     ) -> Reply {
-        self.keys.expire(self.now);
+        self.expire_keys();
         let key = self.stored_key(key, command);
         if let Some(reply) = self.first_reply(&key, digest, command)
             && !self.bugs.has(Mutant::KeyExecutedAgain)
         {
             return reply;
         }
-        let reply = self.execute(read);
+        let reply = execute(self);
         if reply == Err(Rejection::Locked) {
             return reply;
         }
@@ -44,7 +71,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let is_scoped = self.state_type.is_family && self.versions.framework >= SCOPED_KEYS_FROM;
         match split_key(command) {
             // A key that an earlier version has stored counts for the whole group until it expires.
-            Some((state, _)) if is_scoped && self.keys.get(&key).is_none() => {
+            Some((state, _)) if is_scoped && !self.keys.contains(&key) => {
                 Cow::Owned(scoped_to_state(state, &key))
             }
             Some(_) | None => key,
@@ -60,6 +87,6 @@ impl<S: AnyState + ?Sized> Replica<S> {
         // PBFT has a digest of its own, and the key may come from a backup under another protocol.
         let (known, first) = self.keys.get(key)?;
         let digests = [twox_hash::XxHash3_128::oneshot(command), keyed_digest(command)];
-        Some(if digests.contains(known) { first.clone() } else { reply })
+        Some(if digests.contains(&known) { first } else { reply })
     }
 }

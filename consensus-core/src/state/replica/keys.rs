@@ -1,7 +1,9 @@
 //! Idempotency keys: a repeated request of a client without a session is applied only once.
 //!
-//! A key is valid for one command. It is kept for a day, by the time in the log, together with the
-//! reply. If a client repeats the request later than that, it may be applied again; this is what
+//! A key is valid for one command. It is kept with the reply for the group's key lifetime, by the
+//! time in the log.
+//!
+//! If a client repeats the request later than that, it may be applied again; this is what
 //! HTTP's Idempotency-Key promises. The total length of long replies is limited: beyond the limit
 //! the oldest long replies are dropped, but their keys are kept.
 //!
@@ -10,7 +12,8 @@
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
+    io::{self, Write},
     time::Duration,
 };
 
@@ -18,12 +21,13 @@ use bytes::Bytes;
 
 use super::{
     Rejection, Reply,
+    key_log::{KeyLog, Record},
     mutant::Mutant,
     saved::{put_reply, take_reply},
 };
 use crate::base::{
     bug_switch::Bugs,
-    codec::{DecodeError, put_all, put_bytes, put_u64, take_all, take_bytes, take_u64, take_u128},
+    codec::{DecodeError, put_bytes, put_u64, take_bytes, take_u64, take_u128},
     time::WallTime,
 };
 
@@ -31,15 +35,17 @@ use crate::base::{
 /// transaction chooses its home.
 pub const SCOPED_KEYS_FROM: u32 = 4;
 
-/// How long a key is kept, by the time in the log.
+/// The framework version from which on a group has a key lifetime of its own, and batches have keys.
+pub const KEY_SETTINGS_FROM: u32 = 5;
+
+/// How long a key is kept by default, by the time in the log.
 pub const KEY_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The longest key, in bytes.
 pub const KEY_BYTES_MAX: usize = 255;
 
-/// The default maximum number of keys in a group; the leader's settings may change it. When it is
-/// reached, commands with new keys are refused. In a group with members of the first release, the
-/// oldest key is removed instead.
+/// The maximum number of keys in a group with members of the first release, where a new key then
+/// replaces the oldest one. It is also the default limit of eventual groups and groups of sagas.
 pub const KEYS_MAX: usize = 1 << 20;
 
 /// The maximum length of a short reply, which is kept as long as its key.
@@ -49,95 +55,132 @@ pub const SHORT_REPLY_BYTES: usize = 128;
 /// are dropped.
 pub const LONG_REPLIES_BYTES_MAX: usize = 32 << 20;
 
+/// The rate of new keys is measured over this time.
+const RATE_PERIOD: Duration = Duration::from_secs(60);
+
+/// How full the table of idempotency keys is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyUsage {
+    /// The number of keys that have not expired.
+    pub kept: usize,
+    /// The number of keys after one lifetime at the rate of the last minute.
+    pub forecast: usize,
+    /// The lifetime that the group uses.
+    pub lifetime: Duration,
+}
+
 /// The keys of a group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Keys {
-    table: BTreeMap<Bytes, (u128, Reply)>,
-    /// The keys with their times, oldest first. New keys are appended, since time in the log never
-    /// goes back.
-    by_age: VecDeque<(WallTime, Bytes)>,
-    /// The total length of the long replies.
+    /// Its keys are [`packed`]. A value is the tag of the reply, and then a short reply. A long one
+    /// has the tag of [`Rejection::ReplyDropped`].
+    log: KeyLog,
+    /// The long replies that are still kept, by the numbers of their records, and their length.
+    long_replies: BTreeMap<u64, Bytes>,
     long_bytes: usize,
-    /// The number of keys, from the oldest on, whose long replies were dropped.
-    dropped_replies: usize,
     pub(super) bugs: Bugs<Mutant>,
 }
 
 impl Keys {
-    /// Removes the keys that are older than a day.
-    pub(super) fn expire(&mut self, now: WallTime) {
-        while self.by_age.front().is_some_and(|(at, _)| now.since(*at) > KEY_LIFETIME) {
-            self.remove_oldest();
+    /// Removes the keys from before `time`.
+    pub(super) fn expire_before(&mut self, time: WallTime) {
+        self.log.expire_before(self.log.first_from(time));
+        while let Some(oldest) =
+            self.long_replies.first_entry().filter(|it| *it.key() < self.log.start())
+        {
+            self.long_bytes -= oldest.remove().len();
         }
     }
 
     fn remove_oldest(&mut self) {
-        let Some((_, key)) = self.by_age.pop_front() else { return };
-        self.dropped_replies = self.dropped_replies.saturating_sub(1);
-        let known = self.table.remove(&key);
-        self.long_bytes -= known.map_or(0, |(_, reply)| long_bytes(&reply));
+        let Some((number, _)) = self.log.iter().next() else { return };
+        self.log.expire_before(number + 1);
+        self.take_long_reply(number);
+    }
+
+    fn take_long_reply(&mut self, number: u64) {
+        self.long_bytes -= self.long_replies.remove(&number).map_or(0, |reply| reply.len());
     }
 
     /// Makes all keys younger by `milliseconds`.
     pub(super) fn extend_lifetime(&mut self, milliseconds: u64) {
-        let ages = self.by_age.iter_mut();
-        ages.for_each(|(at, _)| at.0 = at.0.saturating_add(milliseconds));
+        self.log.advance(milliseconds);
     }
 
     /// Returns the number of keys.
     pub(super) fn len(&self) -> usize {
-        self.by_age.len()
+        self.log.len()
+    }
+
+    /// Returns about how much memory the keys take. A copy shares it.
+    pub(super) fn bytes(&self) -> usize {
+        self.log.bytes() + self.long_bytes
+    }
+
+    /// Returns the number of keys from `time` on.
+    fn count_from(&self, time: WallTime) -> usize {
+        self.len() - self.log.count_before(self.log.first_from(time))
+    }
+
+    pub(super) fn usage(&self, now: WallTime, lifetime: Duration) -> KeyUsage {
+        let period = lifetime.min(RATE_PERIOD);
+        let recent = self.count_from(earlier(now, period)) as u128;
+        let forecast = recent * lifetime.as_millis() / period.as_millis().max(1);
+        KeyUsage {
+            kept: self.count_from(earlier(now, lifetime)),
+            forecast: forecast.try_into().unwrap_or(usize::MAX),
+            lifetime,
+        }
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.log.find(&packed(key)).is_some()
     }
 
     /// Returns the digest and the reply of a known key.
-    pub(super) fn get(&self, key: &[u8]) -> Option<&(u128, Reply)> {
-        self.table.get(key)
+    pub(super) fn get(&self, key: &[u8]) -> Option<(u128, Reply)> {
+        let (number, record) = self.log.find(&packed(key))?;
+        Some((record.digest, self.reply(number, record).map(Bytes::copy_from_slice)))
+    }
+
+    fn reply<'a>(&'a self, number: u64, record: Record<'a>) -> Result<&'a [u8], Rejection> {
+        let (tag, short) = record.value.split_first().expect("a value begins with its tag");
+        match Rejection::of_tag(*tag) {
+            None => Ok(short),
+            Some(rejection) => self.long_replies.get(&number).map(|long| &**long).ok_or(rejection),
+        }
     }
 
     /// Returns the reply for a known key and a command with this digest; `None` for a new key.
     pub(super) fn find_reply(&self, key: &[u8], digest: u128) -> Option<Reply> {
-        let (known, reply) = self.table.get(key)?;
-        let same = *known == digest || self.bugs.has(Mutant::KeyAnswersAnotherBody);
-        Some(if same { reply.clone() } else { Err(Rejection::KeyReused) })
+        let (known, reply) = self.get(key)?;
+        let same = known == digest || self.bugs.has(Mutant::KeyAnswersAnotherBody);
+        Some(if same { reply } else { Err(Rejection::KeyReused) })
     }
 
-    /// Returns whether a key is new and there is no room for it: at least `limit` other keys will
-    /// not have expired by `now`.
-    pub(super) fn is_full_for(&self, key: &[u8], limit: usize, now: WallTime) -> bool {
-        if self.by_age.len() < limit || self.table.contains_key(key) {
-            return false;
-        }
-        let expired = self.by_age.partition_point(|(at, _)| now.since(*at) > KEY_LIFETIME);
-        self.by_age.len() - expired >= limit
+    /// Returns whether a key is new, and there are `limit` keys from `time` on.
+    pub(super) fn is_full_for(&self, key: &[u8], limit: usize, time: WallTime) -> bool {
+        self.len() >= limit && !self.contains(key) && self.count_from(time) >= limit
     }
 
     /// Keeps the reply of a new key, and drops the oldest long replies beyond the limit.
     pub(super) fn remember(&mut self, key: &[u8], digest: u128, reply: Reply, now: WallTime) {
         self.insert(key, digest, reply, now);
-        while self.long_bytes > LONG_REPLIES_BYTES_MAX {
-            let Some((_, oldest)) = self.by_age.get(self.dropped_replies) else { return };
-            if self.bugs.has(Mutant::KeyGoesWithReply) {
-                self.remove_oldest();
-                continue;
-            }
-            self.dropped_replies += 1;
-            let Some((_, reply)) = self.table.get_mut(oldest) else { continue };
-            let bytes = long_bytes(reply);
-            if bytes > 0 {
-                self.long_bytes -= bytes;
-                *reply = Err(Rejection::ReplyDropped);
+        while self.long_bytes > LONG_REPLIES_BYTES_MAX
+            && let Some(&oldest) = self.long_replies.keys().next()
+        {
+            match self.bugs.has(Mutant::KeyGoesWithReply) {
+                true => self.remove_oldest(),
+                false => self.take_long_reply(oldest),
             }
         }
     }
 
     /// Removes a key.
     pub(super) fn forget(&mut self, key: &[u8]) {
-        let Some((_, reply)) = self.table.remove(key) else { return };
-        self.long_bytes -= long_bytes(&reply);
-        // It is one of the latest keys.
-        if let Some(place) = self.by_age.iter().rposition(|(_, known)| known == key) {
-            self.by_age.remove(place);
-            self.dropped_replies -= usize::from(place < self.dropped_replies);
+        if let Some(number) = self.log.remove(&packed(key)) {
+            self.take_long_reply(number);
         }
     }
 
@@ -150,61 +193,113 @@ impl Keys {
         reply: Reply,
         now: WallTime,
     ) {
-        if self.table.len() >= KEYS_MAX {
+        if self.len() >= KEYS_MAX {
             self.remove_oldest();
         }
         self.insert(key, digest, reply, now);
     }
 
-    fn insert(&mut self, key: &[u8], digest: u128, reply: Reply, now: WallTime) {
-        // The key is copied, so that it does not keep the whole log record in memory.
-        let key = Bytes::copy_from_slice(key);
-        self.long_bytes += long_bytes(&reply);
-        self.by_age.push_back((now, key.clone()));
-        self.table.insert(key, (digest, reply));
+    fn insert(&mut self, key: &[u8], digest: u128, reply: Reply, at: WallTime) {
+        let mut push =
+            |value: &[u8]| self.log.push(Record { at, key: &packed(key), digest, value });
+        match reply {
+            Ok(long) if long.len() > SHORT_REPLY_BYTES => {
+                self.long_bytes += long.len();
+                self.long_replies.insert(push(&[Rejection::ReplyDropped.tag()]), long);
+            }
+            Ok(short) => _ = push(&[&[0], &*short].concat()),
+            Err(rejection) => _ = push(&[rejection.tag()]),
+        }
     }
 
     /// Replaces each key in quotes with the same key without quotes, unless that one exists too.
     pub(super) fn unquote(&mut self) {
-        for (_, key) in &mut self.by_age {
-            let Cow::Owned(plain) = unquoted(key) else { continue };
-            let plain = Bytes::from(plain);
-            if !self.table.contains_key(&plain)
-                && let Some(known) = self.table.remove(key)
-            {
-                self.table.insert(plain.clone(), known);
-                *key = plain;
-            }
+        let old = std::mem::replace(self, Self { bugs: self.bugs, ..Self::default() });
+        for (number, record) in old.log.iter() {
+            let key = unpacked(record.key);
+            let plain = unquoted(&key);
+            let exists = self.contains(&plain)
+                || old.log.find(&packed(&plain)).is_some_and(|(it, _)| it > number);
+            let reply = old.reply(number, record).map(Bytes::copy_from_slice);
+            self.insert(if exists { &key } else { &plain }, record.digest, reply, record.at);
         }
     }
 
-    /// Appends all keys, oldest first, for a snapshot.
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
-        let known = |(at, key)| Some((at, key, self.table.get(key)?));
-        let keys: Vec<_> =
-            self.by_age.iter().map(|(at, key)| (at, key)).filter_map(known).collect();
-        put_all(out, keys.into_iter(), |out, (at, key, (digest, reply))| {
-            put_u64(out, at.0);
-            put_bytes(out, key);
-            out.extend_from_slice(&digest.to_le_bytes());
-            put_reply(out, reply);
-        });
+    /// Returns the length of what [`Self::write`] writes.
+    pub(super) fn encoded_bytes(&self) -> usize {
+        let length = |(number, it): (u64, Record<'_>)| {
+            29 + unpacked_length(it.key) + self.reply(number, it).map_or(0, |reply| 4 + reply.len())
+        };
+        4 + self.log.iter().map(length).sum::<usize>()
     }
 
-    /// Reads what [`Self::put`] wrote.
-    pub(super) fn take(&mut self, input: &mut Bytes) -> Result<(), DecodeError> {
-        take_all(input, |input| {
-            let (at, key) = (WallTime(take_u64(input)?), take_bytes(input)?);
-            self.insert(&key, take_u128(input)?, take_reply(input)?, at);
-            Ok(())
+    /// Writes the number of keys, and then all keys, oldest first, for a snapshot.
+    pub(super) fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        out.write_all(&(self.len() as u32).to_le_bytes())?;
+        let mut bytes = Vec::new();
+        self.log.iter().try_for_each(|(number, record)| {
+            bytes.clear();
+            put_u64(&mut bytes, record.at.0);
+            put_bytes(&mut bytes, &unpacked(record.key));
+            bytes.extend_from_slice(&record.digest.to_le_bytes());
+            put_reply(&mut bytes, &self.reply(number, record));
+            out.write_all(&bytes)
         })
+    }
+
+    /// Reads one key that [`Self::write`] wrote, and adds it to `keys`. An error adds nothing.
+    pub(super) fn take_one(keys: Option<&mut Self>, input: &mut Bytes) -> Result<(), DecodeError> {
+        let (at, key) = (WallTime(take_u64(input)?), take_bytes(input)?);
+        let (digest, reply) = (take_u128(input)?, take_reply(input)?);
+        if let Some(keys) = keys {
+            keys.insert(&key, digest, reply, at);
+        }
+        Ok(())
     }
 }
 
-/// Returns the length of a long reply, and 0 for a short one.
-fn long_bytes(reply: &Reply) -> usize {
-    let bytes = reply.as_ref().map_or(0, Bytes::len);
-    if bytes > SHORT_REPLY_BYTES { bytes } else { 0 }
+/// The usual key. Each `x` is a hexadecimal digit in lower case.
+const UUID: &[u8; 36] = b"xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx";
+
+/// Returns a key as it is kept in memory. If it ends with a UUID, that takes 16 bytes. A last byte
+/// says how many bytes this has saved.
+fn packed(key: &[u8]) -> Vec<u8> {
+    let parse = |text: &[u8; 36]| {
+        UUID.iter().zip(text).try_fold(0_u128, |all, pair| match pair {
+            (b'-', b'-') => Some(all),
+            (b'x', digit @ b'0'..=b'9') => Some(all << 4 | u128::from(digit - b'0')),
+            (b'x', digit @ b'a'..=b'f') => Some(all << 4 | u128::from(digit - b'a' + 10)),
+            _ => None,
+        })
+    };
+    match key.split_last_chunk().and_then(|(prefix, text)| Some((prefix, parse(text)?))) {
+        Some((prefix, uuid)) => [prefix, &uuid.to_le_bytes(), &[20]].concat(),
+        None => [key, &[0]].concat(),
+    }
+}
+
+fn unpacked_length(packed: &[u8]) -> usize {
+    packed.split_last().map_or(0, |(saved, rest)| rest.len() + usize::from(*saved))
+}
+
+fn unpacked(packed: &[u8]) -> Vec<u8> {
+    let (saved, rest) = packed.split_last().expect("a packed key has its last byte");
+    let Some((prefix, uuid)) = rest.split_last_chunk().filter(|_| *saved > 0) else {
+        return rest.to_vec();
+    };
+    let (mut key, mut uuid) = ([prefix, UUID].concat(), u128::from_le_bytes(*uuid));
+    for place in key.iter_mut().skip(prefix.len()).filter(|it| **it == b'x') {
+        uuid = uuid.rotate_left(4);
+        *place = match uuid as u8 & 0xf {
+            digit @ ..10 => b'0' + digit,
+            digit => b'a' + digit - 10,
+        };
+    }
+    key
+}
+
+pub(super) fn earlier(now: WallTime, by: Duration) -> WallTime {
+    WallTime(now.0.saturating_sub(by.as_millis() as u64))
 }
 
 /// Returns the name under which an idempotency key is stored for one state of a family.
@@ -247,10 +342,13 @@ mod tests {
         let mut keys = Keys::default();
         assert_eq!(keys.find_reply(&key, 1), None);
         keys.remember(&key, 1, Ok(Bytes::from_static(b"r")), morning);
-        keys.expire(morning);
+        keys.expire_before(earlier(morning, KEY_LIFETIME));
         assert_eq!(keys.find_reply(&key, 1), Some(Ok(Bytes::from_static(b"r"))));
         assert_eq!(keys.find_reply(&key, 2), Some(Err(Rejection::KeyReused)));
-        keys.expire(WallTime(morning.0 + KEY_LIFETIME.as_millis() as u64 + 1));
+        keys.expire_before(earlier(
+            WallTime(morning.0 + KEY_LIFETIME.as_millis() as u64 + 1),
+            KEY_LIFETIME,
+        ));
         assert_eq!(keys.find_reply(&key, 2), None);
     }
 
@@ -278,8 +376,27 @@ mod tests {
         for (digest, key) in [(1, "a"), (2, r#""b""#), (3, "b")] {
             assert!(matches!(keys.find_reply(key.as_bytes(), digest), Some(Ok(_))), "{key}");
         }
-        keys.expire(WallTime(2 + KEY_LIFETIME.as_millis() as u64));
-        assert!(keys.table.is_empty(), "{:?}", keys.table);
+        keys.expire_before(earlier(WallTime(2 + KEY_LIFETIME.as_millis() as u64), KEY_LIFETIME));
+        assert!(keys.len() == 0, "{keys:?}");
+    }
+
+    // Goal: packing loses nothing of a UUID, of a key that nearly is one, or of a part of one.
+    #[test]
+    fn packed_key_is_unpacked_unchanged() {
+        let key = b"x-0123abcd-4567-89ef-0000-ffffffffff10";
+        assert_eq!(packed(key).len(), 19);
+        for (place, byte) in
+            (0..key.len()).flat_map(|place| (0..=255).map(move |byte| (place, byte)))
+        {
+            let mut changed = key.to_vec();
+            changed[place] = byte;
+            for key in [&changed[..], &changed[place..], &changed[..place]] {
+                assert_eq!(
+                    (&*unpacked(&packed(key)), unpacked_length(&packed(key))),
+                    (key, key.len())
+                );
+            }
+        }
     }
 
     // Goal: at the limit, a new key is refused and a known one is not. There is room again when
@@ -291,10 +408,10 @@ mod tests {
         for (at, key) in [(1, b"a"), (2, b"b")] {
             keys.remember(key, 1, Err(Rejection::Panicked), WallTime(at));
         }
-        assert!(keys.is_full_for(b"c", 2, WallTime(2)));
-        assert!(!keys.is_full_for(b"c", 3, WallTime(2)));
-        assert!(!keys.is_full_for(b"b", 2, WallTime(2)));
-        assert!(keys.is_full_for(b"c", 2, WallTime(1 + day)));
-        assert!(!keys.is_full_for(b"c", 2, WallTime(2 + day)));
+        assert!(keys.is_full_for(b"c", 2, earlier(WallTime(2), KEY_LIFETIME)));
+        assert!(!keys.is_full_for(b"c", 3, earlier(WallTime(2), KEY_LIFETIME)));
+        assert!(!keys.is_full_for(b"b", 2, earlier(WallTime(2), KEY_LIFETIME)));
+        assert!(keys.is_full_for(b"c", 2, earlier(WallTime(1 + day), KEY_LIFETIME)));
+        assert!(!keys.is_full_for(b"c", 2, earlier(WallTime(2 + day), KEY_LIFETIME)));
     }
 }

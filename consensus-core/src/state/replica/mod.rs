@@ -20,6 +20,7 @@ mod batch;
 mod commands;
 mod envelope;
 mod group_command;
+mod key_log;
 mod keyed_commands;
 mod keys;
 mod mutant;
@@ -33,7 +34,7 @@ mod transactions;
 mod typed;
 mod voter_clocks;
 
-use std::{collections::BTreeSet, mem};
+use std::{collections::BTreeSet, mem, time::Duration};
 
 pub use any_state::{AnyReplica, AnyState, StateType};
 pub use batch::{BATCH_COMMAND_BYTES_MAX, BATCH_COMMANDS_MAX, BATCHES_FROM, Batch, BatchReplies};
@@ -44,8 +45,8 @@ pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef};
 pub use group_command::GroupCommand;
 pub use keys::{
-    KEY_BYTES_MAX, KEY_LIFETIME, KEYS_MAX, LONG_REPLIES_BYTES_MAX, SCOPED_KEYS_FROM,
-    SHORT_REPLY_BYTES,
+    KEY_BYTES_MAX, KEY_LIFETIME, KEY_SETTINGS_FROM, KEYS_MAX, KeyUsage, LONG_REPLIES_BYTES_MAX,
+    SCOPED_KEYS_FROM, SHORT_REPLY_BYTES,
 };
 pub(crate) use keys::{scoped_to_state, unquoted, without_scope};
 #[cfg(feature = "mutants")]
@@ -92,6 +93,7 @@ pub struct Replica<S: ?Sized> {
     now: WallTime,
     sessions: Sessions,
     keys: Keys,
+    key_lifetime: Duration,
     program: Program,
     /// The versions that all replicas of the group use.
     versions: Versions,
@@ -132,6 +134,7 @@ impl Replica<()> {
             now: WallTime::default(),
             sessions: Sessions::default(),
             keys: Keys::default(),
+            key_lifetime: KEY_LIFETIME,
             program: state_type.program,
             versions: Versions::FIRST,
             fields: Vec::new(),
@@ -154,6 +157,7 @@ impl Replica<()> {
             now: self.now,
             sessions: self.sessions,
             keys: self.keys,
+            key_lifetime: self.key_lifetime,
             program: self.program,
             versions: self.versions,
             fields: self.fields,
@@ -183,6 +187,7 @@ impl AnyReplica {
             now: self.now,
             sessions: self.sessions.clone(),
             keys: self.keys.clone(),
+            key_lifetime: self.key_lifetime,
             program: self.program,
             versions: self.versions,
             fields: self.fields.clone(),
@@ -349,15 +354,17 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 let session = self.sessions.open(decided.index, self.now);
                 Ok(Bytes::copy_from_slice(&session.0.to_le_bytes()))
             }
-            BodyRef::InSession { .. }
+            BodyRef::InSession { command, .. }
                 if is_from_other_node && self.bugs.has(Mutant::SessionsNotReplicated) =>
             {
-                self.execute(read)
+                self.execute(read, command)
             }
             BodyRef::InSession { session, request, low, command } => {
                 self.apply_in_session(session, request, low, command, read)
             }
-            BodyRef::Keyed { key, digest, command } => self.apply_keyed(key, digest, command, read),
+            BodyRef::Keyed { key, digest, command } => {
+                self.apply_keyed(key, digest, command, |it| it.execute(read, command))
+            }
         })
     }
 
@@ -393,7 +400,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     ) -> Reply {
         match self.sessions.check(session, request, low, command, self.now) {
             RequestCheck::Fresh => {
-                let reply = self.execute(read);
+                let reply = self.execute(read, command);
                 let forgets = self.bugs.has(Mutant::PanicForgotten);
                 let is_forgotten = match reply {
                     Err(Rejection::Panicked) => forgets,
@@ -411,21 +418,23 @@ impl<S: AnyState + ?Sized> Replica<S> {
         }
     }
 
-    fn execute(&mut self, read: Read) -> Reply {
+    fn execute(&mut self, read: Read, command: &[u8]) -> Reply {
         match read {
             Read::User(mut commands) => match commands.batched() {
-                Some(count) => self.execute_batch(&mut *commands, count),
-                None => {
-                    let mut scratch = mem::take(&mut self.scratch);
-                    let reply =
-                        collect_reply(&mut scratch, |out| self.execute_first(&mut *commands, out));
-                    self.scratch = scratch;
-                    reply
-                }
+                Some(count) => self.execute_batch(&mut *commands, count, command),
+                None => self.execute_single(&mut *commands),
             },
             Read::Group(command) => self.execute_group_command(*command),
             Read::Session => Err(Rejection::Malformed),
         }
+    }
+
+    #[inline]
+    fn execute_single(&mut self, commands: &mut dyn Commands) -> Reply {
+        let mut scratch = mem::take(&mut self.scratch);
+        let reply = collect_reply(&mut scratch, |out| self.execute_first(commands, out));
+        self.scratch = scratch;
+        reply
     }
 
     /// Removes and executes the first command, and appends its reply to `out`. After an error,
@@ -499,6 +508,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 }
                 self.now = WallTime(self.now.0 + by);
                 encode_reply(&mut self.scratch, &self.now.0, true)
+            }
+            // Only a faulty replica sends it so early. A snapshot could not keep it.
+            GroupCommand::KeyLifetime(_) if self.versions.framework < KEY_SETTINGS_FROM => {
+                Err(Rejection::Malformed)
+            }
+            GroupCommand::KeyLifetime(lifetime) => {
+                self.expire_keys();
+                self.key_lifetime = lifetime;
+                self.expire_keys();
+                encode_reply(&mut self.scratch, &(), true)
             }
             GroupCommand::Transaction(command) => {
                 let reply = self.execute_transaction(command);

@@ -6,7 +6,8 @@ crate::base::bug_switch::mutants! {
     pinned by test, "the test in `replica.rs`",
         seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply
             | BatchBeforeRaise | IndexShared | BatchPassesLock | BatchReplyUnbounded
-        | KeyLimitIgnored | DivergedServes;
+        | KeyLimitIgnored | DivergedServes | KeyedBatchBeforeRaise | KeyLifetimeNotSaved
+        | LeaderAloneSetsKeyLifetime;
 
     /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
@@ -119,4 +120,21 @@ crate::base::bug_switch::mutants! {
     #[doc(hidden)]
     DivergedServes = "diverged-serves", "diverged_replica_serves_nothing",
         "a diverged replica answers no call";
+    /// The commands of a batch are executed without a look at their idempotency keys.
+    #[doc(hidden)]
+    BatchIgnoresKeys = "batch-ignores-keys", "keys_count_in_batches",
+        "a command with an idempotency key executes once, also in a batch";
+    /// A batch with keys is accepted although a member may not know it.
+    #[doc(hidden)]
+    KeyedBatchBeforeRaise = "keyed-batch-before-raise", "new_entries_need_all_members",
+        "a batch has keys only when all members know that";
+    /// Snapshots do not contain the lifetime of idempotency keys.
+    #[doc(hidden)]
+    KeyLifetimeNotSaved = "key-lifetime-not-saved", "keys_expire_by_the_lifetime_in_the_log",
+        "a key expires at the same entry on all replicas";
+    /// The leader sets its own key lifetime, although a member has another one.
+    #[doc(hidden)]
+    LeaderAloneSetsKeyLifetime = "leader-alone-sets-key-lifetime",
+        "key_lifetime_changes_when_members_agree",
+        "one node's setting makes no idempotency key expire";
 }

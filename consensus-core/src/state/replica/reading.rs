@@ -7,7 +7,7 @@ use super::{
     batch::Batch,
     envelope::{BodyRef, EnvelopeRef},
     group_command::{GroupCommand, MARK},
-    keys::unquoted,
+    keys::{KEY_SETTINGS_FROM, earlier, unquoted},
     mutant::Mutant,
     program::Versions,
     stopped::StopReason,
@@ -45,6 +45,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 return Err(format!(
                     "entry {index} cannot be skipped: the leader's replica has not stopped at it"
                 ));
+            }
+            Some(Ok(GroupCommand::KeyLifetime(_)))
+                if self.versions.framework < KEY_SETTINGS_FROM =>
+            {
+                return Err("not all members of the group know key lifetimes yet".to_owned());
             }
             Some(Ok(GroupCommand::Transaction(transaction))) => {
                 return self.check_transaction(&transaction).map(|()| None);
@@ -163,7 +168,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     return Err(StopReason::PassedOver { passed: *passed });
                 }
             }
-            GroupCommand::Advance { .. } | GroupCommand::Transaction(_) => {}
+
+            GroupCommand::KeyLifetime(_)
+            | GroupCommand::Advance { .. }
+            | GroupCommand::Transaction(_) => {}
         }
         match group_command {
             GroupCommand::Transaction(transaction) if self.knows_transactions() => {
@@ -207,7 +215,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     }
 
     /// Returns whether an entry has a new idempotency key although the group already keeps `limit`
-    /// keys. Such an entry must be refused, since no key is removed within its day.
+    /// keys. Such an entry must be refused, since no key is removed within its lifetime.
     pub fn lacks_room_for_key(&self, entry: &[u8], limit: usize) -> bool {
         let are_keys_many = self.keys.len() >= limit && self.versions.framework >= KEYS_STAY_FROM;
         if !are_keys_many && self.machine.own_keys(self.now) < limit {
@@ -216,17 +224,24 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let Ok(EnvelopeRef { at, body }) = EnvelopeRef::read(entry) else { return false };
         let now = self.now.max(at);
         let Some(command) = body.command() else { return false };
+        let is_full_for = |key: &[u8]| {
+            are_keys_many && self.keys.is_full_for(key, limit, earlier(now, self.key_lifetime))
+        };
+        if let Some(batch) = Batch::in_command(command) {
+            return batch.with_keys().any(|(key, command)| {
+                key.is_some_and(|key| is_full_for(&self.stored_key(key, command)))
+            });
+        }
         if let Some(group_command) = group_command(command) {
             let Ok(GroupCommand::Transaction(TransactionCommand::Begin { key, .. })) =
                 group_command
             else {
                 return false;
             };
-            return are_keys_many && self.keys.is_full_for(&unquoted(&key.key), limit, now);
+            return is_full_for(&unquoted(&key.key));
         }
         if let BodyRef::Keyed { key, .. } = &body
-            && are_keys_many
-            && self.keys.is_full_for(&self.stored_key(key, command), limit, now)
+            && is_full_for(&self.stored_key(key, command))
         {
             return true;
         }

@@ -8,9 +8,12 @@
 //!
 //! The versions are omitted while the group uses the first ones. Builds that support only the first
 //! versions ignore the bytes after the keys. The transactions are there from version 2 of the
-//! framework on.
+//! framework on, and the lifetime of keys follows them from version 5 on.
 
-use std::io::{self, BufRead, Read, Write};
+use std::{
+    io::{self, BufRead, Read, Write},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use rmp_serde::decode::Error;
@@ -18,6 +21,7 @@ use rmp_serde::decode::Error;
 use super::{
     AnyState, Rejection, Replica, Reply, StopReason, TRANSACTIONS_FROM, Versions,
     group_command::{put_fields, take_fields},
+    keys::{KEY_SETTINGS_FROM, Keys},
     mutant::Mutant,
     sessions::Sessions,
 };
@@ -81,7 +85,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Writes the replica as [`save`](Self::save) does; returns `nils` as updated by the encoder.
     pub(crate) fn write(&self, out: &mut dyn Write, nils: Nils) -> Result<Nils, SaveError> {
-        out.write_all(&self.tables()?)?;
+        self.write_tables(out)?;
         let nils = self.machine.write_to(out, nils);
         let nils = nils.map_err(|error| SaveError::Unencodable(error.into()))?;
         out.flush()?;
@@ -94,9 +98,24 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.write(&mut vec![0; bytes].as_mut_slice(), Nils::Ignored).is_ok()
     }
 
-    /// Returns the tables before the state, preceded by their length.
-    fn tables(&self) -> io::Result<Vec<u8>> {
-        let mut tables = vec![0; LENGTH_BYTES];
+    /// Writes the tables, preceded by their length. The keys may be too many for a buffer.
+    fn write_tables(&self, out: &mut dyn Write) -> io::Result<()> {
+        let ([head, tail], none) = (self.tables_around_keys(), Keys::default());
+        let keys = if self.bugs.has(Mutant::KeysNotSaved) { &none } else { &self.keys };
+        let length =
+            u32::try_from(head.len() + keys.encoded_bytes() + tail.len()).map_err(|_| {
+                io::Error::other(
+                    "sessions and keys take more than 4 GiB; lower `idempotency_key_lifetime`",
+                )
+            })?;
+        out.write_all(&length.to_le_bytes())?;
+        out.write_all(&head)?;
+        keys.write(out)?;
+        out.write_all(&tail)
+    }
+
+    fn tables_around_keys(&self) -> [Vec<u8>; 2] {
+        let (mut tables, mut tail) = (Vec::new(), Vec::new());
         put_u64(&mut tables, self.group.0);
         put_u64(&mut tables, self.applied.0);
         put_u64(&mut tables, self.now.0);
@@ -105,18 +124,8 @@ impl<S: AnyState + ?Sized> Replica<S> {
         } else {
             put_u32(&mut tables, 0);
         }
-        if !self.bugs.has(Mutant::KeysNotSaved) {
-            self.keys.put(&mut tables);
-        } else {
-            put_u32(&mut tables, 0);
-        }
-        self.put_versions(&mut tables);
-        let length = u32::try_from(tables.len() - LENGTH_BYTES)
-            .map_err(|_| io::Error::other("sessions and keys take more than 4 GiB"))?;
-        if let Some(place) = tables.first_chunk_mut() {
-            *place = length.to_le_bytes();
-        }
-        Ok(tables)
+        self.put_versions(&mut tail);
+        [tables, tail]
     }
 
     /// Reads a snapshot into a replica that has applied nothing.
@@ -124,7 +133,16 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// # Errors
     /// [`RestoreError`]. The replica must then be dropped.
     pub fn load(&mut self, input: &mut dyn Read) -> Result<(), RestoreError> {
-        let form = self.load_tables(input)?;
+        self.load_with(input, true)
+    }
+
+    /// Reads a snapshot. A replica that only checks it needs no keys, which may take much memory.
+    pub(crate) fn load_with(
+        &mut self,
+        input: &mut dyn Read,
+        keeps_keys: bool,
+    ) -> Result<(), RestoreError> {
+        let form = self.load_tables(input, keeps_keys)?;
         self.machine.read_from(form, input).map_err(|error| match error {
             // If the input ends within the state, the type of the state differs. All other read
             // errors come from the disk.
@@ -150,18 +168,20 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Reads everything before the state; returns the version in which the encoding of the state
     /// last changed.
-    fn load_tables(&mut self, input: &mut dyn Read) -> Result<u32, RestoreError> {
-        let mut tables = Bytes::from(read_tables(input)?);
-        let tables = &mut tables;
-        if take_u64(tables)? != self.group.0 {
+    fn load_tables(&mut self, input: &mut dyn Read, keeps_keys: bool) -> Result<u32, RestoreError> {
+        let mut tables = TableReader::new(input)?;
+        if tables.take(&mut take_u64)? != self.group.0 {
             return Err(RestoreError::OtherGroup);
         }
-
-        self.applied = Index(take_u64(tables)?);
-        self.now = WallTime(take_u64(tables)?);
-        self.sessions.take(tables)?;
-        self.keys.take(tables)?;
-        let form = self.take_versions(tables)?;
+        self.applied = Index(tables.take(&mut take_u64)?);
+        self.now = WallTime(tables.take(&mut take_u64)?);
+        tables.take(&mut |input| self.sessions.take(input))?;
+        for _ in 0..tables.take(&mut take_u32)? {
+            tables
+                .take(&mut |input| Keys::take_one(keeps_keys.then_some(&mut self.keys), input))?;
+        }
+        tables.read_more(u64::MAX)?;
+        let form = self.take_versions(&mut tables.buffer)?;
         self.check_versions(self.versions).map_err(RestoreError::OtherVersion)?;
         if form > self.program.version() {
             let (needed, known) = (form, self.program.version());
@@ -173,7 +193,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Adds to `error` the field of the saved state that cannot be read, if it can be found.
     pub(crate) fn locate_error(&self, input: &mut dyn Read, error: Error) -> RestoreError {
         let state = self.state_type;
-        match state.replica(self.group).load_tables(input) {
+        match state.replica(self.group).load_tables(input, false) {
             Ok(form) if form == state.program.form() => (state.locate)(input, error).into(),
             Ok(_) | Err(_) => error.into(),
         }
@@ -185,18 +205,27 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// # Errors
     /// [`EncodeError`] with the first field that differs.
     pub(crate) fn compare(&self, saved: &mut dyn BufRead, nils: &Nils) -> Result<(), EncodeError> {
-        let former = read_tables(saved).map_err(|error| EncodeError::unreadable(&error))?;
-        let present = self.tables().map_err(|error| EncodeError::unreadable(&error))?;
-        if present.get(LENGTH_BYTES..) != Some(&former) {
-            return Err(EncodeError::unreadable(&"the sessions or keys differ"));
+        if !self.has_tables(saved).map_err(|error| EncodeError::unreadable(&error))? {
+            return Err(EncodeError::unreadable(&"the sessions or transactions differ"));
         }
         self.machine.compare_to(saved, nils)
+    }
+
+    /// Reads the tables of a snapshot. Returns whether those around the keys are this replica's.
+    fn has_tables(&self, saved: &mut dyn Read) -> io::Result<bool> {
+        let [head, tail] = self.tables_around_keys();
+        let (mut input, mut former) = (TableReader::new(saved)?.input, Vec::new());
+        (&mut input).take(head.len() as u64).read_to_end(&mut former)?;
+        let keys = input.limit().saturating_sub(tail.len() as u64);
+        io::copy(&mut (&mut input).take(keys), &mut io::sink())?;
+        input.read_to_end(&mut former)?;
+        Ok(former == [head, tail].concat())
     }
 
     /// Returns whether the state equals the `saved` one, apart from the order of items in unordered
     /// collections.
     pub(crate) fn is_reordered(&self, saved: &mut dyn Read, nils: &Nils) -> bool {
-        read_tables(saved).is_ok() && self.machine.is_reordering_of(saved, nils)
+        self.has_tables(saved).is_ok() && self.machine.is_reordering_of(saved, nils)
     }
 
     /// Appends the versions of the group, unless they are the first ones.
@@ -212,6 +241,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         put_all(out, passed_over.iter(), |out, index| put_u64(out, index.0));
         if versions.framework >= TRANSACTIONS_FROM {
             self.transactions.put(out);
+        }
+        if versions.framework >= KEY_SETTINGS_FROM && !self.bugs.has(Mutant::KeyLifetimeNotSaved) {
+            put_u64(out, self.key_lifetime.as_millis() as u64);
         }
     }
 
@@ -231,61 +263,108 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if self.versions.framework >= TRANSACTIONS_FROM && !input.is_empty() {
             self.transactions.take(input, self.state_type, self.group, self.applied)?;
         }
+        if self.versions.framework >= KEY_SETTINGS_FROM && !input.is_empty() {
+            self.key_lifetime = Duration::from_millis(take_u64(input)?);
+        }
         Ok(form)
     }
 }
 
-/// The number of bytes that encode the length of the tables.
-const LENGTH_BYTES: usize = 4;
+/// Reads the tables before the state, a part at a time.
+struct TableReader<'a> {
+    input: io::Take<&'a mut dyn Read>,
+    buffer: Bytes,
+}
 
-/// Reads the tables before the state, without their length.
-fn read_tables(input: &mut dyn Read) -> io::Result<Vec<u8>> {
-    let mut length = [0; LENGTH_BYTES];
-    input.read_exact(&mut length)?;
-    // The buffer grows while it is read, so that a damaged length does not cause a huge allocation.
-    let mut tables = Vec::new();
-    input.take(u64::from(u32::from_le_bytes(length))).read_to_end(&mut tables)?;
-    Ok(tables)
+impl<'a> TableReader<'a> {
+    fn new(input: &'a mut dyn Read) -> io::Result<Self> {
+        let mut length = [0; 4];
+        input.read_exact(&mut length)?;
+        Ok(Self { input: input.take(u32::from_le_bytes(length).into()), buffer: Bytes::new() })
+    }
+
+    /// Decodes the next value. After an error, `take` is repeated with more bytes.
+    fn take<T>(
+        &mut self,
+        take: &mut dyn FnMut(&mut Bytes) -> Result<T, DecodeError>,
+    ) -> Result<T, RestoreError> {
+        loop {
+            let mut rest = self.buffer.clone();
+            match take(&mut rest) {
+                Ok(value) => {
+                    self.buffer = rest;
+                    return Ok(value);
+                }
+                Err(error) if self.read_more(self.buffer.len().max(64 << 10) as u64)? == 0 => {
+                    return Err(error.into());
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn read_more(&mut self, bytes: u64) -> io::Result<usize> {
+        // The buffer grows while it is read, so that a damaged length causes no huge allocation.
+        let mut buffer = self.buffer.to_vec();
+        let read = (&mut self.input).take(bytes).read_to_end(&mut buffer)?;
+        self.buffer = buffer.into();
+        Ok(read)
+    }
+}
+
+impl Rejection {
+    /// Returns the first byte of a kept reply. That of a success is 0.
+    pub(super) fn tag(self) -> u8 {
+        match self {
+            Self::Panicked => 1,
+            Self::ReplyTooLarge => 2,
+            Self::Malformed => 3,
+            Self::UnknownSession => 4,
+            Self::AlreadyAnswered => 5,
+            Self::SessionWindow => 6,
+            Self::RequestReused => 7,
+            Self::KeyReused => 8,
+            Self::ReplyDropped => 9,
+            Self::Locked => 10,
+        }
+    }
+
+    pub(super) fn of_tag(tag: u8) -> Option<Self> {
+        Some(match tag {
+            1 => Self::Panicked,
+            2 => Self::ReplyTooLarge,
+            3 => Self::Malformed,
+            4 => Self::UnknownSession,
+            5 => Self::AlreadyAnswered,
+            6 => Self::SessionWindow,
+            7 => Self::RequestReused,
+            8 => Self::KeyReused,
+            9 => Self::ReplyDropped,
+            10 => Self::Locked,
+            _ => return None,
+        })
+    }
 }
 
 /// Appends a kept reply.
 #[inline]
-pub(crate) fn put_reply(out: &mut Vec<u8>, reply: &Reply) {
+pub(crate) fn put_reply(out: &mut Vec<u8>, reply: &Result<impl AsRef<[u8]>, Rejection>) {
     match reply {
         Ok(bytes) => {
             out.push(0);
-            put_bytes(out, bytes);
+            put_bytes(out, bytes.as_ref());
         }
-        Err(rejection) => out.push(match rejection {
-            Rejection::Panicked => 1,
-            Rejection::ReplyTooLarge => 2,
-            Rejection::Malformed => 3,
-            Rejection::UnknownSession => 4,
-            Rejection::AlreadyAnswered => 5,
-            Rejection::SessionWindow => 6,
-            Rejection::RequestReused => 7,
-            Rejection::KeyReused => 8,
-            Rejection::ReplyDropped => 9,
-            Rejection::Locked => 10,
-        }),
+        Err(rejection) => out.push(rejection.tag()),
     }
 }
 
 /// Reads what [`put_reply`] wrote.
 pub(crate) fn take_reply(input: &mut Bytes) -> Result<Reply, DecodeError> {
-    Ok(Err(match take_u8(input)? {
-        // The reply is copied, so that it does not keep all the tables in memory.
-        0 => return Ok(Ok(Bytes::copy_from_slice(&take_bytes(input)?))),
-        1 => Rejection::Panicked,
-        2 => Rejection::ReplyTooLarge,
-        3 => Rejection::Malformed,
-        4 => Rejection::UnknownSession,
-        5 => Rejection::AlreadyAnswered,
-        6 => Rejection::SessionWindow,
-        7 => Rejection::RequestReused,
-        8 => Rejection::KeyReused,
-        9 => Rejection::ReplyDropped,
-        10 => Rejection::Locked,
-        tag => return Err(DecodeError::UnknownTag { what: "reply", tag }),
-    }))
+    match take_u8(input)? {
+        // The reply is copied, so that it does not keep the tables in memory.
+        0 => Ok(Ok(Bytes::copy_from_slice(&take_bytes(input)?))),
+        tag => {
+            Rejection::of_tag(tag).map(Err).ok_or(DecodeError::UnknownTag { what: "reply", tag })
+        }
+    }
 }

@@ -117,7 +117,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
     /// Notes the latest attempt with an idempotency key. Earlier ones can no longer commit.
     fn begin_transaction(&mut self, id: TransactionId, key: &TransactionKey) -> Reply {
-        self.keys.expire(self.now);
+        self.expire_keys();
         let is_scoped = self.versions.framework >= SCOPED_KEYS_FROM;
         if is_scoped && self.is_undecided_here(key) {
             self.keys.forget(&unquoted(&key.key));
@@ -129,7 +129,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(Err(answer)) => answer,
             None if is_scoped && key.claimed().is_some() => {
                 self.set_key_state(key, &KeyState::Claimed(id));
-                let has_former = self.keys.get(FORMER_HOMES).is_some();
+                let has_former = self.keys.contains(FORMER_HOMES);
                 if has_former { KeyHome::OwnAfterFormer } else { KeyHome::Own }.answer()
             }
             Some(Ok(KeyState::Begun(_) | KeyState::Claimed(_))) | None => {
@@ -144,7 +144,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// key can then be used for other calls.
     fn is_undecided_here(&self, key: &TransactionKey) -> bool {
         let Some((_, Ok(state))) = self.keys.get(&unquoted(&key.key)) else { return false };
-        match KeyState::decode_all(state.clone()) {
+        match KeyState::decode_all(state) {
             Ok(KeyState::Claimed(_)) => true,
             Ok(KeyState::Begun(_)) => {
                 key.claimed().is_none() || self.transactions.bugs().has(Mutant::FormerClaimReplaced)
@@ -156,7 +156,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Returns the answer to an attempt that must not commit because of its key. Only the attempt
     /// that began last may commit. So when it has failed, no attempt takes effect later.
     fn check_transaction_key(&mut self, id: TransactionId, key: &TransactionKey) -> Option<Reply> {
-        self.keys.expire(self.now);
+        self.expire_keys();
         let answer = match self.key_state(key) {
             Err(rejection) => return Some(Err(rejection)),
             // The entry that announced the attempt has expired.

@@ -101,7 +101,7 @@ impl Encode for Answer {
             Self::Failed { call, rejection } => {
                 out.push(3);
                 put_u32(out, *call);
-                put_reply(out, &Err(*rejection));
+                put_reply(out, &Err::<Bytes, _>(*rejection));
             }
             Self::Locked { by } => {
                 out.push(4);

@@ -1,7 +1,8 @@
 //! The requests that a leader holds back until the parts of the state that they use are free.
 //!
 //! Replicas refuse an entry whose parts are locked, so this queue only saves entries. It also lets
-//! requests continue in the order in which they arrived.
+//! requests continue in the order in which they were made, so a repeated one keeps its place. A
+//! request enters the log right behind the entry that ends its lock, and shares a round with it.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -15,10 +16,13 @@ use super::{
     locks::{LockTable, Parts},
 };
 use crate::{
-    base::time::Time,
+    base::{
+        sorted::SortedMap,
+        time::{Time, WallTime},
+    },
     contract::process::{Submission, Ticket},
     state::{
-        replica::{AnyState, GroupCommand, Replica, StateType},
+        replica::{AnyState, EnvelopeRef, GroupCommand, Replica, StateType},
         state_machine::StateMachine,
     },
 };
@@ -32,6 +36,10 @@ struct Waiter {
     submission: Submission,
     lock: Lock,
     since: Time,
+    /// When the call was made.
+    created_at: WallTime,
+    /// The transaction for which it waits.
+    behind: TransactionId,
 }
 
 /// What an entry uses, and the transaction that locks it.
@@ -46,11 +54,8 @@ struct Lock {
 
 impl Lock {
     /// Returns what an entry of the framework uses; `None` if it must go into the log in any case.
-    fn of_entry(state: &StateType, entry: &[u8]) -> Option<Self> {
-        let Some(GroupCommand::Transaction(command)) = GroupCommand::in_entry(entry) else {
-            return None;
-        };
-        let (calls, holder, waits) = match &command {
+    fn of_entry(state: &StateType, command: &TransactionCommand) -> Option<Self> {
+        let (calls, holder, waits) = match command {
             TransactionCommand::Prepare { id, waits, calls, .. } => (calls, Some(*id), *waits),
             // Only the log can refuse a commit: an earlier copy of the request may be in it.
             TransactionCommand::Commit { calls, waits: true, .. } => (calls, None, true),
@@ -86,6 +91,8 @@ pub struct LockQueue {
     waiting: VecDeque<Waiter>,
     proposed: BTreeMap<Ticket, (TransactionId, Parts)>,
     locks: LockTable,
+    /// The entries on their way that end a transaction for which requests wait.
+    finishing: SortedMap<Ticket, TransactionId>,
 }
 
 impl LockQueue {
@@ -122,7 +129,18 @@ impl LockQueue {
     ) -> Admission {
         let lock = match parts {
             Some(parts) => Some(Lock { parts, holder: None, waits: true }),
-            None => Lock::of_entry(replica.state_type(), &submission.command),
+            None => match GroupCommand::in_entry(&submission.command) {
+                Some(GroupCommand::Transaction(TransactionCommand::Finish { id, .. })) => {
+                    if self.waiting.iter().any(|waiter| waiter.behind == id) {
+                        self.finishing.insert(submission.ticket, id);
+                    }
+                    None
+                }
+                Some(GroupCommand::Transaction(command)) => {
+                    Lock::of_entry(replica.state_type(), &command)
+                }
+                Some(_) | None => None,
+            },
         };
         let Some(lock) = lock else { return Admission::Propose(submission) };
         match self.other_holder(replica, &lock) {
@@ -131,8 +149,12 @@ impl LockQueue {
                 Admission::Answered(submission.ticket, Answer::Locked { by })
             }
             Some(_) if self.waiting.len() >= WAITING_MAX => Admission::Refused(submission.ticket),
-            Some(_) => {
-                self.waiting.push_back(Waiter { submission, lock, since: now });
+            Some(behind) => {
+                let created_at =
+                    EnvelopeRef::read(&submission.command).map(|it| it.at).unwrap_or_default();
+                let place = self.waiting.partition_point(|it| it.created_at <= created_at);
+                self.waiting
+                    .insert(place, Waiter { submission, lock, since: now, created_at, behind });
                 Admission::Waits
             }
         }
@@ -146,7 +168,10 @@ impl LockQueue {
         Lock { parts, holder, .. }: &Lock,
     ) -> Option<TransactionId> {
         let holders = [replica.lock_holder(parts), self.locks.holder(parts)];
-        holders.into_iter().flatten().find(|other| Some(*other) != *holder)
+        holders
+            .into_iter()
+            .flatten()
+            .find(|other| Some(*other) != *holder && self.finishing.values().all(|id| id != other))
     }
 
     fn propose(&mut self, submission: Submission, lock: Lock) -> Submission {
@@ -161,18 +186,43 @@ impl LockQueue {
     /// Notes that an entry was applied or refused. From then on the replica knows its lock.
     #[inline]
     pub fn on_finished(&mut self, ticket: Ticket) {
+        self.finishing.remove(&ticket);
         if let Some((id, parts)) = self.proposed.remove(&ticket) {
             self.locks.unlock(id, &parts);
         }
     }
 
-    /// Returns the requests that can be put into the log now, in the order in which they arrived.
+    /// Returns the requests that can be put into the log now, oldest first.
     pub fn take_ready<S: AnyState + ?Sized>(&mut self, replica: &Replica<S>) -> Vec<Submission> {
+        self.take_free(replica, None)
+    }
+
+    /// Returns the requests that can follow the entry with `ticket`, which was just proposed.
+    pub(crate) fn take_behind<S: AnyState + ?Sized>(
+        &mut self,
+        replica: &Replica<S>,
+        ticket: Ticket,
+    ) -> Vec<Submission> {
+        let finished = self.finishing.get(&ticket).copied();
+        if finished.is_some() { self.take_free(replica, finished) } else { Vec::new() }
+    }
+
+    /// Checks the requests that wait for one transaction, or all requests.
+    fn take_free<S: AnyState + ?Sized>(
+        &mut self,
+        replica: &Replica<S>,
+        only: Option<TransactionId>,
+    ) -> Vec<Submission> {
         let mut ready = Vec::new();
-        for waiter in std::mem::take(&mut self.waiting) {
-            match self.other_holder(replica, &waiter.lock) {
+        for _ in 0..self.waiting.len() {
+            let Some(waiter) = self.waiting.pop_front() else { break };
+            let is_skipped = only.is_some_and(|id| id != waiter.behind);
+            match is_skipped
+                .then_some(waiter.behind)
+                .or_else(|| self.other_holder(replica, &waiter.lock))
+            {
                 None => ready.push(self.propose(waiter.submission, waiter.lock)),
-                Some(_) => self.waiting.push_back(waiter),
+                Some(behind) => self.waiting.push_back(Waiter { behind, ..waiter }),
             }
         }
         ready
@@ -180,16 +230,21 @@ impl LockQueue {
 
     /// Removes the requests that have waited for `limit`. Their clients send them again.
     pub fn take_expired(&mut self, now: Time, limit: Duration) -> Vec<Ticket> {
-        let mut expired = Vec::new();
-        while let Some(first) = self.waiting.pop_front_if(|it| now >= it.since + limit) {
-            expired.push(first.submission.ticket);
-        }
+        let is_expired = |waiter: &Waiter| now >= waiter.since + limit;
+        let expired = self
+            .waiting
+            .iter()
+            .filter(|it| is_expired(it))
+            .map(|it| it.submission.ticket)
+            .collect();
+        self.waiting.retain(|it| !is_expired(it));
         expired
     }
 
     /// Removes all requests, because another node leads.
     pub fn clear(&mut self) -> Vec<Ticket> {
         self.proposed.clear();
+        self.finishing.clear();
         self.locks = LockTable::default();
         std::mem::take(&mut self.waiting).into_iter().map(|it| it.submission.ticket).collect()
     }

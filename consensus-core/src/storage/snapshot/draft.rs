@@ -126,8 +126,9 @@ impl<D: Disk> Draft<D> {
         let (mut empty, at) =
             (replica.borrow().state_type().replica(self.group), replica.borrow().now());
         empty.set_program(replica.borrow().program());
+        let key_bytes = replica.borrow().saved_key_bytes() as u64;
         drop(replica);
-        self.finish_if_read_back(written, empty, at, bytes_max)
+        self.finish_if_read_back(written, empty, at, key_bytes, bytes_max)
     }
 
     /// Writes a replica; returns the data that is needed to compare it later.
@@ -150,15 +151,17 @@ impl<D: Disk> Draft<D> {
         written: Result<Nils, SnapshotError>,
         empty: Box<AnyReplica>,
         at: WallTime,
+        key_bytes: u64,
         bytes_max: fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let saved = written.and_then(|nils| {
             let manifest = self.complete(at)?;
             if !self.bugs.has(Mutant::SnapshotNotReadBack) {
                 let read = catch_unwind(AssertUnwindSafe(|| {
-                    let bytes_max =
-                        if manifest.length <= WHOLE_BYTES { u64::MAX } else { bytes_max() };
-                    if manifest.length <= bytes_max {
+                    // Idempotency keys are not kept when they are read back.
+                    let length = manifest.length.saturating_sub(key_bytes);
+                    let bytes_max = if length <= WHOLE_BYTES { u64::MAX } else { bytes_max() };
+                    if length <= bytes_max {
                         return self.read_back(empty, &manifest, &nils);
                     }
                     let read = match nils.first_error() {
@@ -183,7 +186,7 @@ impl<D: Disk> Draft<D> {
     ) -> Result<(), SnapshotError> {
         let file = store::draft_name(&self.cut);
         let mut reader = Reader::of_file(&mut self.disk, manifest.clone(), file);
-        reader.load(&mut replica).map_err(|error| match error {
+        reader.load_with(&mut replica, false).map_err(|error| match error {
             RestoreError::Unreadable(error) => match error.downcast::<SnapshotError>() {
                 Ok(failure) => failure,
                 Err(error) => unreadable(error),

@@ -58,7 +58,15 @@ impl<D: Disk> Reader<D> {
     /// # Errors
     /// [`RestoreError`].
     pub fn load(&mut self, replica: &mut AnyReplica) -> Result<(), RestoreError> {
-        match replica.load(&mut self.rewind()) {
+        self.load_with(replica, true)
+    }
+
+    pub(super) fn load_with(
+        &mut self,
+        replica: &mut AnyReplica,
+        keeps_keys: bool,
+    ) -> Result<(), RestoreError> {
+        match replica.load_with(&mut self.rewind(), keeps_keys) {
             Err(RestoreError::OtherState(error)) => {
                 Err(replica.locate_error(&mut self.rewind(), error))
             }

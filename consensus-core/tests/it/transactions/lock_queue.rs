@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use consensus_core::{
-    GroupId, Submission, Ticket, Time,
+    GroupId, Submission, Ticket, Time, WallTime,
     codec::Encode,
-    replica::{Body, GroupCommand},
+    replica::{Body, Envelope, GroupCommand},
     transaction::{
         Admission, Answer, Call, Decision, LockQueue, TransactionCommand, TransactionId,
     },
@@ -55,6 +55,25 @@ fn requests_wait_in_order() {
     assert_eq!(queue.take_expired(Time::ZERO + limit, limit), [Ticket(3)]);
     queue.clear();
     assert!(queue.is_empty());
+}
+
+// Goal: the oldest request follows the entry that ends its lock, even if it was sent again last.
+#[test]
+fn oldest_request_follows_the_end_of_its_lock() {
+    let (mut queue, mut group) = (LockQueue::default(), Group::new(1));
+    group.prepare(ID, vec![deposit("a", 1)]);
+    let mut repeated = prepare(2, TransactionId(9), true);
+    repeated.command = Envelope::no_later_than(repeated.command, WallTime(NOON.0 - 1));
+    for waiter in [&prepare(1, OTHER, true), &repeated] {
+        assert_eq!(admit(&mut queue, &group, waiter), Admission::Waits);
+    }
+    let finish = submission(3, TransactionCommand::Finish { id: ID, decision: Decision::Commit });
+    assert_eq!(admit(&mut queue, &group, &finish), Admission::Propose(finish));
+    assert_eq!(queue.take_ready(&group.replica), [repeated]);
+    // Both entries are lost, so the lock holds again.
+    queue.on_finished(Ticket(3));
+    queue.on_finished(Ticket(2));
+    assert_eq!(queue.take_ready(&group.replica), []);
 }
 
 fn commit_that_waits() -> TransactionCommand {

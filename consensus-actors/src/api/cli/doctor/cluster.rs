@@ -1,10 +1,14 @@
 //! The findings that follow from the diagnoses of a cluster's nodes.
 
-use serde_json::Value;
+use std::{sync::LazyLock, time::Duration};
+
+use consensus_core::sorted::SortedMap;
 
 use super::Findings;
 use crate::{
-    api::cli::json::{items, plain_text},
+    answers::{
+        Diagnoses, Diagnosis, GroupState, KeyReport, Member, NodeStatus, Peer, Probe, to_json,
+    },
     base::error::ACCEPTORS_LOST,
     net::tls::WARN_DAYS,
 };
@@ -17,56 +21,93 @@ const SAME_RELEASE: &str = "`serve` with the same release on all nodes";
 
 /// The diagnoses of the nodes that have answered, the called one first.
 pub(super) struct Cluster<'a> {
-    nodes: Vec<&'a Value>,
-    unfit_to_join: &'a Value,
+    nodes: Vec<&'a NodeStatus>,
+    unfit_to_join: &'a SortedMap<u64, String>,
     /// Whether the members are fixed.
     has_keys: bool,
 }
 
-fn members(node: &Value) -> impl Iterator<Item = &Value> + Clone {
-    items(&node["diagnosis"]["members"], "members")
+fn diagnosis(node: &NodeStatus) -> &Diagnosis {
+    static EMPTY: LazyLock<Diagnosis> = LazyLock::new(Diagnosis::default);
+    node.diagnosis.as_ref().unwrap_or(&EMPTY)
 }
 
-fn voters<'a>(node: &'a Value, group: &str) -> impl Iterator<Item = &'a Value> + Clone {
-    let votes = move |role: &Value| role["group"] == group && role["role"] != "learner";
-    members(node).filter(move |member| items(member, "groups").any(votes))
+fn members(node: &NodeStatus) -> impl Iterator<Item = &Member> + Clone {
+    diagnosis(node).members.members.iter()
 }
 
-fn find_group<'a>(node: &'a Value, name: &str) -> Option<&'a Value> {
-    items(node, "groups").find(|group| group["name"] == name)
+fn voters<'a>(node: &'a NodeStatus, group: &str) -> impl Iterator<Item = &'a Member> + Clone {
+    members(node).filter(move |member| {
+        member.groups.iter().any(|it| it.group == group && it.role != "learner")
+    })
 }
 
-fn is_pending(node: &Value, name: &str) -> bool {
-    node["diagnosis"]["groups"][name]["is_pending"] == true
+fn find_group<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a GroupState> {
+    node.groups.iter().find(|group| group.name == name)
+}
+
+pub(super) fn probe<'a>(node: &'a NodeStatus, name: &str) -> Option<&'a Probe> {
+    diagnosis(node).groups.get(name)
+}
+
+fn is_pending(node: &NodeStatus, name: &str) -> bool {
+    probe(node, name).is_some_and(|it| it.is_pending)
+}
+
+fn check_keys(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
+    let (id, name) = (node.node, &group.name);
+    let Some(keys) = probe(node, name).and_then(|it| it.idempotency_keys.as_ref()) else { return };
+    let KeyReport { kept, forecast, max, .. } = *keys;
+    if group.leader == Some(id) && (kept >= max || forecast > max) {
+        let outlook = if kept >= max {
+            "refuses new ones".to_owned()
+        } else {
+            format!("needs {forecast} at this rate")
+        };
+        out.add(
+            format!("{name} has {kept} of {max} idempotency keys, and {outlook}"),
+            "on all nodes, lower `idempotency_key_lifetime` or raise `idempotency_keys_max`",
+        );
+    }
+    if keys.lifetime_ms != keys.setting_ms && group.leader.is_some() && !group.witness {
+        let [used, set] = [keys.lifetime_ms, keys.setting_ms]
+            .map(|it| humantime::format_duration(Duration::from_millis(it)));
+        out.add(
+            format!("{name} keeps idempotency keys for {used}, but node {id} is set to {set}"),
+            "give all nodes the same release and the same `idempotency_key_lifetime`",
+        );
+    }
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) fn new(answer: &'a Value) -> Self {
-        let called = &answer["nodes"][0];
-        let has_keys = called["diagnosis"]["has_keys"] == true
-            || items(called, "groups").any(|group| group["protocol"] == "pbft");
+    pub(super) fn new(answer: &'a Diagnoses) -> Self {
+        let called = &answer.nodes[0];
+        let has_keys = diagnosis(called).has_keys
+            || called.groups.iter().any(|group| group.protocol == "pbft");
         // A removed node answers for a few more seconds.
-        let is_member = |node: &&Value| {
-            items(&called["diagnosis"]["members"], "removed").all(|id| *id != node["node"])
-        };
-        let peers = items(answer, "nodes").skip(1).filter(is_member);
-        let nodes = [called].into_iter().chain(peers).collect();
-        Self { nodes, unfit_to_join: &answer["unfit_to_join"], has_keys }
+        let peers = answer.nodes[1..]
+            .iter()
+            .filter(|it| !diagnosis(called).members.removed.contains(&it.node));
+        Self {
+            nodes: [called].into_iter().chain(peers).collect(),
+            unfit_to_join: &answer.unfit_to_join,
+            has_keys,
+        }
     }
 
     pub(super) fn check(&self, out: &mut Findings) {
         for node in &self.nodes {
             self.check_node(node, out);
             // A node that is no member has no current view of the groups.
-            if node["standing"] != "member" {
+            if node.standing != "member" {
                 continue;
             }
             self.check_members(node, out);
             self.check_joining(node, out);
-            for group in items(node, "groups") {
-                let name = plain_text(&group["name"]);
-                self.check_service(node, &name, group, out);
-                self.check_state(&node["node"], &name, group, out);
+            for group in &node.groups {
+                self.check_service(node, &group.name, group, out);
+                self.check_state(&node.node, &group.name, group, out);
+                check_keys(node, group, out);
             }
         }
         self.check_clocks(out);
@@ -80,32 +121,31 @@ impl<'a> Cluster<'a> {
     /// Reports the reasons that no other finding explains.
     fn check_readiness(&self, out: &mut Findings) {
         for node in &self.nodes {
-            if let Some(reason) = node["diagnosis"]["unready"].as_str() {
-                let problem = format!("node {} is not ready: {reason}", node["node"]);
+            if let Some(reason) = diagnosis(node).unready.as_deref() {
+                let problem = format!("node {} is not ready: {reason}", node.node);
                 out.add(problem, "read its log if this lasts");
             }
         }
     }
 
-    fn node(&self, id: &Value) -> Option<&Value> {
-        self.nodes.iter().copied().find(|node| node["node"] == *id)
+    fn node(&self, id: &u64) -> Option<&NodeStatus> {
+        self.nodes.iter().copied().find(|node| node.node == *id)
     }
 
     fn has_leader(&self, name: &str) -> bool {
-        let members = self.nodes.iter().filter(|node| node["standing"] == "member");
-        members.filter_map(|node| find_group(node, name)).any(|group| !group["leader"].is_null())
+        let members = self.nodes.iter().filter(|node| node.standing == "member");
+        members.filter_map(|node| find_group(node, name)).any(|group| group.leader.is_some())
     }
 
     /// Returns false if a group has lost its leader, so that a change of members is refused.
     fn can_change_members(&self) -> bool {
         let called = self.nodes[0];
-        let mut names = items(called, "groups").map(|group| plain_text(&group["name"]));
-        called["standing"] != "member"
-            || names.all(|it| self.has_leader(&it) || is_pending(called, &it))
+        let mut names = called.groups.iter().map(|group| &group.name);
+        called.standing != "member" || names.all(|it| self.has_leader(it) || is_pending(called, it))
     }
 
     /// Says how to get rid of a node.
-    fn replace(&self, node: &Value) -> String {
+    fn replace(&self, node: &u64) -> String {
         if self.has_keys {
             return "`backup save` on another node and `backup restore`, as in \
                     docs/protocols/pbft.md#a-node-has-lost-its-disk"
@@ -114,43 +154,45 @@ impl<'a> Cluster<'a> {
         if !self.can_change_members() {
             return "first give all groups a leader".to_owned();
         }
-        let at = if self.nodes[0]["standing"] == "member" { "" } else { " --addr MEMBER" };
+        let at = if self.nodes[0].standing == "member" { "" } else { " --addr MEMBER" };
         format!("start a new node with --join, and run `replace {node} NEW_ID ADDRESS{at}`")
     }
 
-    fn check_node(&self, status: &Value, out: &mut Findings) {
-        let (node, tls) = (&status["node"], &status["tls"]);
-        match (status["standing"].as_str(), status["diagnosis"]["join_refusal"].as_str()) {
-            (Some("waiting"), Some(reason)) => {
+    fn check_node(&self, status: &NodeStatus, out: &mut Findings) {
+        let (node, tls) = (&status.node, status.tls.as_ref());
+        match (&*status.standing, diagnosis(status).join_refusal.as_deref()) {
+            ("waiting", Some(reason)) => {
                 out.add(
                     format!("node {node} cannot join: {reason}"),
                     "correct it, and restart the node",
                 );
             }
-            (Some("waiting"), None) if self.has_keys => out.add(
+            ("waiting", None) if self.has_keys => out.add(
                 format!("node {node} cannot join a cluster with keys"),
                 "stop it, and see docs/protocols/pbft.md#members",
             ),
-            (Some("waiting"), None) => out.add(
+            ("waiting", None) => out.add(
                 format!("node {node} is not a member yet"),
                 format!("`add {node} --addr MEMBER`"),
             ),
-            (Some("removed"), _) => {
+            ("removed", _) => {
                 out.add(
                     format!("node {node} was removed"),
                     "stop it, and run `doctor --addr MEMBER`",
                 );
             }
-            (Some("refused"), _) => out.add(plain_text(&status["refusal"]), self.replace(node)),
+            ("refused", _) => {
+                out.add(status.refusal.clone().unwrap_or_default(), self.replace(node))
+            }
             _ => {}
         }
-        if status["disk_full"] == true {
+        if status.disk_full {
             out.add(
                 format!("the disk of node {node} is full"),
                 "free space, but delete nothing in the data directory; check with `df`",
             );
         }
-        if let Some(days) = tls["days_left"].as_f64().filter(|days| *days < WARN_DAYS) {
+        if let Some(days) = tls.map(|it| it.days_left).filter(|days| *days < WARN_DAYS) {
             let when = if days < 0.0 {
                 "has expired".to_owned()
             } else {
@@ -162,55 +204,52 @@ impl<'a> Cluster<'a> {
                  docs/operating.md#replace-the-authority",
             );
         }
-        if let Some(error) = tls["reload_error"].as_str() {
+        if let Some(error) = tls.and_then(|it| it.reload_error.as_ref()) {
             out.add(format!("node {node}: {error}"), "correct the file, then run `doctor`");
         }
-        if tls["mode"] == "optional" {
+        if tls.is_some_and(|it| it.mode == "optional") {
             out.add(
                 format!("node {node} still accepts plain TCP"),
                 "once all nodes have TLS: `serve --tls-mode required`",
             );
         }
-        for service in items(status, "participants").filter(|it| it["in_doubt"] != 0) {
+        for service in status.participants.iter().filter(|it| it.in_doubt != Some(0)) {
             out.add(
-                format!("service {} is down or has branches in doubt", service["name"]),
+                format!("service {:?} is down or has branches in doubt", service.name),
                 "start it, and run `tx list`",
             );
         }
-        if status["directory"]["acceptors_lost"] == true {
+        let Some(directory) = &status.directory else { return };
+        if directory.acceptors_lost {
             out.add(ACCEPTORS_LOST, "read docs/decisions.md, then run `accept-loss`");
-        } else if status["standing"] == "member"
-            && items(&status["directory"], "awaited_acceptors").next().is_some()
-        {
+        } else if status.standing == "member" && !directory.awaited_acceptors.is_empty() {
             out.add(
                 "decisions and Paxos Commit wait for the votes of their former acceptors",
                 format!(
                     "keep the nodes {} running, or start them",
-                    status["directory"]["awaited_acceptors"]
+                    to_json(&directory.awaited_acceptors)
                 ),
             );
         }
     }
 
-    fn check_members(&self, node: &Value, out: &mut Findings) {
-        let is_called = node["node"] == self.nodes[0]["node"];
+    fn check_members(&self, node: &NodeStatus, out: &mut Findings) {
+        let is_called = node.node == self.nodes[0].node;
         for member in members(node) {
-            let id = &member["id"];
-            let reason = member["refusal"].as_str().map(|it| format!(": {it}")).unwrap_or_default();
-            let is_up = |node: &&Value| members(node).any(|it| it["id"] == *id && it["up"] == true);
-            if member["up"] == false && self.nodes.iter().any(is_up) {
+            let id = &member.id;
+            let reason = member.refusal.as_deref().map(|it| format!(": {it}")).unwrap_or_default();
+            let is_up = |node: &&NodeStatus| members(node).any(|it| it.id == *id && it.up);
+            if !member.up && self.nodes.iter().any(is_up) {
                 out.add(
-                    format!("node {id} cannot be reached from node {}{reason}", node["node"]),
+                    format!("node {id} cannot be reached from node {}{reason}", node.node),
                     "check the network and the addresses between them",
                 );
-            } else if member["up"] == false && is_called {
+            } else if !member.up && is_called {
                 out.add(
                     format!("node {id} cannot be reached{reason}"),
                     format!("run `doctor` there; if it is lost, {}", self.replace(id)),
                 );
-            } else if member["up"] == true
-                && items(member, "groups").any(|it| it["behind"].as_u64() > Some(LAG_MAX))
-            {
+            } else if member.up && member.groups.iter().any(|it| it.behind > Some(LAG_MAX)) {
                 out.add(
                     format!("node {id} lacks more than {LAG_MAX} entries"),
                     "check its disk and its network if this lasts",
@@ -221,8 +260,8 @@ impl<'a> Cluster<'a> {
 
     fn check_voters(&self, out: &mut Findings) {
         let node = self.nodes[0];
-        let votes = |member: &&Value| items(member, "groups").any(|it| it["role"] != "learner");
-        if node["standing"] == "member"
+        let votes = |member: &&Member| member.groups.iter().any(|it| it.role != "learner");
+        if node.standing == "member"
             && matches!(members(node).filter(votes).count(), 1 | 2)
             && self.can_change_members()
         {
@@ -231,9 +270,9 @@ impl<'a> Cluster<'a> {
                 false => "start another node with --join, and run `add ID ADDRESS`",
             };
             out.add("with fewer than three voters, one failure stops the cluster", fix);
-        } else if node["standing"] == "member" && self.can_change_members() {
-            for name in items(node, "groups").map(|group| plain_text(&group["name"])) {
-                if matches!(voters(node, &name).count(), 1 | 2) {
+        } else if node.standing == "member" && self.can_change_members() {
+            for name in node.groups.iter().map(|group| &group.name) {
+                if matches!(voters(node, name).count(), 1 | 2) {
                     out.add(
                         format!("with fewer than three voters, one failure stops {name}"),
                         format!("`add ID --group {name}`"),
@@ -243,29 +282,29 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    fn check_joining(&self, node: &Value, out: &mut Findings) {
-        for waiting in items(&node["diagnosis"]["members"], "waiting") {
-            let id = &waiting["id"];
-            let fix = match self.unfit_to_join[id.to_string()].as_str() {
+    fn check_joining(&self, node: &NodeStatus, out: &mut Findings) {
+        for waiting in &diagnosis(node).members.waiting {
+            let id = &waiting.id;
+            let fix = match self.unfit_to_join.get(id) {
                 _ if self.has_keys => "stop it, and see docs/protocols/pbft.md#members".to_owned(),
                 Some(reason) => reason.to_owned(),
                 None if !self.can_change_members() => "first give all groups a leader".to_owned(),
-                None => format!("`add {id} {}`", plain_text(&waiting["address"])),
+                None => format!("`add {id} {}`", waiting.address),
             };
             out.add(format!("node {id} waits to be added"), fix);
         }
-        for caller in items(&node["diagnosis"], "refused_callers") {
+        for caller in &diagnosis(node).refused_callers {
             out.add(
-                format!("node {} has just refused a caller: {}", node["node"], plain_text(caller)),
+                format!("node {} has just refused a caller: {}", node.node, caller),
                 "correct or stop the caller",
             );
         }
     }
 
     /// Checks that a group serves the calls that a node takes.
-    fn check_service(&self, node: &Value, name: &str, group: &Value, out: &mut Findings) {
-        let (id, probe) = (&node["node"], &node["diagnosis"]["groups"][name]);
-        for member in items(group, "members") {
+    fn check_service(&self, node: &NodeStatus, name: &str, group: &GroupState, out: &mut Findings) {
+        let (id, probe) = (&node.node, probe(node, name));
+        for member in &group.members {
             if self.node(member).is_some_and(|it| find_group(it, name).is_none()) {
                 out.add(format!("node {member} does not host {name}"), SAME_RELEASE);
             }
@@ -275,25 +314,25 @@ impl<'a> Cluster<'a> {
                 format!("{name} has no leader, because it is new and has not begun"),
                 format!("{SAME_RELEASE}, and start or replace those that are down"),
             );
-        } else if items(probe, "removed").any(|removed| removed == id) {
+        } else if probe.is_some_and(|it| it.removed.contains(id)) {
             out.add(
                 format!("node {id} was removed from {name}, and cannot serve it"),
                 format!("`remove {id}`; then start a new node with --join, and add it"),
             );
-        } else if !self.has_leader(name) && !items(group, "members").any(|it| it == id) {
+        } else if !self.has_leader(name) && !group.members.contains(id) {
             out.add(format!("node {id} reaches no leader of {name}"), "start the missing nodes");
-        } else if !items(group, "members").any(|member| member == id) {
+        } else if !group.members.contains(id) {
             out.add(
                 format!("node {id} is not a member of {name}"),
                 format!("`add {id} --addr MEMBER`"),
             );
         } else if !self.has_leader(name) {
             out.add(format!("{name} has no leader"), self.leaderless_fix(name, group));
-        } else if group["leader"].is_null() {
+        } else if group.leader.is_none() {
             out.add(format!("node {id} does not know the leader of {name}"), "check its network");
-        } else if let Some(obstacle) = probe["obstacle"].as_str() {
+        } else if let Some(obstacle) = probe.and_then(|it| it.obstacle.as_ref()) {
             out.add(obstacle, "mend the other findings");
-        } else if probe["answers"] == false && group["stopped"].is_null() {
+        } else if probe.is_some_and(|it| it.answers == Some(false)) && group.stopped.is_none() {
             out.add(
                 format!("{name} has a leader, but does not answer node {id}"),
                 "read the logs of this node and of the leader",
@@ -302,14 +341,14 @@ impl<'a> Cluster<'a> {
     }
 
     /// Advises a recovery only if no node that is up may see a leader, or may elect one.
-    fn leaderless_fix(&self, name: &str, group: &Value) -> String {
-        let mut up = self.nodes.iter().flat_map(|it| members(it)).filter(|it| it["up"] == true);
-        if up.any(|member| self.node(&member["id"]).is_none()) {
+    fn leaderless_fix(&self, name: &str, group: &GroupState) -> String {
+        let mut up = self.nodes.iter().flat_map(|it| members(it)).filter(|it| it.up);
+        if up.any(|member| self.node(&member.id).is_none()) {
             return "start the missing nodes, and run `doctor` on the others".to_owned();
         }
         let voters = voters(self.nodes[0], name);
-        let down = voters.clone().filter(|member| member["up"] == false).count() as u64;
-        let tolerated = group["pbft"]["faulty_max"].as_u64();
+        let down = voters.clone().filter(|member| !member.up).count() as u64;
+        let tolerated = group.pbft.as_ref().map(|it| it.faulty_max as u64);
         if down <= tolerated.unwrap_or_else(|| (voters.count() as u64).saturating_sub(1) / 2) {
             return "enough nodes are up: mend the other findings, and read their logs".to_owned();
         }
@@ -317,8 +356,8 @@ impl<'a> Cluster<'a> {
         format!("start the missing nodes; if a majority is lost, `recover DIR{keys}`")
     }
 
-    fn check_state(&self, node: &Value, name: &str, group: &Value, out: &mut Findings) {
-        match (group["stopped"].as_str(), group["comparison"]["result"].as_str()) {
+    fn check_state(&self, node: &u64, name: &str, group: &GroupState, out: &mut Findings) {
+        match (group.stopped.as_deref(), group.comparison.as_ref().map(|it| &*it.result)) {
             (Some(reason), result) => {
                 let fix = match result {
                     Some("diverged") if self.has_keys => "see docs/monitoring.md#divergence".into(),
@@ -328,31 +367,32 @@ impl<'a> Cluster<'a> {
                 out.add(format!("{name} has stopped on node {node}: {reason}"), fix);
             }
             (None, Some("disputed")) => out.add(
-                format!("the replicas of {name} differ in {}", group["comparison"]["fields"]),
+                format!(
+                    "the replicas of {name} differ in {}",
+                    to_json(&group.comparison.as_ref().map(|it| &it.fields))
+                ),
                 "correct the commands; `backup save` from the best node, then `backup restore`",
             ),
             (None, _) => {}
         }
-        for peer in items(group, "stopped_on").filter(|peer| self.node(peer).is_none()) {
+        for peer in group.stopped_on.iter().filter(|peer| self.node(peer).is_none()) {
             out.add(format!("{name} has stopped on node {peer}"), "run `doctor` there");
         }
-        if group["disk_stalls"] == true && self.node(node).is_none_or(|it| it["disk_full"] != true)
-        {
+        if group.disk_stalls && self.node(node).is_none_or(|it| !it.disk_full) {
             out.add(format!("the disk of node {node} stalls"), self.replace(node));
         }
-        if group["transactions"]["oldest_ms"].as_u64() > Some(IN_DOUBT_MS_MAX) {
+        if group.transactions.oldest_ms > Some(IN_DOUBT_MS_MAX) {
             out.add(
                 format!("a transaction is in doubt in {name}"),
                 "`tx list`; if its home is lost, `tx resolve ID abort --reason WHY`",
             );
         }
-        let mut versions = group["versions"].as_object().into_iter().flat_map(|it| it.values());
-        if versions.any(|version| !version.is_null() && *version != group["program_version"]) {
+        if group.versions.values().flatten().any(|it| *it != group.program_version) {
             out.add(format!("the members of {name} run different versions"), SAME_RELEASE);
         }
-        for evidence in items(&group["pbft"], "evidence") {
+        for evidence in group.pbft.iter().flat_map(|it| &it.evidence) {
             out.add(
-                plain_text(&evidence["summary"]),
+                &evidence.content.summary,
                 "`evidence verify FILE --keys DIR`, and stop that node",
             );
         }
@@ -360,13 +400,13 @@ impl<'a> Cluster<'a> {
 
     /// Compares each clock with the middle one. Half of the limit leaves time to correct them.
     fn check_clocks(&self, out: &mut Findings) {
-        let (called, diagnosis) = (&self.nodes[0]["node"], &self.nodes[0]["diagnosis"]);
-        let peers = items(diagnosis, "peers");
-        let peers = peers.filter_map(|peer| Some((peer["clock_offset_ms"].as_i64()?, &peer["id"])));
+        let (called, diagnosis) = (&self.nodes[0].node, diagnosis(self.nodes[0]));
+        let peers = diagnosis.peers.iter();
+        let peers = peers.filter_map(|peer| Some((peer.clock_offset_ms?, &peer.id)));
         let mut clocks: Vec<_> = peers.chain([(0, called)]).collect();
         clocks.sort_by_key(|(offset, _)| *offset);
         let (middle, reference) = clocks[clocks.len() / 2];
-        let limit = diagnosis["clock_error_max_ms"].as_u64().unwrap_or_default() / 2;
+        let limit = diagnosis.clock_error_max_ms / 2;
         for (offset, node) in clocks.into_iter().filter(|(it, _)| it.abs_diff(middle) > limit) {
             let seconds = offset.abs_diff(middle) as f64 / 1e3;
             let side = if offset < middle { "behind" } else { "ahead of" };
@@ -381,24 +421,24 @@ impl<'a> Cluster<'a> {
 
     fn check_releases(&self, out: &mut Findings) {
         let called = self.nodes[0];
-        let release = |node: &Value| match node["diagnosis"]["program_release"].as_str() {
-            Some(program) => format!("{program} with framework {}", plain_text(&node["version"])),
-            None => format!("framework {}", plain_text(&node["version"])),
+        let release = |node: &NodeStatus| match diagnosis(node).program_release.as_deref() {
+            Some(program) => format!("{program} with framework {}", node.version),
+            None => format!("framework {}", node.version),
         };
-        let is_member = |peer: &&Value| members(called).any(|member| member["id"] == peer["id"]);
-        for peer in items(&called["diagnosis"], "peers").filter(is_member) {
-            let id = &peer["id"];
+        let is_member = |peer: &&Peer| members(called).any(|member| member.id == peer.id);
+        for peer in diagnosis(called).peers.iter().filter(is_member) {
+            let id = &peer.id;
             match self.node(id).map(release) {
                 Some(theirs) if theirs == release(called) => {}
                 Some(theirs) => out.add(
                     format!(
                         "node {id} runs {theirs}, and node {} {}",
-                        called["node"],
+                        called.node,
                         release(called)
                     ),
                     SAME_RELEASE,
                 ),
-                None if peer["is_older"] == true => out.add(
+                None if peer.is_older => out.add(
                     format!("node {id} runs an earlier release of the framework"),
                     format!("{SAME_RELEASE}; until then, run `doctor` there too"),
                 ),

@@ -5,17 +5,18 @@ mod cluster;
 use std::{process::ExitCode, thread, time::Duration};
 
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     endpoint::Endpoint,
     http,
-    json::{items, plain_text},
+    json::typed,
     members::request_members,
     options::{Output, Target},
     say, serve,
 };
 use crate::{
+    answers::{Diagnoses, Diagnosis, GroupState, NodeStatus, Problem, SagaRow, Sagas},
     base::error::{Code, Error, Result},
     config::Sources,
     node::security::Security,
@@ -60,17 +61,19 @@ pub(super) fn doctor(target: &Target) -> ExitCode {
 }
 
 /// Returns the diagnoses of all nodes that answer.
-fn diagnose(node: &Endpoint) -> Result<Value> {
+fn diagnose(node: &Endpoint) -> Result<Diagnoses> {
     // This also reports a refusal of the caller.
-    let members = request_members(node)?;
-    let (_, mut answer) = http::get(node, "/v1/status", &[("diagnose".into(), "true".into())])?;
+    let (members, _) = request_members(node)?;
+    let (_, body) = http::get(node, "/v1/status", &[("diagnose".into(), "true".into())])?;
     // A node of an earlier release returns its own status.
-    if answer["node"].is_number() {
-        answer["diagnosis"] = json!({ "members": members });
-        return Ok(json!({ "nodes": [answer] }));
+    let mut own: NodeStatus = typed(&body)?;
+    if own.node > 0 {
+        own.diagnosis = Some(Diagnosis { members, ..Diagnosis::default() });
+        return Ok(Diagnoses { nodes: vec![own], ..Diagnoses::default() });
     }
-    if !answer["nodes"][0].is_object() {
-        return Err(Error::new(Code::Unreachable, plain_text(&answer["detail"])));
+    let answer: Diagnoses = typed(&body)?;
+    if answer.nodes.is_empty() {
+        return Err(Error::new(Code::Unreachable, typed::<Problem>(&body)?.detail));
     }
     Ok(answer)
 }
@@ -108,15 +111,14 @@ impl Findings {
             answer = diagnose(node)?;
             cluster::Cluster::new(&answer).check(self);
         }
-        let called = &answer["nodes"][0];
-        for group in items(called, "groups") {
-            let name = plain_text(&group["name"]);
-            let probe = &called["diagnosis"]["groups"][&name];
-            let answers = probe["answers"] != false && probe["obstacle"].is_null();
-            if group["sagas"] == true && !group["leader"].is_null() && answers {
+        let called = &answer.nodes[0];
+        for GroupState { name, sagas, leader, .. } in &called.groups {
+            let answers = cluster::probe(called, name)
+                .is_none_or(|it| it.answers != Some(false) && it.obstacle.is_none());
+            if *sagas && leader.is_some() && answers {
                 let query = [("stuck".to_owned(), "true".to_owned())];
-                let (_, stuck) = http::get(node, &http::path(&["v1", "sagas", &name]), &query)?;
-                for id in items(&stuck, "sagas").map(|saga| plain_text(&saga["id"])) {
+                let (_, stuck) = http::get(node, &http::path(&["v1", "sagas", name]), &query)?;
+                for SagaRow { id, .. } in typed::<Sagas>(&stuck)?.sagas {
                     self.add(
                         format!("saga {id} of {name} is stuck"),
                         format!(

@@ -284,7 +284,7 @@ impl World {
             let listener = self.network.listen(run_state.node_run);
             assemble(node_deps, Some(listener)).expect("the journal is valid").0
         };
-        let node = Node { shared };
+        let node = Node { shared: shared.into() };
         if let Some(work) = self.work.borrow().as_ref() {
             let _of_its_own = actors.enter();
             tokio::task::spawn_local(work(node.clone()));

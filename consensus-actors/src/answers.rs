@@ -1,0 +1,497 @@
+//! The JSON answers of a node, which the HTTP interface writes and the command line reads.
+//!
+//! A field that an earlier release does not send has its default.
+
+use consensus_core::{NodeId, Outcome, eventual, sorted::SortedMap};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::net::keys::evidence::EvidenceFile;
+
+/// Returns an answer as JSON, with the names of its fields in order.
+pub(crate) fn to_json(answer: &impl Serialize) -> Value {
+    serde_json::to_value(answer).expect("answers have no keys but names and numbers")
+}
+
+pub(crate) fn numbers(nodes: impl IntoIterator<Item = NodeId>) -> Vec<u64> {
+    nodes.into_iter().map(NodeId::number).collect()
+}
+
+/// An error, as in RFC 9457.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Problem {
+    pub(crate) r#type: String,
+    pub(crate) title: String,
+    pub(crate) status: u16,
+    pub(crate) code: String,
+    pub(crate) outcome: Option<Outcome>,
+    pub(crate) detail: String,
+    /// The call that has refused a transaction, from 1, and its reply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) call: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reply: Option<Value>,
+}
+
+/// The reply to a command or a query.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Reply {
+    pub(crate) reply: Value,
+}
+
+/// `GET /v1/status`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeStatus {
+    pub(crate) node: u64,
+    pub(crate) cluster: String,
+    pub(crate) standing: String,
+    pub(crate) refusal: Option<String>,
+    pub(crate) address: Option<String>,
+    pub(crate) version: String,
+    pub(crate) stopping: bool,
+    pub(crate) clients: Clients,
+    /// The phi of each silent peer.
+    pub(crate) suspected: SortedMap<u64, Option<f64>>,
+    pub(crate) disk_full: bool,
+    pub(crate) tls: Option<TlsStatus>,
+    pub(crate) groups: Vec<GroupState>,
+    pub(crate) participants: Vec<ParticipantStatus>,
+    pub(crate) directory: Option<DirectoryStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) diagnosis: Option<Diagnosis>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Clients {
+    pub(crate) connected: usize,
+    pub(crate) max: usize,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TlsStatus {
+    pub(crate) mode: String,
+    pub(crate) days_left: f64,
+    pub(crate) reload_error: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ParticipantStatus {
+    pub(crate) name: String,
+    /// `None` if the service is down.
+    pub(crate) in_doubt: Option<usize>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DirectoryStatus {
+    pub(crate) founded: bool,
+    pub(crate) leader: Option<u64>,
+    pub(crate) members: Vec<u64>,
+    pub(crate) acceptors: Vec<u64>,
+    pub(crate) awaited_acceptors: Vec<u64>,
+    pub(crate) acceptors_lost: bool,
+}
+
+/// A group as one node sees it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GroupState {
+    pub(crate) name: String,
+    pub(crate) protocol: String,
+    pub(crate) role: String,
+    pub(crate) witness: bool,
+    pub(crate) leader: Option<u64>,
+    pub(crate) term: u64,
+    pub(crate) committed: u64,
+    pub(crate) applied: u64,
+    pub(crate) last: u64,
+    pub(crate) snapshot: u64,
+    pub(crate) first: u64,
+    pub(crate) transfer: Option<u64>,
+    pub(crate) priority: u8,
+    pub(crate) lease: bool,
+    pub(crate) lease_held: bool,
+    pub(crate) disk_stalls: bool,
+    pub(crate) transactions: TransactionCounts,
+    pub(crate) stopped: Option<String>,
+    pub(crate) stopped_on: Vec<u64>,
+    pub(crate) comparison: Option<Comparison>,
+    pub(crate) sagas: bool,
+    /// The version of the program that the group uses, that of this node, and those of all members.
+    pub(crate) version: u32,
+    pub(crate) program_version: u32,
+    pub(crate) versions: SortedMap<u64, Option<u32>>,
+    pub(crate) members: Vec<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) eventual: Option<eventual::Status>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pbft: Option<PbftStatus>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TransactionCounts {
+    pub(crate) in_doubt: usize,
+    pub(crate) oldest_ms: Option<u64>,
+    pub(crate) waiting_for_locks: usize,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Comparison {
+    pub(crate) index: u64,
+    pub(crate) result: String,
+    pub(crate) fields: Vec<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PbftStatus {
+    pub(crate) epoch: u64,
+    pub(crate) faulty_max: usize,
+    pub(crate) signed: u64,
+    pub(crate) verified: u64,
+    pub(crate) messages: u64,
+    pub(crate) evidence: Vec<Evidence>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Evidence {
+    #[serde(flatten)]
+    pub(crate) content: EvidenceFile,
+    pub(crate) file: Option<String>,
+}
+
+/// `GET /v1/status?diagnose=true`. The called node comes first.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Diagnoses {
+    pub(crate) nodes: Vec<NodeStatus>,
+    pub(crate) unfit_to_join: SortedMap<u64, String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Diagnosis {
+    pub(crate) members: Members,
+    pub(crate) groups: SortedMap<String, Probe>,
+    pub(crate) peers: Vec<Peer>,
+    pub(crate) unready: Option<String>,
+    pub(crate) refused_callers: Vec<String>,
+    pub(crate) join_refusal: Option<String>,
+    pub(crate) has_keys: bool,
+    pub(crate) clock_error_max_ms: u64,
+    pub(crate) program_release: Option<String>,
+}
+
+/// Whether a group can commit.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Probe {
+    pub(crate) is_pending: bool,
+    pub(crate) obstacle: Option<String>,
+    pub(crate) answers: Option<bool>,
+    pub(crate) removed: Vec<u64>,
+    pub(crate) idempotency_keys: Option<KeyReport>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct KeyReport {
+    pub(crate) kept: usize,
+    /// The number of keys after one lifetime at the rate of the last minute.
+    pub(crate) forecast: usize,
+    pub(crate) max: usize,
+    /// The lifetime that the group uses, and this node's setting.
+    pub(crate) lifetime_ms: u64,
+    pub(crate) setting_ms: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Peer {
+    pub(crate) id: u64,
+    pub(crate) clock_offset_ms: Option<i64>,
+    pub(crate) is_older: bool,
+}
+
+/// `GET /v1/members`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Members {
+    pub(crate) cluster: String,
+    pub(crate) node: u64,
+    pub(crate) standing: String,
+    pub(crate) members: Vec<Member>,
+    pub(crate) waiting: Vec<WaitingNode>,
+    pub(crate) removed: Vec<u64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Member {
+    pub(crate) id: u64,
+    pub(crate) address: Option<String>,
+    pub(crate) answers_here: bool,
+    pub(crate) up: bool,
+    pub(crate) heard_ms_ago: Option<u64>,
+    pub(crate) refusal: Option<String>,
+    pub(crate) groups: Vec<MemberInGroup>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MemberInGroup {
+    pub(crate) group: String,
+    pub(crate) role: String,
+    pub(crate) leads: bool,
+    pub(crate) matched: Option<u64>,
+    pub(crate) behind: Option<u64>,
+    pub(crate) joining: bool,
+    pub(crate) replaces: Option<u64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct WaitingNode {
+    pub(crate) id: u64,
+    pub(crate) address: String,
+}
+
+/// The answer to a change of members.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Change {
+    pub(crate) done: bool,
+    pub(crate) effect: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) groups: Option<Vec<GroupChange>>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GroupChange {
+    pub(crate) group: String,
+    pub(crate) done: bool,
+}
+
+/// `GET /v1/groups`, and the answers for the groups of a family.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Groups<T> {
+    pub(crate) groups: T,
+}
+
+/// `GET /v1/groups/{group}`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Interface {
+    pub(crate) name: String,
+    pub(crate) commands: Vec<Operation>,
+    pub(crate) queries: Vec<Operation>,
+    pub(crate) keyed: bool,
+    pub(crate) members: Vec<GroupMember>,
+    pub(crate) deadline_ms: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Operation {
+    pub(crate) name: String,
+    pub(crate) arguments: Vec<Argument>,
+    pub(crate) doc: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) read: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Argument {
+    pub(crate) name: String,
+    pub(crate) r#type: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GroupMember {
+    pub(crate) id: u64,
+    pub(crate) role: String,
+    pub(crate) leads: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Transferred {
+    pub(crate) leader: Option<u64>,
+}
+
+#[derive(Serialize)]
+pub(crate) struct PassedOver {
+    pub(crate) passed_over: u64,
+}
+
+#[derive(Serialize)]
+pub(crate) struct CutLinks {
+    pub(crate) cut_from: Vec<u64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SnapshotTaken {
+    pub(crate) group: String,
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Snapshots {
+    pub(crate) snapshots: Vec<SnapshotFile>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SnapshotFile {
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    pub(crate) bytes: u64,
+    /// The time in the log, in milliseconds since 1970.
+    pub(crate) time: u64,
+    pub(crate) digest: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Decided {
+    pub(crate) value: Value,
+}
+
+/// The replies of a committed transaction.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Replies {
+    pub(crate) replies: Vec<Value>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Transactions {
+    pub(crate) transactions: Vec<OpenTransaction>,
+}
+
+/// A transaction that a group has not finished. Its state says which fields it has.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct OpenTransaction {
+    pub(crate) id: String,
+    pub(crate) group: String,
+    pub(crate) age_ms: u64,
+    pub(crate) state: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) home: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) waits_for: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decision: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) actual: Option<Option<String>>,
+}
+
+/// The answer to an operator's request about a saga or a transaction.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Done {
+    pub(crate) done: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) groups: Option<Vec<String>>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Sagas {
+    pub(crate) sagas: Vec<SagaRow>,
+}
+
+/// A saga. Its standing says which fields it has.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SagaRow {
+    pub(crate) id: String,
+    pub(crate) saga: String,
+    pub(crate) records: u64,
+    pub(crate) standing: String,
+    /// The key that it waits for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) r#for: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held_by: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) output: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) failed: Option<Option<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) step: Option<Option<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hint: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SagaDetails {
+    #[serde(flatten)]
+    pub(crate) row: SagaRow,
+    pub(crate) input: Value,
+    pub(crate) in_charge: Option<u64>,
+    pub(crate) is_live: bool,
+    pub(crate) steps: Vec<SagaStep>,
+    pub(crate) log: Vec<SagaRecord>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SagaStep {
+    pub(crate) step: String,
+    pub(crate) depth: usize,
+    pub(crate) class: String,
+    pub(crate) after: Vec<String>,
+    pub(crate) standing: String,
+    pub(crate) asked_ms: Option<u64>,
+    pub(crate) ended_ms: Option<u64>,
+    pub(crate) undone_ms: Option<u64>,
+    pub(crate) attempts: u32,
+    pub(crate) undo_attempts: u32,
+    pub(crate) refused: u32,
+    pub(crate) now: Option<StepRequest>,
+    pub(crate) output: Option<Value>,
+    pub(crate) cause: Option<String>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StepRequest {
+    pub(crate) op: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) asked_ms_ago: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_in_ms: Option<u64>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SagaRecord {
+    pub(crate) seq: u64,
+    pub(crate) epoch: u64,
+    pub(crate) spent_ms: u64,
+    pub(crate) record: String,
+    /// The name of the step, or its number if the definition is unknown.
+    pub(crate) step: Value,
+    pub(crate) detail: Value,
+    pub(crate) attempts: Option<u32>,
+}

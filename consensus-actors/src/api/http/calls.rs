@@ -1,0 +1,107 @@
+//! Commands, queries and deletes.
+
+use std::sync::Arc;
+
+use actix_web::{
+    HttpResponse,
+    http::header::{CONTENT_TYPE, HeaderName, HeaderValue},
+};
+
+use super::{Request, deadline, header, levels, reading, url_arguments};
+use crate::{
+    answers::Reply,
+    base::{
+        arguments::{Arguments, JsonArguments, check_names},
+        error::{Code, Error, Result},
+        json,
+    },
+    group::{
+        hosted::{Group, Replied},
+        named_call::NamedCall,
+    },
+};
+
+/// Returns the key of the state, and the name of the operation.
+fn target(request: &Request, is_for_key: bool) -> (Option<&str>, &str) {
+    let [_, second, third] = &request.path;
+    if is_for_key { (Some(second), third) } else { (None, second) }
+}
+
+/// Returns the group for a call, if the caller may make it.
+fn group(
+    request: &Request,
+    state: Option<&str>,
+    name: &str,
+    is_command: bool,
+) -> Result<Arc<Group>> {
+    let Request { node, path: [group, ..], .. } = request;
+    node.authorize(request.caller(), group, name, is_command)?;
+    let group = node.group_of(group, state)?;
+    node.check_membership().map(|()| group)
+}
+
+pub(super) async fn command(request: Request, is_for_key: bool) -> Result<HttpResponse> {
+    let ((state, name), http) = (target(&request, is_for_key), &request.http);
+    let group = group(&request, state, name, true)?;
+    let (body, in_url) = (json::without_mark(&request.body), url_arguments(http)?);
+    let arguments = match request.body.is_empty() {
+        true => Arguments::Text(in_url),
+        false => Arguments::Json(json_arguments(&body, &in_url)?),
+    };
+    let key = header(http, "Idempotency-Key", Code::InvalidKey)?;
+    let call = NamedCall { state, name, arguments, eventual: levels::of_write(http)? };
+    group.command(call, key, deadline(http)?)?.await.map(respond)
+}
+
+fn json_arguments<'a>(body: &'a [u8], in_url: &[(String, String)]) -> Result<JsonArguments<'a>> {
+    let malformed = |what: &str| {
+        let message = format!("the body is not {what}; send an object of arguments: {{\"by\":1}}");
+        Error::new(Code::MalformedBody, message)
+    };
+    json::check(body).map_err(|error| malformed(&format!("JSON: {error}")))?;
+    let in_body: JsonArguments<'_> =
+        serde_json::from_slice(body).map_err(|_| malformed("a JSON object"))?;
+    if !in_url.is_empty() {
+        let names = in_body.keys().chain(in_url.iter().map(|(name, _)| name));
+        check_names(names.map(String::as_str).collect())
+            .map_err(|reason| Error::new(Code::InvalidArgument, reason))?;
+    }
+    Ok(in_body)
+}
+
+pub(super) async fn delete(request: Request, is_for_key: bool) -> Result<HttpResponse> {
+    let ((state, _), http) = (target(&request, is_for_key), &request.http);
+    let group = group(&request, state, "delete", true)?;
+    let key = header(http, "Idempotency-Key", Code::InvalidKey)?;
+    let (arguments, eventual) = (Arguments::Text(Vec::new()), levels::of_write(http)?);
+    let call = NamedCall { state, name: "delete", arguments, eventual };
+    group.delete(call, key, deadline(http)?)?.await.map(respond)
+}
+
+pub(super) async fn query(request: Request, is_for_key: bool) -> Result<HttpResponse> {
+    let ((state, name), http) = (target(&request, is_for_key), &request.http);
+    let group = group(&request, state, name, false)?;
+    let mut arguments = url_arguments(http)?;
+    let queries = group.kind.state.interface.queries;
+    let operation = queries.iter().find(|operation| operation.name == name);
+    let eventual = levels::of_read(http, operation, &mut arguments)?;
+    let reading = match eventual.level {
+        Some(_) => None,
+        None => reading::take_read_level(http, operation, &mut arguments)?,
+    };
+    let call = NamedCall { state, name, arguments: Arguments::Text(arguments), eventual };
+    group.query(call, reading, deadline(http)?)?.await.map(respond)
+}
+
+fn respond(Replied { reply, token, session }: Replied) -> HttpResponse {
+    let mut response = HttpResponse::Ok();
+    response.insert_header((CONTENT_TYPE, const { HeaderValue::from_static("application/json") }));
+    if let Some(token) = token {
+        response
+            .insert_header((const { HeaderName::from_static("commit-token") }, token.to_string()));
+    }
+    if let Some(token) = session {
+        response.insert_header((levels::SESSION_TOKEN, token.to_string()));
+    }
+    response.json(Reply { reply })
+}

@@ -1,0 +1,189 @@
+//! The checks that a request passes on its way to its handler, whether that is the framework's or
+//! the program's.
+
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use actix_web::{
+    FromRequest, HttpRequest, HttpResponse, ResponseError,
+    body::{BodySize, BoxBody, MessageBody},
+    dev::{Payload, ServiceRequest, ServiceResponse},
+    http::header::{ALLOW, CONNECTION, HeaderValue},
+    web,
+};
+use consensus_core::Outcome;
+
+use super::{
+    BODY_BYTES_MAX, Request,
+    auth::{self, Audit},
+    connections,
+    deadline::Answering,
+    encoding, origin, routes,
+};
+use crate::{
+    base::error::{Code, Error, Result},
+    net::access::{Principal, Role},
+    node::{RunningRequest, Shared},
+    telemetry::trace::in_span,
+};
+
+/// What a route needs.
+#[derive(Clone, Copy)]
+pub(super) struct Needs {
+    pub(super) role: Option<Role>,
+    /// Whether a shutdown waits for the request, and refuses new ones.
+    pub(super) is_call: bool,
+    pub(super) reads_body: bool,
+}
+
+/// What lasts from the checks of a request until its answer is written.
+#[derive(Default)]
+pub(super) struct Exchange {
+    pub(super) caller: Option<Principal>,
+    closes_connection: bool,
+    audit: Option<Audit>,
+    running: Option<RunningRequest>,
+    answering: Option<Answering>,
+}
+
+impl Exchange {
+    /// Checks a request, and returns its body.
+    pub(super) async fn begin(
+        &mut self,
+        node: &Shared,
+        request: &HttpRequest,
+        payload: &mut Payload,
+        needs: Needs,
+    ) -> Result<web::Bytes> {
+        self.closes_connection = !connections::has_permit(request);
+        if self.closes_connection && !matches!(request.path(), "/livez" | "/readyz") {
+            return Err(connections::too_many());
+        }
+        origin::refuse_foreign(request)?;
+        if let Some(role) = needs.role {
+            let caller = self.caller.insert(auth::authenticate(node, request)?);
+            self.audit = auth::require(caller, role, request)?;
+        }
+        if needs.is_call {
+            self.running = node.request_gate.enter();
+            if self.running.is_none() {
+                self.closes_connection = true;
+                return Err(Error::stopping(Outcome::NotApplied));
+            }
+        }
+        encoding::refuse_invalid_utf8(request)?;
+        let body = match needs.reads_body {
+            true => web::Bytes::from_request(request, payload).await.map_err(|error| {
+                let message = format!(
+                    "the body cannot be read ({error}); it may have {BODY_BYTES_MAX} bytes at most"
+                );
+                Error::new(Code::TooLarge, message)
+            })?,
+            false => web::Bytes::new(),
+        };
+        // A request may take effect without an answer, so it is logged first.
+        self.audit.iter().for_each(|audit| audit.on_request(&body));
+        self.answering = request.conn_data().map(Answering::begin);
+        Ok(body)
+    }
+
+    pub(super) fn end(self, mut response: HttpResponse) -> HttpResponse {
+        if self.closes_connection {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        self.audit.inspect(|audit| audit.on_answer(response.status()));
+        response.map_body(|_, body| {
+            BoxBody::new(GuardedBody { body, _guard: (self.running, self.answering) })
+        })
+    }
+}
+
+/// Answers a request for which the program has no route.
+pub(super) async fn dispatch(
+    node: Arc<Shared>,
+    request: ServiceRequest,
+) -> actix_web::Result<ServiceResponse> {
+    let (http, mut payload) = request.into_parts();
+    // In this form of the path, only `%`, `/` and `+` are still encoded.
+    let path = http.match_info().as_str();
+    let found = routes::find(http.method(), path);
+    let role = match &found {
+        Some((route, _)) => route.role,
+        None if routes::methods(path).is_empty() => Some(Role::Read),
+        None => Some(Role::Operate),
+    };
+    // Requests for the status are answered until the node ends.
+    let needs = Needs {
+        role,
+        is_call: path.starts_with("/v1/groups/"),
+        reads_body: !http.method().is_safe(),
+    };
+    let mut exchange = Exchange::default();
+    let response = match (exchange.begin(&node, &http, &mut payload, needs).await, found) {
+        (Err(error), _) => error.error_response(),
+        (Ok(_), None) => without_route(&node, &http),
+        (Ok(body), Some((route, path))) => {
+            let handled = (route.handler)(Request {
+                node,
+                http: http.clone(),
+                path,
+                body,
+                caller: exchange.caller.take(),
+            });
+            let handled = async { handled.await.unwrap_or_else(|error| error.error_response()) };
+            if route.path.starts_with("/v1/") {
+                in_span(route.path, &http, handled).await
+            } else {
+                handled.await
+            }
+        }
+    };
+    Ok(ServiceResponse::new(http, exchange.end(response)))
+}
+
+fn without_route(node: &Shared, request: &HttpRequest) -> HttpResponse {
+    let (path, methods) = (request.path(), routes::methods(request.match_info().as_str()));
+    if methods.is_empty() && node.is_starting() && !routes::is_reserved(path) {
+        let message =
+            format!("this node has just started and has nothing at {path} yet; call again");
+        return Error::new(Code::Starting, message).error_response();
+    }
+    if methods.is_empty() {
+        let message = format!(
+            "there is nothing at {path}; try /v1/status, /v1/groups/NAME, \
+             /v1/groups/NAME/commands/COMMAND or /v1/groups/NAME/queries/QUERY"
+        );
+        return Error::new(Code::UnknownPath, message).error_response();
+    }
+    let (right, allowed) = (methods.join(" or "), methods.join(", ").replace("GET", "GET, HEAD"));
+    let message = format!("{path} does not accept {}; use {right}", request.method());
+    let mut response = Error::new(Code::WrongMethod, message).error_response();
+    response
+        .headers_mut()
+        .insert(ALLOW, HeaderValue::try_from(allowed).expect("methods are ASCII"));
+    response
+}
+
+/// The body of an answer, with a value that is dropped when the body is written.
+struct GuardedBody<G> {
+    body: BoxBody,
+    _guard: G,
+}
+
+impl<G: Unpin> MessageBody for GuardedBody<G> {
+    type Error = <BoxBody as MessageBody>::Error;
+
+    fn size(&self) -> BodySize {
+        self.body.size()
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<web::Bytes, Self::Error>>> {
+        Pin::new(&mut self.get_mut().body).poll_next(cx)
+    }
+}
