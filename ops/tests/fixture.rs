@@ -26,6 +26,7 @@ async fn main(node: Node) -> consensus_actors::Result {
         // The test calls the node before this route exists.
         io::stdin().read_line(&mut String::new())?;
         node.routes(move |config| {
+            config.route("/open", None, web::post().to(who));
             config.app_data(shop.clone()).route(&path, Role::Operate, web::post().to(add_slowly));
         })?;
     }

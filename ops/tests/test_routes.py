@@ -25,7 +25,8 @@ class Routes(Case):
 
     def test_a_route_is_added_late_and_ends_with_the_node(self):
         (node,) = self.cluster(1)
-        for path, reason in ("/v1/mine", "collides"), ("/{name}", "collides"), ("/a/{b", "invalid"), ("a", "invalid"):
+        refused = {"/v1/mine": "framework's", "/{name}": "framework's", "/who": 'with "/who"', "/open": "two routes for POST"}
+        for path, reason in [*refused.items(), ("/a/{b", "invalid"), ("a", "invalid")]:
             self.assertIn(reason, run(*node.command(), env={"ROUTE": path}, code=2))
         node.env["ROUTE"] = "/add"
         node.start()
@@ -34,10 +35,11 @@ class Routes(Case):
         print(file=node.process.stdin, flush=True)
         eventually(lambda: node.request("/add", 1) == (200, "1"))
         self.assertEqual(node.request("/add", -1)[1]["outcome"], "unknown")
+        self.assertIn("use POST", node.request("/add")[1]["detail"])
         self.assertEqual(node.request("/add", "text")[1]["status"], 400)
         with ThreadPoolExecutor() as pool:
-            slow = pool.submit(node.request, "/add", 2000)
-            eventually(lambda: 'body="2000"' in node.log())
+            slow = pool.submit(node.request, "/add?slow", 2000)
+            eventually(lambda: '?slow" body=""' in node.log())
             node.process.terminate()
             eventually(lambda: node.request("/who")[0] == 503)
             node.process.communicate()

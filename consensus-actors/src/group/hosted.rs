@@ -253,7 +253,7 @@ impl Group {
     /// Returns how full the table of idempotency keys is, if the replica answers within a second.
     pub(crate) fn key_report(&self) -> impl Future<Output = Option<KeyReport>> + use<> {
         let (report, reported) = oneshot::channel();
-        if !self.is_eventual() {
+        if !self.is_eventual() && !self.log.status.membership().is_witness(self.identity.node) {
             self.log.replica().run(move |it| _ = report.send(it.key_report()));
         }
         let reported = tokio::time::timeout(Duration::from_secs(1), reported);

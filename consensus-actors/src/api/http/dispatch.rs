@@ -37,6 +37,8 @@ pub(super) struct Needs {
     /// Whether a shutdown waits for the request, and refuses new ones.
     pub(super) is_call: bool,
     pub(super) reads_body: bool,
+    /// Whether the audit log gets the body. That of a program's route may have secrets.
+    pub(super) logs_body: bool,
 }
 
 /// What lasts from the checks of a request until its answer is written.
@@ -85,7 +87,9 @@ impl Exchange {
             false => web::Bytes::new(),
         };
         // A request may take effect without an answer, so it is logged first.
-        self.audit.iter().for_each(|audit| audit.on_request(&body));
+        self.audit
+            .iter()
+            .for_each(|audit| audit.on_request(if needs.logs_body { &body } else { &[] }));
         self.answering = request.conn_data().map(Answering::begin);
         Ok(body)
     }
@@ -120,6 +124,7 @@ pub(super) async fn dispatch(
         role,
         is_call: path.starts_with("/v1/groups/"),
         reads_body: !http.method().is_safe(),
+        logs_body: true,
     };
     let mut exchange = Exchange::default();
     let response = match (exchange.begin(&node, &http, &mut payload, needs).await, found) {
@@ -158,7 +163,16 @@ fn without_route(node: &Shared, request: &HttpRequest) -> HttpResponse {
         );
         return Error::new(Code::UnknownPath, message).error_response();
     }
-    let (right, allowed) = (methods.join(" or "), methods.join(", ").replace("GET", "GET, HEAD"));
+    wrong_method(request, &methods, true)
+}
+
+pub(super) fn wrong_method(
+    request: &HttpRequest,
+    methods: &[&str],
+    get_has_head: bool,
+) -> HttpResponse {
+    let (path, right) = (request.path(), methods.join(" or "));
+    let allowed = methods.join(", ").replace("GET", if get_has_head { "GET, HEAD" } else { "GET" });
     let message = format!("{path} does not accept {}; use {right}", request.method());
     let mut response = Error::new(Code::WrongMethod, message).error_response();
     response

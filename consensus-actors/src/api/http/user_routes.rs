@@ -9,6 +9,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
     sync::Arc,
+    task::{Context, Poll, Waker},
 };
 
 use actix_service::{
@@ -17,18 +18,21 @@ use actix_service::{
     fn_service,
 };
 use actix_web::{
-    App, FromRequest, HttpRequest, HttpResponse, ResponseError, Route,
+    App, FromRequest, HttpRequest, HttpResponse, Resource, ResponseError, Route,
     body::BoxBody,
     dev::{AppConfig, Payload, ResourceDef, ServiceRequest, ServiceResponse},
+    http::Method,
     middleware::{Next, from_fn},
+    test::TestRequest,
     web,
 };
 use consensus_core::Outcome;
+use percent_encoding::percent_decode_str;
 
 use super::{
     BODY_BYTES_MAX, auth,
     connections::HttpConnections,
-    dispatch::{Exchange, Needs, dispatch},
+    dispatch::{Exchange, Needs, dispatch, wrong_method},
     origin::Hosts,
     routes::{RESERVED, ROUTES, is_reserved},
 };
@@ -48,102 +52,161 @@ use crate::{
 #[derive(Default)]
 pub struct Routes {
     /// The routes of each path, in the order in which the paths were added.
-    paths: Vec<(String, Vec<Route>)>,
+    paths: Vec<PathRoutes>,
     data: Vec<AddData>,
 }
 
-type AddData = Box<dyn FnOnce(&mut web::ServiceConfig)>;
+struct PathRoutes {
+    path: String,
+    routes: Vec<Route>,
+    methods: Vec<Method>,
+}
+
+type AddData = Box<dyn Fn(Resource) -> Resource>;
 type AddRoutes = Arc<dyn Fn(&mut Routes) + Send + Sync>;
 
 impl Routes {
     /// Adds a route for callers with at least this role. With `None`, it needs no credentials.
     pub fn route(&mut self, path: &str, role: impl Into<Option<Role>>, route: Route) -> &mut Self {
-        self.add(path, guarded(path, role.into(), route));
+        self.add(path, role.into(), route);
         self
     }
 
-    /// Adds a value for handlers, such as `web::Data::new(client)`. All routes of the node share
+    /// Adds a value for the handlers of these routes, such as `web::Data::new(client)`. They have
     /// one value of each type.
-    pub fn app_data<T: 'static>(&mut self, data: T) -> &mut Self {
-        self.data.push(Box::new(|config| _ = config.app_data(data)));
+    pub fn app_data<T: Clone + 'static>(&mut self, data: T) -> &mut Self {
+        self.data.push(Box::new(move |resource| resource.app_data(data.clone())));
         self
     }
 
-    fn add(&mut self, path: &str, route: Route) {
-        match self.paths.iter_mut().find(|(known, _)| known == path) {
-            Some((_, routes)) => routes.push(route),
-            None => self.paths.push((path.to_owned(), vec![route])),
+    fn of(add: &AddRoutes) -> Self {
+        let mut routes = Self::default();
+        add(&mut routes);
+        routes
+    }
+
+    fn add(&mut self, path: &str, role: Option<Role>, route: Route) {
+        let (methods, route) = (methods_of(&route), guarded(path, role, route));
+        match self.paths.iter_mut().find(|known| known.path == path) {
+            Some(known) => {
+                known.routes.push(route);
+                known.methods.extend(methods);
+            }
+            None => {
+                self.paths.push(PathRoutes { path: path.to_owned(), routes: vec![route], methods })
+            }
         }
     }
 
     fn configure(self, config: &mut web::ServiceConfig) {
-        config.app_data(
-            web::JsonConfig::default()
-                .limit(BODY_BYTES_MAX)
-                .content_type_required(false)
-                .error_handler(|error, _| unfit(Code::MalformedBody, "body", &error)),
-        );
-        config.app_data(
-            web::PathConfig::default()
-                .error_handler(|error, _| unfit(Code::InvalidArgument, "path", &error)),
-        );
-        config.app_data(
-            web::QueryConfig::default()
-                .error_handler(|error, _| unfit(Code::InvalidArgument, "query", &error)),
-        );
-        self.data.into_iter().for_each(|add| add(config));
-        for (path, routes) in self.paths {
-            let others = guarded(&path, None, web::to(wrong_method));
+        for PathRoutes { path, routes, methods } in self.paths {
+            let others = web::to(move |request: HttpRequest| {
+                ready(wrong_method(
+                    &request,
+                    &Vec::from_iter(methods.iter().map(Method::as_str)),
+                    false,
+                ))
+            });
+            let resource =
+                self.data.iter().fold(web::resource(&path), |resource, add| add(resource));
             config.service(
                 routes
                     .into_iter()
-                    .chain([others])
-                    .fold(web::resource(path), |all, it| all.route(it)),
+                    .chain([guarded(&path, None, others)])
+                    .fold(resource, Resource::route),
             );
         }
     }
 }
 
+/// Returns the methods that a route accepts. actix-web shows them only by checking a request.
+fn methods_of(route: &Route) -> Vec<Method> {
+    let started = route.new_service(()).as_mut().poll(&mut Context::from_waker(Waker::noop()));
+    let Poll::Ready(Ok(service)) = started else { return Vec::new() };
+    let accepts = |it: &Method| {
+        service.check(&mut TestRequest::default().method(it.clone()).to_srv_request())
+    };
+    [
+        Method::GET,
+        Method::HEAD,
+        Method::POST,
+        Method::PUT,
+        Method::PATCH,
+        Method::DELETE,
+        Method::OPTIONS,
+    ]
+    .into_iter()
+    .filter(accepts)
+    .collect()
+}
+
 impl std::fmt::Debug for Routes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.paths.iter().map(|(path, _)| path)).finish()
+        f.debug_list().entries(self.paths.iter().map(|it| &it.path)).finish()
     }
 }
 
 impl Node {
     /// Adds actix-web routes to the node's HTTP server, with its TLS, tokens, limits and shutdown.
     ///
-    /// `add` is called once here, and again on each HTTP thread. So create shared values outside
+    /// `add` is called here, and again later on each HTTP thread. So create shared values outside
     /// of it. A node without the setting `http` serves no routes. [`http`](crate::http) has an
     /// example.
     ///
     /// # Errors
-    /// [`Code::Config`] if a path is invalid, or collides with one of the framework. Then no route
-    /// is added.
+    /// [`Code::Config`] if a path is invalid, or collides with one of the framework or an earlier
+    /// one. Then no route is added.
     pub fn routes(&self, add: impl Fn(&mut Routes) + Send + Sync + 'static) -> Result {
-        let mut routes = Routes::default();
-        add(&mut routes);
-        routes.paths.iter().try_for_each(|(path, _)| check_path(path))?;
-        lock(&self.shared.routes).push(Box::new(Arc::new(add) as AddRoutes));
+        self.add_routes(Arc::new(add))
+    }
+
+    fn add_routes(&self, add: AddRoutes) -> Result {
+        let mut earlier = Vec::new();
+        for routes in added(&self.shared).iter().chain([&add]).flat_map(|add| Routes::of(add).paths)
+        {
+            let pattern = check_path(&routes, &earlier).map_err(|reason| {
+                Error::new(Code::Config, format!("the path {:?} {reason}", routes.path))
+            })?;
+            earlier.push(pattern);
+        }
+        lock(&self.shared.routes).push(Box::new(add));
         Ok(())
     }
 }
 
-fn check_path(path: &str) -> Result {
+fn added(node: &Shared) -> Vec<AddRoutes> {
+    lock(&node.routes).iter().filter_map(|it| it.downcast_ref().cloned()).collect()
+}
+
+/// Checks that requests can reach the routes of a path. Returns its pattern.
+fn check_path(
+    PathRoutes { path, methods, .. }: &PathRoutes,
+    earlier: &[ResourceDef],
+) -> Result<ResourceDef, String> {
     let pattern = catch_unwind(AssertUnwindSafe(|| ResourceDef::new(path)))
         .ok()
-        .filter(|_| path.starts_with('/'));
-    let reason = match pattern {
-        None => "is invalid; write it as in /bookings/{id}".to_owned(),
-        Some(pattern) if is_reserved(path) || ROUTES.iter().any(|it| pattern.is_match(it.path)) => {
-            format!(
-                "collides with the framework's {}; use a prefix such as /api",
-                RESERVED.join(", ")
-            )
-        }
-        Some(_) => return Ok(()),
-    };
-    Err(Error::new(Code::Config, format!("the path {path:?} {reason}")))
+        .filter(|_| path.starts_with('/'))
+        .ok_or("is invalid; write it as in /bookings/{id}")?;
+    if is_reserved(path) || ROUTES.iter().any(|it| pattern.is_match(it.path)) {
+        return Err(format!(
+            "collides with the framework's {}; use a prefix such as /api",
+            RESERVED.join(", ")
+        ));
+    }
+    if let Some(other) = earlier
+        .iter()
+        .find(|it| **it == pattern || it.is_match(path))
+        .and_then(ResourceDef::pattern)
+    {
+        return Err(format!(
+            "collides with {other:?}; add the more specific path first, and all methods of a path \
+             in one call"
+        ));
+    }
+    match methods.iter().find(|method| methods.iter().filter(|it| it == method).count() > 1) {
+        Some(method) => Err(format!("has two routes for {method}; remove one")),
+        None => Ok(pattern),
+    }
 }
 
 /// The caller of a request, as an argument of a handler. On a route without a role, take
@@ -183,7 +246,7 @@ async fn check_and_call(
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
     let ((http, mut payload), mut exchange) = (request.into_parts(), Exchange::default());
-    let needs = Needs { role, is_call: true, reads_body: true };
+    let needs = Needs { role, is_call: true, reads_body: true, logs_body: false };
     let response = match exchange.begin(node_of(&http)?, &http, &mut payload, needs).await {
         Ok(body) => {
             in_span(&path, &http, call(next, ServiceRequest::from_parts(http.clone(), body.into())))
@@ -208,9 +271,26 @@ fn unfit(code: Code, part: &str, error: &dyn std::fmt::Display) -> actix_web::Er
     Error::new(code, format!("the {part} does not fit this route: {error}")).into()
 }
 
-async fn wrong_method(request: HttpRequest) -> HttpResponse {
-    let message = format!("{} does not accept {}", request.path(), request.method());
-    Error::new(Code::WrongMethod, message).error_response()
+fn configure_extractors(config: &mut web::ServiceConfig) {
+    config.app_data(
+        web::JsonConfig::default()
+            .limit(BODY_BYTES_MAX)
+            .content_type_required(false)
+            .error_handler(|error, _| unfit(Code::MalformedBody, "body", &error)),
+    );
+    config.app_data(
+        web::FormConfig::default()
+            .limit(BODY_BYTES_MAX)
+            .error_handler(|error, _| unfit(Code::MalformedBody, "form", &error)),
+    );
+    config.app_data(
+        web::PathConfig::default()
+            .error_handler(|error, _| unfit(Code::InvalidArgument, "path", &error)),
+    );
+    config.app_data(
+        web::QueryConfig::default()
+            .error_handler(|error, _| unfit(Code::InvalidArgument, "query", &error)),
+    );
 }
 
 type Application = RcService<actix_http::Request, ServiceResponse, actix_web::Error>;
@@ -224,14 +304,15 @@ pub(super) struct AppData {
 }
 
 impl AppData {
-    async fn build(self, routes: Routes) -> Result<Application, ()> {
+    async fn build(self, all: &[AddRoutes]) -> Result<Application, ()> {
         let Self { node, hosts, permits } = self;
         let app = App::new()
             .app_data(hosts)
             .app_data(permits)
             .app_data(Arc::clone(&node))
             .app_data(web::PayloadConfig::new(BODY_BYTES_MAX))
-            .configure(|config| routes.configure(config))
+            .configure(configure_extractors)
+            .configure(|config| all.iter().for_each(|add| Routes::of(add).configure(config)))
             .default_service(fn_service(move |request| dispatch(Arc::clone(&node), request)));
         app.into_factory().new_service(AppConfig::default()).await.map(rc_service)
     }
@@ -248,7 +329,7 @@ pub(super) struct Router {
 impl Router {
     pub(super) async fn new(data: AppData) -> Result<Self, ()> {
         Inbox::collect_calls_on_this_thread();
-        let framework = data.clone().build(Routes::default()).await?;
+        let framework = data.clone().build(&[]).await?;
         Ok(Self { data, program: Rc::new(RefCell::new((Rc::clone(&framework), 0))), framework })
     }
 }
@@ -261,7 +342,9 @@ impl Service<actix_http::Request> for Router {
     always_ready!();
 
     fn call(&self, request: actix_http::Request) -> Self::Future {
-        if is_reserved(request.path()) {
+        if is_reserved(request.path())
+            || is_reserved(&percent_decode_str(request.path()).decode_utf8_lossy())
+        {
             return self.framework.call(request);
         }
         let (application, built) = &*self.program.borrow();
@@ -270,13 +353,8 @@ impl Service<actix_http::Request> for Router {
         }
         let (data, program) = (self.data.clone(), Rc::clone(&self.program));
         Box::pin(async move {
-            let all: Vec<AddRoutes> = lock(&data.node.routes)
-                .iter()
-                .filter_map(|it| it.downcast_ref().cloned())
-                .collect();
-            let mut routes = Routes::default();
-            all.iter().for_each(|add| add(&mut routes));
-            let application = data.build(routes).await.map_err(|()| {
+            let all = added(&data.node);
+            let application = data.build(&all).await.map_err(|()| {
                 Error::application("a middleware of the routes has failed to start")
             })?;
             program.replace((Rc::clone(&application), all.len()));

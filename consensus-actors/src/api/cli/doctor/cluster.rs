@@ -69,7 +69,7 @@ fn check_keys(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
             "on all nodes, lower `idempotency_key_lifetime` or raise `idempotency_keys_max`",
         );
     }
-    if keys.lifetime_ms != keys.setting_ms && group.leader.is_some() && !group.witness {
+    if keys.lifetime_ms != keys.setting_ms && group.leader.is_some() {
         let [used, set] = [keys.lifetime_ms, keys.setting_ms]
             .map(|it| humantime::format_duration(Duration::from_millis(it)));
         out.add(

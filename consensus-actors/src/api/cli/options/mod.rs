@@ -224,7 +224,7 @@ pub(super) struct PassOver {
 
 #[derive(Debug, Args)]
 pub(super) struct Snapshot {
-    /// The action.
+    /// `save` takes a snapshot, and `list` shows those on the node.
     #[arg(value_enum)]
     pub(super) action: SnapshotAction,
     /// The group or family. Without one, `list` shows the snapshots of all groups.
