@@ -512,6 +512,10 @@ impl<C, R> Server<C, R> {
     }
 
     fn propose(&mut self, now: Now<'_>, entry: Submission, out: &mut Effects<C, R>) {
+        // The protocol may lead already, with votes that came after the clocks were last read.
+        if !self.leads() && self.trusts_peers() && !self.has_bug(Mutant::NewLeaderStampsAlone) {
+            self.stamps.expire();
+        }
         let command = Envelope::stamped(entry.command, self.stamp(now, out));
         self.unsent.submissions.push(Submission { ticket: entry.ticket, command });
     }

@@ -178,7 +178,11 @@ impl<P: LogProtocol> World<'_, P> {
         let Some(GroupCommand::Raise { to, .. }) = raise else { return Ok(()) };
         let membership = self.judge.membership().clone();
         let lacks = |node: &NodeId| {
-            let host = self.hosts.get(node).filter(|host| host.is_checked());
+            // Shrinking may have removed the rollout. Then all nodes know every version.
+            let host = self
+                .hosts
+                .get(node)
+                .filter(|host| host.is_checked() && self.script.rollout.is_some());
             host.is_some_and(|host| to.and(host.known_versions) != to)
                 && !membership.is_witness(*node)
         };

@@ -226,6 +226,7 @@ fn test(bug: Bug) -> fn() {
                 commands_wait_for_a_backup,
                 new_keys_are_refused_at_the_limit,
                 diverged_replica_serves_nothing,
+                first_entry_follows_the_clocks_of_the_voters,
             },
             releases {
                 unreadable_command_stops_the_replica,

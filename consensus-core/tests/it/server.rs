@@ -20,6 +20,8 @@ const NOON: WallTime = WallTime(43_200_000);
 
 struct View {
     is_paused: bool,
+    /// The clock of node 2, once it has reported one.
+    peer: Option<WallTime>,
 }
 
 impl NodeView for View {
@@ -28,7 +30,9 @@ impl NodeView for View {
     }
 
     fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)> {
-        Vec::new()
+        Vec::from_iter(
+            self.peer.map(|wall| (id(2), ClockReading { wall, steady: wall }, Time::ZERO)),
+        )
     }
 
     fn membership(&self) -> Membership {
@@ -89,7 +93,7 @@ impl Leader {
         let server = Server::new(config, replica, &mut Vec::new());
         let mut leader = Self {
             server,
-            view: View { is_paused: false },
+            view: View { is_paused: false, peer: None },
             read_index: Index(2),
             is_behind: false,
         };
@@ -233,4 +237,17 @@ fn snapshot_ends_a_stop() {
     node.begin_restore();
     node.step(Input::Restored(Ok(saved)));
     assert!(!node.is_behind && !node.server.releases().own().is_stopped());
+}
+
+// Goal: a node with a fast clock starts and is elected at once. A request that arrives before its
+// server knows of that does not get the fast clock's time (seed 456 of Raft, with three nodes).
+#[test]
+pub(crate) fn first_entry_follows_the_clocks_of_the_voters() {
+    let mut node = Leader::new();
+    let replica = Box::new(bug::replica(Replica::<Store>::new(GroupId(1))));
+    node.server = Server::new(node.server.config().clone(), replica, &mut Vec::new());
+    node.step(Input::Tick);
+    node.view.peer = Some(WallTime(7));
+    assert_eq!(node.put("a"), [Ok(None)]);
+    assert_eq!(node.server.replica().now(), WallTime(7));
 }

@@ -265,7 +265,15 @@ impl Observer {
             self.deciding = deciding;
         }
         self.committed_on_majority()?;
+        self.one_change(node)?;
         self.leader_completeness()
+    }
+
+    fn one_change(&self, node: NodeId) -> Result<(), Violation> {
+        let second =
+            self.mirrors.get(&node).and_then(|it| it.configured_after(self.membership.0).nth(1));
+        let what = "the log has two configurations that are not committed";
+        if second.is_some() { Err(Violation::Promise { node, what }) } else { Ok(()) }
     }
 
     fn compaction(&self, node: NodeId, effects: &[Effect<Raft>]) -> Result<(), Violation> {

@@ -7,7 +7,7 @@ crate::base::bug_switch::mutants! {
         seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply
             | BatchBeforeRaise | IndexShared | BatchPassesLock | BatchReplyUnbounded
         | KeyLimitIgnored | DivergedServes | KeyedBatchBeforeRaise | KeyLifetimeNotSaved
-        | LeaderAloneSetsKeyLifetime;
+        | LeaderAloneSetsKeyLifetime | NewLeaderStampsAlone;
 
     /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
@@ -137,4 +137,8 @@ crate::base::bug_switch::mutants! {
     LeaderAloneSetsKeyLifetime = "leader-alone-sets-key-lifetime",
         "key_lifetime_changes_when_members_agree",
         "one node's setting makes no idempotency key expire";
+    /// Until it knows that its node leads, a server uses the clocks from before the election.
+    #[doc(hidden)]
+    NewLeaderStampsAlone = "new-leader-stamps-alone", "first_entry_follows_the_clocks_of_the_voters",
+        "a new leader's first entry is stamped by the clocks of a majority";
 }
