@@ -1,11 +1,13 @@
 //! The clients of a program: typed ones, by address, and under every runtime. Also the
 //! configurations that `Node::builder` refuses.
 
-use std::{collections::BTreeMap, net::TcpListener, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use actix::{Addr, Recipient};
 use consensus_actors::prelude::*;
 use tempfile::TempDir;
+
+use crate::ports::free_port;
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 #[replica(protocol = raft)]
@@ -36,11 +38,6 @@ impl Counter {
     fn get(&self) -> i64 {
         self.value
     }
-}
-
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    listener.local_addr().expect("it is bound").port()
 }
 
 /// Starts a single node that hosts a counter.

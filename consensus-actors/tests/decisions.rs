@@ -6,6 +6,8 @@ use std::cell::Cell;
 use consensus_actors::{Code, DecisionProtocol, MemoryCluster, Node, Outcome};
 use serde::{Deserialize, Serialize};
 
+use crate::ports::free_port;
+
 /// Defines tests that run under both protocols.
 macro_rules! under_both {
     ($($test:ident),+ $(,)?) => {
@@ -100,9 +102,7 @@ async fn check_refusals(node: &Node) {
 // be chosen, and its error says so.
 fn without_a_majority_no_value_is_returned(protocol: DecisionProtocol) {
     let directory = tempfile::tempdir().unwrap();
-    let ports: Vec<u16> = (0..3)
-        .map(|_| std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port())
-        .collect();
+    let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
     let start = |id: u64| {
         let builder = Node::builder().cluster("decisions").id(id).decisions_protocol(protocol);
         let builder = (1..=3)

@@ -1,10 +1,10 @@
 //! Eventual groups as a Rust program calls them: in its process, and through `connect`.
 
-use std::net::TcpListener;
-
 use consensus_actors::{
     __private::check_merge_laws, MemoryCluster, Protocol, eventual::*, prelude::*,
 };
+
+use crate::ports::free_address;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Deterministic)]
 struct Highest(u32);
@@ -135,7 +135,7 @@ async fn the_protocol_is_a_choice() {
 #[tokio::test]
 async fn remote_clients_call_one_node() {
     let data = tempfile::tempdir().unwrap();
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = free_address();
     let start = || Node::builder().id(1).data(data.path()).peer(1, &address).start().unwrap();
     let node = start();
     node.family::<Cart>("carts").await.unwrap();

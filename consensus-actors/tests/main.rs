@@ -9,6 +9,7 @@ mod leadership;
 mod macros;
 mod memory;
 mod once;
+mod ports;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod releases;

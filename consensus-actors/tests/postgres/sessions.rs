@@ -13,10 +13,13 @@ use consensus_actors::{
 };
 use tokio::time::{sleep, timeout};
 
-use crate::postgres::{
-    bank::{Ledger, prepare},
-    branches::branch,
-    server::Server,
+use crate::{
+    ports::free_port,
+    postgres::{
+        bank::{Ledger, prepare},
+        branches::branch,
+        server::Server,
+    },
 };
 
 const INSERT: &str = "INSERT INTO account VALUES ('alice', 1)";
@@ -153,7 +156,7 @@ async fn connection_strings_choose_the_checks_of_tls() {
     let key = rcgen::KeyPair::generate().unwrap();
     let params = rcgen::CertificateParams::new(["db.test".to_owned()]).unwrap();
     let certificate = params.signed_by(&key, &issuer).unwrap().pem();
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = free_port();
     server.restart_with(&[
         ("server.crt", &certificate),
         ("server.key", &key.serialize_pem()),

@@ -16,7 +16,7 @@ use std::{
 use consensus_actors::{NodeBuilder, prelude::*};
 use tempfile::TempDir;
 
-use crate::leadership;
+use crate::{leadership, ports::free_address};
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
 struct Counter {
@@ -125,11 +125,6 @@ mod elsewhere {
             self.bytes += bytes;
         }
     }
-}
-
-fn free_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
-    listener.local_addr().expect("it is bound").to_string()
 }
 
 fn nodes(addresses: &[String], data: &TempDir) -> Vec<NodeBuilder> {

@@ -1,13 +1,16 @@
 //! Sagas that another node continues.
 
-use std::{net::TcpListener, time::Duration};
+use std::time::Duration;
 
 use consensus_actors::{Node, saga::Saga};
 use tempfile::TempDir;
 
-use crate::sagas::{
-    leadership::transfer_with_retries,
-    order::{PlaceOrder, Rare, Shop, with_fast_elections},
+use crate::{
+    ports::free_address,
+    sagas::{
+        leadership::transfer_with_retries,
+        order::{PlaceOrder, Rare, Shop, with_fast_elections},
+    },
 };
 
 // Goal: sagas continue while they are transferred from node to node, repeatedly and in the middle
@@ -66,11 +69,6 @@ async fn unregistered_saga_does_not_stop_others() {
         told = rare.wait().await.unwrap();
     }
     assert_eq!(told, Saga::Completed(()));
-}
-
-fn free_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
 }
 
 pub(crate) fn nodes(data: &TempDir) -> Vec<Node> {

@@ -1,7 +1,7 @@
 //! Sagas over HTTP and on the command line.
 
 use std::{
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     process::{Command, Output},
     time::Duration,
 };
@@ -10,7 +10,10 @@ use consensus_actors::{Node, saga::Saga};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::sagas::order::{PlaceOrder, Shop, with_fast_elections};
+use crate::{
+    ports::free_address,
+    sagas::order::{PlaceOrder, Shop, with_fast_elections},
+};
 
 fn get(at: SocketAddr, path: &str) -> (u16, Value) {
     let agent: ureq::Agent =
@@ -27,9 +30,7 @@ fn run(at: SocketAddr, arguments: &[&str]) -> Output {
 /// Starts three nodes that serve HTTP.
 fn start_three_nodes() -> (TempDir, Vec<Node>) {
     let data = TempDir::new().unwrap();
-    // The ports are free until a node takes each.
-    let ports = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let peers = ports.map(|port| port.local_addr().unwrap().to_string());
+    let peers = [(); 3].map(|()| free_address());
     let start = |id: u64| {
         let node = peers.iter().zip(1..).fold(Node::builder(), |it, (at, id)| it.peer(id, at));
         let node = node.id(id).data(data.path().join(id.to_string())).http("127.0.0.1:0");

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::TcpListener,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
@@ -16,7 +15,10 @@ use consensus_actors::{
 };
 use tempfile::TempDir;
 
-use crate::transactions::bank::{Account, Bank};
+use crate::{
+    ports::free_address,
+    transactions::bank::{Account, Bank},
+};
 
 /// A list of entries outside of the cluster. It survives the nodes, as a database does.
 #[derive(Clone, Debug, Default)]
@@ -131,9 +133,7 @@ async fn unknown_participant_is_explained() {
 
 /// Starts nodes that are connected by TCP, with their accounts.
 async fn start_nodes(data: &TempDir) -> Vec<(Node, Family<Account>)> {
-    // The ports are free until a node takes each.
-    let ports = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let peers = ports.map(|port| port.local_addr().unwrap().to_string());
+    let peers = [(); 3].map(|()| free_address());
     let mut nodes = Vec::new();
     for id in 1..=3 {
         let node = peers.iter().zip(1..).fold(Node::builder(), |it, (at, id)| it.peer(id, at));
