@@ -84,9 +84,9 @@ deny:
 
 # Runs all benchmarks. The machine should be idle.
 bench:
-	cargo run --profile measured -p examples --example bench
+	cargo run --release -p examples --example bench
 
-# Compares calls over HTTP with etcd's, in a plain release build. Needs wrk, and etcd on the PATH.
+# Compares calls over HTTP with etcd's. Needs wrk, and etcd on the PATH.
 bench-http:
 	cargo build --release -p examples --example kv --example bare_http
 	comparison/http $(TARGET)/release/examples --data $(TARGET)
@@ -94,6 +94,6 @@ bench-http:
 # Compares this framework with other libraries. It takes about 25 minutes on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.
 bench-peers: bench-http
-	cargo build --profile measured -p examples --example bench
+	cargo build --release -p examples --example bench
 	cargo run --release --manifest-path comparison/Cargo.toml -- run \
-		--ours $(TARGET)/measured/examples/bench --data $(TARGET) $(ARGS)
+		--ours $(TARGET)/release/examples/bench --data $(TARGET) $(ARGS)

@@ -1,7 +1,7 @@
 //! Benchmarks of this framework. `make bench` runs all of them. This command runs one:
 //!
 //! ```console
-//! $ cargo run --profile measured --example bench -- --mode mem --clients 1,64
+//! $ cargo run --release --example bench -- --mode mem --clients 1,64
 //! ```
 //!
 //! Each result is printed immediately as a line of JSON. At the end, all results are printed as a
