@@ -50,6 +50,8 @@ test-ops: build-tests
 soak: build-tests
 	.ci/soak $(TARGET)/debug/consensus
 	cargo nextest run $(EVERYTHING) --profile soak
+	EFFECT_SEEDS=10000 cargo nextest run $(EVERYTHING) effects::random
+	KILL_SECONDS=600 ops/tests/run test_effects
 	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
 	SEEDS=0..200 ops/tests/run test_operators
 
@@ -88,8 +90,9 @@ bench:
 
 # Compares calls over HTTP with etcd's. Needs wrk, and etcd on the PATH.
 bench-http:
-	cargo build --release -p examples --example kv --example bare_http
+	cargo build --release -p examples --example kv --example bare_http --example booking
 	comparison/http $(TARGET)/release/examples --data $(TARGET)
+	comparison/http $(TARGET)/release/examples --data $(TARGET) --watch
 
 # Compares this framework with other libraries. It takes about 25 minutes on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.

@@ -108,3 +108,24 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its changed certificates or access list"
           runbook: docs/tls.md#certificates
+      - alert: TimersLate
+        expr: consensus_timer_overdue_seconds > 5
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.group }} fires its timers late, or waits for resume"
+          runbook: docs/effects.md#operating
+      - alert: MessagesWaiting
+        expr: consensus_outbox_age_seconds > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.group }} has messages that do not arrive"
+          runbook: docs/effects.md#operating
+      - alert: DeadLetters
+        expr: consensus_dead_letters > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.group }} has refused messages"
+          runbook: docs/effects.md#operating

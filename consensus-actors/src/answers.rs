@@ -199,6 +199,60 @@ pub(crate) struct Probe {
     pub(crate) answers: Option<bool>,
     pub(crate) removed: Vec<u64>,
     pub(crate) idempotency_keys: Option<KeyReport>,
+    pub(crate) effects: Option<EffectReport>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct EffectReport {
+    pub(crate) timers: usize,
+    pub(crate) timer_overdue_ms: u64,
+    pub(crate) events: usize,
+    pub(crate) streams: usize,
+    pub(crate) messages: usize,
+    pub(crate) message_age_ms: u64,
+    pub(crate) dead_letters: usize,
+    pub(crate) is_suspended: bool,
+}
+
+/// A page of a scan.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Keys {
+    pub(crate) keys: Vec<String>,
+    /// The answer of each key, if there was a query.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) replies: Option<Vec<Value>>,
+    pub(crate) next: Option<String>,
+}
+
+/// The first timers, messages or dead letters.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Items {
+    pub(crate) total: u64,
+    pub(crate) items: Vec<ListedItem>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ListedItem {
+    pub(crate) id: String,
+    /// The key of the state that has made it.
+    pub(crate) key: String,
+    /// The name of the timer or of the recipient, or why a message was refused.
+    pub(crate) name: String,
+    pub(crate) time_ms: u64,
+    pub(crate) period_ms: Option<u64>,
+    pub(crate) value: Value,
+}
+
+/// How many items or groups an operator's request has changed, and how many it has left.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Affected {
+    pub(crate) changed: u64,
+    pub(crate) unchanged: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]

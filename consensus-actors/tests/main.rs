@@ -4,6 +4,7 @@
 mod check;
 mod client;
 mod decisions;
+mod effects;
 mod eventual;
 mod leadership;
 mod macros;

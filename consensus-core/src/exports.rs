@@ -46,7 +46,7 @@ pub use crate::{
         single_decree::{fast_paxos, paxos},
     },
     state::{
-        divergence,
+        divergence, effects,
         fields::{encoded_fields, is_default},
         keyed::{ForKey, Keyed, STATE_KEY_BYTES_MAX},
         releases, replica,

@@ -49,6 +49,10 @@ mod tests;
 ///   names one. `eventual` needs fields of `consensus_actors::eventual`, and adds a test of their
 ///   rules for merging. `merge` does the same under another protocol, so that both can be chosen.
 /// * `name = "counter"`: the state's stable name; by default the type's name in snake case.
+/// * `events = Type`: commands emit events of this type. `retain(events = 1_000, bytes = "1MiB")`
+///   says how many a group keeps for its subscribers.
+/// * `outbox`, or `outbox(messages = 1_000, bytes = "1MiB")`: commands send messages.
+/// * `delete`: callers may delete a state.
 /// * `keyed = String`: there is a family of such states, one for each key of this type, such as an
 ///   account for each owner. The type must be `ToString`. `Node::family` hosts the family.
 /// * `version = 2`: the version of the commands' behaviour, 1 by default. A group switches to it
@@ -150,6 +154,7 @@ pub fn derive_deterministic(item: TokenStream) -> TokenStream {
 ///   until the group uses that version.
 /// * `trust = "why"`, of a command: switches off the search for code that behaves differently on
 ///   different replicas.
+/// * `internal`, of a command: only timers and messages call it, by way of a `Cx<Self>`.
 /// * `tx`, of a command: it can be part of a transaction. If it returns a `Result`, an error
 ///   refuses the transaction, which then changes nothing. Write the type as `Result<..>`, not as an
 ///   alias. Queries can be part of a transaction without this option.

@@ -36,6 +36,8 @@ pub(crate) enum HostedGroups {
     Shared,
     /// Sagas
     Sagas,
+    /// A family with events and timers
+    Effects,
     /// Accounts
     Bank,
     /// The entries of a map, in an eventual family
@@ -55,13 +57,17 @@ impl HostedGroups {
             Self::Shared => node.host::<Shared>(snapshot::NAME).own_thread().await.map(drop),
             Self::Sagas => sagas::host(node).await.map(drop),
             Self::Eventual => eventual::host(node).await.map(drop),
+            Self::Effects => crate::effects::host(node).await.map(drop),
             Self::Bank => transfers::host(node).await.map(drop),
         }
     }
 
     /// Returns whether the nodes have an HTTP interface.
     pub(crate) fn has_http(self) -> bool {
-        matches!(self, Self::Map | Self::Copied | Self::Shared | Self::Sagas | Self::Eventual)
+        matches!(
+            self,
+            Self::Map | Self::Copied | Self::Shared | Self::Sagas | Self::Effects | Self::Eventual
+        )
     }
 
     /// Returns the name on the command line.
@@ -77,6 +83,7 @@ impl HostedGroups {
             Self::Shared => "shared",
             Self::Sagas => "sagas",
             Self::Bank => "bank",
+            Self::Effects => "effects",
             Self::Eventual => "eventual",
         }
     }

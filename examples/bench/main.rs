@@ -10,6 +10,7 @@
 mod cluster;
 mod decide;
 mod durable;
+mod effects;
 mod eventual;
 mod floor;
 mod growth;

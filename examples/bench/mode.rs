@@ -5,7 +5,7 @@ use consensus_actors::Result;
 
 use crate::{
     cluster::Setup,
-    decide, durable, eventual, floor, growth,
+    decide, durable, effects, eventual, floor, growth,
     load::VALUE_BYTES,
     map::Level,
     memory, pbft, remote, replica,
@@ -33,6 +33,10 @@ pub(crate) enum Mode {
     Eventual,
     /// The time until three replicas agree after a cut of a minute, with puts on both sides
     EventualCut,
+    /// Puts without events, with events, and with a thousand subscribers
+    Events,
+    /// A million timers that are due at once, and five million that wait
+    Timers,
     /// Values of 1 KiB
     #[value(name = "payload-1k")]
     Payload1K,
@@ -91,8 +95,8 @@ impl Mode {
             }
             #[cfg(feature = "postgres")]
             Self::TransfersPostgres => &[1, 64, 256],
-            Self::Decide | Self::FloorDurable | Self::IdleGroups => &[1],
-            Self::GrowthLog | Self::Recovery => &[256],
+            Self::Decide | Self::FloorDurable | Self::Timers | Self::IdleGroups => &[1],
+            Self::GrowthLog | Self::Events | Self::Recovery => &[256],
             Self::SnapshotGb => &[16],
             Self::FloorMpsc | Self::FloorActix => &[1, 64],
         }
@@ -119,7 +123,9 @@ impl Mode {
     pub(crate) fn supports_pbft(self) -> bool {
         !matches!(
             self,
-            Self::Replica
+            Self::Events
+                | Self::Timers
+                | Self::Replica
                 | Self::Eventual
                 | Self::EventualCut
                 | Self::Threads
@@ -137,6 +143,8 @@ impl Mode {
         match self {
             Self::Mem => report.add(memory::puts(setup)?),
             Self::Durable => report.add(durable::puts(setup, "durable", VALUE_BYTES)?),
+            Self::Events => effects::events(setup, report)?,
+            Self::Timers => effects::timers(setup, report)?,
             Self::Pbft => pbft::measure(setup, report)?,
             Self::DurableRemote => report.add(remote::puts(setup)?),
             Self::ReadLinearizable => {

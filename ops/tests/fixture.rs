@@ -11,6 +11,7 @@ use std::{
 
 use consensus_actors::{
     Error, Role,
+    effects::{Sink, Target},
     http::{Caller, web},
     metrics,
     prelude::*,
@@ -32,6 +33,9 @@ async fn main(node: Node) -> consensus_actors::Result {
     }
     if let Ok(name) = env::var("EXTRA_GROUP") {
         node.host::<Shop>(name).await?;
+    }
+    if env::var_os("POST").is_some() {
+        node.host::<Post>("post").await?;
     }
     let sagas = node.sagas("orders").register::<Purchase>().await?;
     std::thread::spawn(move || {
@@ -210,5 +214,37 @@ impl Purchase {
             Ok(shop) => shop.charge(cx.request(), self.item.clone()).await.into(),
             Err(error) => Outcome::unknown(error),
         }
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(outbox)]
+struct Post {
+    is_open: bool,
+}
+
+#[replicated]
+impl Post {
+    /// Sends a message to a sink that no node has, and one to this state.
+    #[command]
+    fn send(&mut self, cx: &mut Cx<Self>) {
+        cx.send(Sink::named("nowhere"), 7_u8);
+        cx.send(Target::<Self>::named("post"), post::Take {});
+    }
+
+    #[command(internal)]
+    fn take(&mut self) -> Result<(), String> {
+        if self.is_open { Ok(()) } else { Err("closed".into()) }
+    }
+
+    #[command]
+    fn open(&mut self) {
+        self.is_open = true;
+    }
+
+    /// Sets a timer that is always late.
+    #[command]
+    fn lag(&mut self, cx: &mut Cx<Self>) {
+        cx.schedule("late", WallTime(0), post::Lag {});
     }
 }

@@ -11,6 +11,7 @@ use std::{
 
 use consensus_actors::{
     Protocol,
+    effects::Target,
     eventual::{AddWinsSet, Counter, LastWrite},
     prelude::*,
     saga::{Guard, Guarded, Outcome, Request, SagaCx},
@@ -25,6 +26,8 @@ static DIARY: OnceLock<DiaryClient> = OnceLock::new();
 async fn main(node: Node) -> consensus_actors::Result {
     DIARY.set(node.host::<Diary>("diary").await?).ok();
     node.family::<Account>("bank").groups(2).await?;
+    // PBFT has no messages.
+    node.family::<Relay>("relays").groups(2).each(|it| it.protocol(Protocol::Raft)).await?;
     for name in ["carts", "notes"] {
         node.family::<Cart>(name).each(|group| group.protocol(Protocol::Eventual)).await?;
     }
@@ -57,18 +60,35 @@ async fn main(node: Node) -> consensus_actors::Result {
 }
 
 #[derive(Clone, Default, Serialize, Deserialize, Replicated)]
-#[replica(version = 2)]
+#[replica(version = 2, events = String)]
 struct Diary {
     names: Vec<String>,
+    reminded: Vec<String>,
     guard: Guard,
 }
 
 #[replicated]
 impl Diary {
     #[command]
-    fn write(&mut self, name: String) -> u64 {
+    fn write(&mut self, name: String, cx: &mut Cx<Self>) -> u64 {
+        cx.schedule(
+            &name,
+            cx.time() + std::time::Duration::from_millis(200),
+            diary::Remind { name: name.clone() },
+        );
         self.names.push(name);
         self.names.len() as u64
+    }
+
+    #[command(internal)]
+    fn remind(&mut self, name: String, cx: &mut Cx<Self>) {
+        cx.emit(&name);
+        self.reminded.push(name);
+    }
+
+    #[query]
+    fn reminded(&self) -> Vec<String> {
+        self.reminded.clone()
     }
 
     #[command]
@@ -151,6 +171,29 @@ impl Cart {
         let names = |set: &AddWinsSet<String>| set.iter().cloned().collect();
         let note = self.note.get().map_or(0, |note| note.len() as u64);
         (names(&self.items), names(&self.taken), self.puts.value(), note)
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = u8, outbox)]
+struct Relay {
+    names: Vec<String>,
+}
+
+#[replicated]
+impl Relay {
+    /// Notes a name, and passes it on to the next lower key.
+    #[command]
+    fn pass(&mut self, name: String, cx: &mut Cx<Self>) {
+        self.names.push(name.clone());
+        if let Ok(key @ 1_u8..) = cx.key().parse() {
+            cx.send(Target::<Self>::named("relays").at(key - 1), relay::Pass { name });
+        }
+    }
+
+    #[query]
+    fn names(&self) -> Vec<String> {
+        self.names.clone()
     }
 }
 

@@ -38,6 +38,7 @@ class Monitoring(Case):
         third.env["SKEW"] = "1"
         for node in nodes:
             node.secure()
+            node.env["POST"] = "1"
         evaluate = self.start_prometheus(start(nodes))
         first.tell("get", first.peer, Path("tls/admin").resolve())
         first.call("add", by=1)
@@ -56,6 +57,12 @@ class Monitoring(Case):
                 self.assertIn(finding, node.cli("doctor", code=1))
             untested.remove(alert)
 
+        for command in "send", "send", "lag":
+            first.call(command, "post")
+        expect("TimersLate", first, "timers list post")
+        first.cli("timers", "cancel", "post", "late")
+        expect("DeadLetters", first, "post has refused 2 messages")
+
         writer = Writer([first.http], "shop", lambda: first.tls)
         (second.home / "disk-is-slow").touch()
         expect("SlowFsync")
@@ -65,6 +72,9 @@ class Monitoring(Case):
         expect("NotReady")
         (second.home / "disk-is-full").unlink()
         writer.finish()
+
+        expect("MessagesWaiting")
+        self.clear_messages(first)
 
         (second.home / "clock-is-behind").touch()
         expect("ClocksApart", first, "the clock of node 2")
@@ -114,6 +124,17 @@ class Monitoring(Case):
             node.start()
         eventually(lambda: first.status()["transactions"]["in_doubt"] == 0)
         self.assertEqual(untested, set())
+
+    def clear_messages(self, node):
+        self.assertIn("nowhere", node.cli("outbox", "list", "post"))
+        self.assertEqual(node.cli("outbox", "drop", "post", "all"), "removed: 2\n")
+        self.assertIn("refused again: 2", node.cli("dead-letters", "retry", "post", "all", code=1))
+        letter, _ = node.get("/v1/groups/post/dead-letters")["items"]
+        self.assertEqual(letter["name"], '{"Err":"closed"}')
+        for code in 0, 1:
+            node.cli("dead-letters", "drop", "post", letter["id"], code=code)
+        node.call("open", "post")
+        self.assertIn("applied: 1", node.cli("dead-letters", "retry", "post", "all"))
 
     def test_a_leader_that_diverges_stops_serving(self):
         first, _, third = nodes = self.cluster(digest_every="200ms")

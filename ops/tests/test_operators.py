@@ -19,7 +19,7 @@ from cluster import Case, cli, eventually, start
 from test_backup import raise_epoch
 
 ACCOUNTS = ["alice", "bob", "carol", "dave"]
-LOGS = ["diary", "bank.1-of-2", "bank.2-of-2", "trips", "carts", "notes"]
+LOGS = ["diary", "bank.1-of-2", "bank.2-of-2", "trips", "carts", "notes", "relays.1-of-2", "relays.2-of-2"]
 QUORUM = {"Consensus-Write": "quorum", "Consensus-Read": "quorum"}
 FEW_VOTERS = "with fewer than three voters, one failure stops the cluster"
 ACTIONS_OF_A_SEED = 6
@@ -80,6 +80,8 @@ class Caller(threading.Thread):
             return node.request("/v1/transactions", {"calls": calls}, headers=headers)
         if self.kind == "decide":
             return node.request(f"/v1/decisions/{name}", self.random.getrandbits(48), method="PUT", headers=headers)
+        if self.kind == "pass":
+            return node.request("/v1/groups/relays/keys/4/commands/pass", {"name": name}, headers=headers)
         if self.kind == "write":
             return node.request("/v1/groups/diary/commands/write", {"name": name}, headers=headers)
         return node.request("/v1/groups/carts/keys/ann/commands/put", {"name": name}, headers=headers | QUORUM)
@@ -93,8 +95,8 @@ class Scene:
         # Other draws depend on timing, so the actions have a generator of their own.
         self.actions = random.Random(f"actions {seed}")
         self.is_writing, self.is_over = threading.Event(), False
-        self.callers = [Caller(self, kind) for kind in ("write", "pay", "put", "trip", "decide")]
-        self.later_groups = []
+        self.callers = [Caller(self, kind) for kind in ("write", "pay", "put", "trip", "decide", "pass")]
+        self.later_groups, self.reminded = [], None
         self.may_be_taken, self.taken, self.notes, self.version = [], set(), {}, 1
         cli("keys", "generate", "keys")
         self.found("pbft" if seed % 4 == 1 else "raft")
@@ -116,6 +118,12 @@ class Scene:
         raise_epoch()
         nodes = self.case.cluster(count, seed, program="mixed", protocol=protocol, version_max=self.version, **settings)
         self.nodes = self.start(nodes)
+        if seed:
+            eventually(lambda: "diary was restored" in self.any().cli("doctor", code=None))
+            self.any().cli("resume")
+        if self.reminded:
+            self.case.assertIn("CX164", self.any().cli("events", "diary", "--after", self.reminded["cursor"], code=1))
+            self.reminded = None
 
     def await_groups(self, node):
         eventually(lambda: len(node.get("/v1/status")["groups"]) == len(LOGS) + 2 * len(self.later_groups))
@@ -161,12 +169,13 @@ class Scene:
         """Each acknowledged call has taken effect once, and every other one at most once."""
         self.pause()
         case, node = self.case, node or self.any()
-        write, pay, put, trip, _ = (set(caller.replies) for caller in self.callers)
-        case.assertEqual([it.failure for it in self.callers], [None] * 5)
+        write, pay, put, trip, _, passed = (set(caller.replies) for caller in self.callers)
+        case.assertEqual([it.failure for it in self.callers], [None] * 6)
         eventually(lambda: self.finish_sagas(node))
         diary = collections.Counter(node.query("names", "diary"))
         case.assertEqual(set(diary.values()), {1})
         case.assertEqual(write - set(diary), set())
+        self.check_effects(node, [name for name in diary if name.startswith("write")], passed)
         out, back = ({name.removesuffix(end) for name in diary if name.endswith(end)} for end in ("-out", "-back"))
         case.assertEqual((trip - out, out ^ back), (set(), set()))
         booked = collections.Counter(name for it in ACCOUNTS for name in node.query("names", f"bank/keys/{it}"))
@@ -188,6 +197,17 @@ class Scene:
         if len(self.nodes) > 1:
             self.check_atomic_commit(node)
         self.check_doctor(node)
+
+    def check_effects(self, node, written, passed):
+        """Each write's timer has fired once, with one event. Each name has passed all relays once, in order."""
+        eventually(lambda: sorted(node.query("reminded", "diary")) == sorted(written))
+        before, self.reminded = self.reminded, json.loads(node.cli("call", "diary", "reminded", "--output=json"))
+        if before and (new := self.reminded["reply"][len(before["reply"]) :]):
+            lines = node.cli("events", "diary", "--after", before["cursor"], "--count", len(new), "--output=json")
+            self.case.assertEqual([json.loads(line)["value"] for line in lines.splitlines()], new)
+        names = node.query("names", "relays/keys/4")
+        self.case.assertEqual((passed - set(names), len(set(names))), (set(), len(names)))
+        eventually(lambda: node.get("/v1/groups/relays/scan/names")["replies"] == [names] * 5)
 
     def check_atomic_commit(self, node):
         ids = [it.id for it in self.random.sample(self.nodes, 2)]

@@ -16,7 +16,7 @@ class Routes(Case):
         start([node])
         anonymous = {"tls": credentials()}
         ada = dict(anonymous, headers={"Authorization": "Bearer " + Path("tls/ada.token").read_text()})
-        eventually(lambda: node.request("/shows/a/seats", **anonymous) == (200, []))
+        eventually(lambda: node.request("/shows/a/seats", **anonymous)[0] == 200)
         callers = [anonymous, {"tls": credentials("tls/reader")}, ada, ada, {}]
         found = [node.request("/shows/a/seats/7", method="PUT", **it)[0] for it in callers]
         self.assertEqual(found, [401, 403, 204, 204, 409])

@@ -25,6 +25,11 @@ pub(crate) trait TimeSource: Send + Sync {
     fn since_boot(&self) -> Option<Duration> {
         None
     }
+
+    /// Returns how far a test has moved the wall clock. That is not a jump for the group to doubt.
+    fn skipped(&self) -> Duration {
+        Duration::ZERO
+    }
 }
 
 /// Reads the machine's wall clock. Monotonic time comes from the runtime, so tests can pause it.
@@ -96,7 +101,7 @@ impl NodeClock {
     /// Returns the wall time, and the wall time at the start plus the monotonic time until `now`.
     pub(crate) fn reading(&self, now: Time) -> ClockReading {
         let since_start = u64::try_from(now.since(Time::ZERO).as_millis()).unwrap_or(u64::MAX);
-        let steady = WallTime(self.wall.0.saturating_add(since_start));
+        let steady = WallTime(self.wall.0.saturating_add(since_start)) + self.time_source.skipped();
         ClockReading { wall: self.wall(), steady }
     }
 

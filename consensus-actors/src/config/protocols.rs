@@ -122,6 +122,21 @@ impl Protocol {
             None => Ok(()),
         }
     }
+
+    /// Checks that the protocol has the effects that a state declares.
+    pub(crate) fn check_effects(
+        self,
+        effects: consensus_core::effects::Options,
+    ) -> Result<(), String> {
+        let reason = if self == Self::Eventual && effects.events.or(effects.outbox).is_some() {
+            "an eventual group has no events or messages; use a protocol with a log"
+        } else if self.is_byzantine() && effects.outbox.is_some() {
+            "one faulty node could forge messages, so pbft has none; remove `outbox`, or use raft"
+        } else {
+            return Ok(());
+        };
+        Err(reason.to_owned())
+    }
 }
 
 impl FromStr for Protocol {

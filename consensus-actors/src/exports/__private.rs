@@ -7,6 +7,7 @@ use consensus_core::encoded_fields;
 pub use consensus_core::{
     self as core, Argument, Cx, Interface, Operation, ReadLevel, StateError, StateMachine,
     divergence::StateDigest,
+    effects,
     eventual::{FieldError, FieldReader, FieldWriter, LawCheck, Machine, Mergeable},
     is_default, read_state,
 };
@@ -24,14 +25,14 @@ pub use crate::{
         replica::Replica,
     },
     replicated::{
-        Answer, Apply, Command, Commands, KeyedState, Query, Replicated,
+        Answer, Apply, Command, Commands, Deletable, KeyedState, Query, Replicated, TypedClient,
         client::{Client, remote::Connecting},
         simulate::{Sim, check_merge_laws},
     },
     saga,
     saga::macro_support as steps,
     schema::{
-        Schemas,
+        EventType, Schemas,
         deterministic::{Deterministic, SeenTypes},
     },
 };
@@ -66,6 +67,11 @@ pub trait Declared: Sized {
 
     /// [`Replicated::MERGE`].
     const MERGE: Option<Machine> = None;
+
+    /// The options about effects.
+    const EFFECTS: effects::Options = effects::Options::NONE;
+    /// The type of the events.
+    const EVENT_TYPE: Option<EventType> = None;
 
     /// Reads a state in an older format. Returns `None` if `form` is the current format.
     fn former(form: u32, state: &mut impl Read) -> Option<Result<Self, StateError>> {

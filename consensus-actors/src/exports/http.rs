@@ -19,4 +19,7 @@
 
 pub use actix_web::{HttpRequest, HttpResponse, Responder, http::StatusCode, web};
 
-pub use crate::api::http::user_routes::{Caller, Routes};
+pub use crate::api::http::{
+    streams::server_sent_events,
+    user_routes::{Caller, Routes},
+};

@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod __private;
+pub mod effects;
 pub mod eventual;
 pub mod http;
 pub mod prelude;

@@ -5,6 +5,9 @@ pub use serde::{Deserialize, Serialize};
 
 pub use crate::{
     Call, Client, Code, Cx, Deterministic, Error, Node, Outcome, Replica, Replicated, Sim,
-    StateMachine, WallTime, command, query, replicated, saga, saga::SagaDefinition as _, simulate,
-    step,
+    StateMachine, WallTime, command,
+    effects::{Delete as _, HasEvents as _},
+    query, replicated, saga,
+    saga::SagaDefinition as _,
+    simulate, step,
 };

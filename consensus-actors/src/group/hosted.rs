@@ -9,6 +9,7 @@ use consensus_core::{
     client::{Admin, Ask, Attempted, ClusterInfo},
     codec::Encode,
     divergence::StateDigest,
+    effects::EFFECTS_FROM,
     eventual::{Machine, SessionToken},
     replica::{AnyState, GroupCommand, StateType},
     server::TransactionStatus,
@@ -20,7 +21,7 @@ use tokio::sync::{broadcast, oneshot};
 
 use super::named_call::{NamedCall, find_operation};
 use crate::{
-    answers::KeyReport,
+    answers::{EffectReport, KeyReport},
     base::{
         arguments,
         error::{Code, Error, Result},
@@ -39,6 +40,7 @@ use crate::{
         replica,
         replica::{BoxedHost, Mail, Origin, ProtocolHandle, ReplicaHandle},
         status::GroupStatus,
+        streams::cursor::{Cursor, with_cursor},
     },
     net::transport::{
         Identity,
@@ -52,6 +54,8 @@ pub(crate) struct Replied {
     pub(crate) reply: Value,
     pub(crate) token: Option<CommitToken>,
     pub(crate) session: Option<Box<SessionToken>>,
+    /// The place in the events at which a query was answered.
+    pub(crate) cursor: Option<Cursor>,
 }
 
 /// The future answer of a group.
@@ -70,6 +74,7 @@ pub(crate) struct HostedType {
     pub(crate) has_keys: bool,
     pub(crate) keeps_sagas: bool,
     pub(crate) merge: Option<Machine>,
+    pub(crate) event_type: Option<crate::schema::EventType>,
     pub(crate) trusted_field: Option<&'static str>,
     pub(crate) digest: fn(&dyn AnyState) -> Option<StateDigest>,
     /// Returns a hash of the version and of the types in the state.
@@ -130,7 +135,7 @@ fn answer_as(call: Call<Bytes>, deadline: Option<Duration>, may_batch: bool) -> 
     let call = deadline.into_iter().fold(call, Call::deadline);
     Box::pin(async move {
         let call::Answer { reply, token, session } = call.answer_as(may_batch).await?;
-        Ok(Replied { reply: arguments::to_json(&reply)?, token, session })
+        Ok(Replied { reply: arguments::to_json(&reply)?, token, session, cursor: None })
     })
 }
 
@@ -170,6 +175,12 @@ impl Group {
         ))
     }
 
+    pub(crate) fn query_call(&self, call: NamedCall<'_>) -> Result<Call<Bytes>> {
+        let Interface { commands, queries } = self.kind.state.interface;
+        let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
+        Ok(Call::new(self.sink(), Ok(self.query_request(operation, call)?)))
+    }
+
     /// Answers a query, at the given consistency level or else at the one that the query declares.
     pub(crate) fn query(
         &self,
@@ -177,17 +188,32 @@ impl Group {
         reading: Option<ReadConsistency>,
         deadline: Option<Duration>,
     ) -> Result<Answer> {
-        let Interface { commands, queries } = self.kind.state.interface;
-        let operation = find_operation(&self.name, "query", call.name, queries, commands)?;
         let options = call.eventual.clone();
-        let call = Call::new(self.sink(), Ok(self.query_request(operation, call)?));
-        let answer =
-            answer(call.with_consistency(reading).with_eventual(|it| *it = options), deadline);
+        let call =
+            self.query_call(call)?.with_consistency(reading).with_eventual(|it| *it = options);
+        // A witness asks the leader, whose release may have no cursors.
+        let knows_cursors = || {
+            self.log.status.versions().framework >= EFFECTS_FROM
+                || !self.log.status.membership().is_witness(self.identity.node)
+        };
+        let answer: Answer = match self.kind.event_type.is_some() && knows_cursors() {
+            true => Box::pin(async move {
+                let (answer, cursor) =
+                    with_cursor(deadline.into_iter().fold(call, Call::deadline)).await?;
+                Ok(Replied {
+                    reply: arguments::to_json(&answer.reply)?,
+                    token: answer.token,
+                    session: None,
+                    cursor: Some(cursor),
+                })
+            }),
+            false => answer(call, deadline),
+        };
         // Queries change nothing, so a failed one has certainly not been applied.
         Ok(Box::pin(async { answer.await.map_err(|e| e.with_outcome(Outcome::NotApplied)) }))
     }
 
-    /// Deletes the state that `call` names, in an eventual group.
+    /// Deletes the state that `call` names.
     pub(crate) fn delete(
         &self,
         call: NamedCall<'_>,
@@ -258,6 +284,14 @@ impl Group {
         }
         let reported = tokio::time::timeout(Duration::from_secs(1), reported);
         async { reported.await.ok()?.ok()? }
+    }
+
+    /// Returns the state of timers and messages, if the replica answers within a second.
+    pub(crate) fn effect_report(&self) -> impl Future<Output = Option<EffectReport>> + use<> {
+        let (report, reported) = oneshot::channel();
+        self.log.replica().run(move |it| _ = report.send(it.effect_report()));
+        let reported = tokio::time::timeout(Duration::from_secs(1), reported);
+        async { reported.await.ok()?.ok() }
     }
 
     /// Sends an operator's request to the group's protocol.

@@ -12,6 +12,7 @@
 //! * `status.rs`: the state of the group, for operators and clients
 
 pub(crate) mod calls;
+pub(crate) mod delivery;
 pub(crate) mod eventual;
 #[cfg(feature = "mutants")]
 pub(crate) mod faulty;
@@ -27,6 +28,7 @@ pub(crate) mod role;
 pub(crate) mod role_slot;
 pub(crate) mod split_roles;
 pub(crate) mod status;
+pub(crate) mod streams;
 pub(crate) mod threads;
 pub(crate) mod wiring;
 pub(crate) mod write_pause;

@@ -11,13 +11,14 @@ use consensus_core::{
     sorted::{SortedMap, SortedSet},
 };
 
-use super::hosted::Group;
+use super::{delivery::SinkSender, hosted::Group};
 use crate::{
     base::{
         clock::TickReceiver,
         error::{Code, Error, Result},
         sync::lock,
     },
+    config::sharding::{group_name, group_of},
     group::calls::pending_call::CallSink,
     net::transport::{FailureDetector, GroupReceiver},
     storage::{
@@ -42,6 +43,8 @@ struct Tables {
     /// The number of groups of each family.
     families: SortedMap<String, usize>,
     stopped: SortedSet<GroupId>,
+    /// The program's handlers of messages.
+    sinks: SortedMap<String, SinkSender>,
 }
 
 /// The actors behind an id. An eventual group has two ids with one name: its log and its data.
@@ -117,6 +120,7 @@ impl Groups {
         let names =
             Vec::from_iter(lock(&self.tables).running.values().map(|it| Arc::clone(&it.name)));
         names.iter().for_each(|name| self.stop(name));
+        lock(&self.tables).sinks = SortedMap::new();
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<Arc<Group>> {
@@ -136,6 +140,32 @@ impl Groups {
     /// Returns the receiver of calls to the log of a group.
     pub(crate) fn sink(&self, id: GroupId) -> Option<Arc<dyn CallSink>> {
         lock(&self.tables).running.get(&id)?.sink.clone()
+    }
+
+    /// Returns the group with this name, or the group of this family that has the key.
+    pub(crate) fn id_of(&self, name: &str, key: Option<&str>) -> Option<GroupId> {
+        match key {
+            Some(key) => self
+                .family_size(name)
+                .map(|size| GroupId::named(&group_name(name, group_of(key, size), size))),
+            None => self.find(name).map(|_| GroupId::named(name)),
+        }
+    }
+
+    pub(crate) fn add_sink(&self, name: &str, sink: SinkSender) -> Result {
+        let mut tables = lock(&self.tables);
+        if tables.sinks.contains_key(name) {
+            return Err(Error::new(
+                Code::Config,
+                format!("this node has a sink {name:?} already; use another name"),
+            ));
+        }
+        tables.sinks.insert(name.to_owned(), sink);
+        Ok(())
+    }
+
+    pub(crate) fn find_sink(&self, name: &str) -> Option<SinkSender> {
+        lock(&self.tables).sinks.get(name).cloned()
     }
 
     pub(crate) fn add_family(&self, name: &str, groups: usize) {

@@ -15,6 +15,7 @@ use consensus_core::{
 };
 use tokio::sync::broadcast;
 
+use super::streams::feed::Feed;
 use crate::{
     base::{clock::NodeClock, sync::lock},
     net::keys::evidence::EvidenceFile,
@@ -31,6 +32,10 @@ pub(crate) struct GroupStatus {
     release: Mutex<ReleaseStatus>,
     /// Whether the replica has calls in progress, for which it needs ticks.
     has_calls: AtomicBool,
+    /// The time from which it needs a tick for its timers or messages.
+    wake_at: Mutex<Option<Time>>,
+    pub(crate) feed: Feed,
+    singletons: Mutex<consensus_core::sorted::SortedSet<String>>,
     /// Whether the replica has everything that was committed while it had no leader.
     caught_up: AtomicBool,
     /// Notifies of a new leader or membership. Unlike a `watch` channel, it wakes receivers in a
@@ -101,6 +106,9 @@ impl GroupStatus {
             voter_time,
             transactions,
             byzantine: Mutex::default(),
+            wake_at: Mutex::default(),
+            feed: Feed::default(),
+            singletons: Mutex::default(),
             comparison: Mutex::default(),
             first_members: OnceLock::new(),
             is_added_later: AtomicBool::new(false),
@@ -212,8 +220,22 @@ impl GroupStatus {
         self.caught_up.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn has_calls(&self) -> bool {
+    /// Returns whether the name is new on this node.
+    pub(crate) fn add_singleton(&self, name: &str) -> bool {
+        lock(&self.singletons).insert(name.to_owned())
+    }
+
+    pub(crate) fn has_singletons(&self) -> bool {
+        !lock(&self.singletons).is_empty()
+    }
+
+    pub(crate) fn set_wake_at(&self, at: Option<Time>) {
+        *lock(&self.wake_at) = at;
+    }
+
+    pub(crate) fn needs_tick(&self) -> bool {
         self.has_calls.load(Ordering::Relaxed)
+            || lock(&self.wake_at).is_some_and(|at| at <= self.clock.now())
     }
 
     pub(crate) fn read(&self) -> (Status, Index) {

@@ -220,7 +220,8 @@ impl<C: InputSink<Process: HostedLog>> TickReceiver for GroupInput<C> {
         if !self.slot.is_at_rest() {
             self.slot.send([C::Process::tick(|| self.clock.wall())]);
         }
-        if self.group_status.has_calls() {
+        self.group_status.feed.tick(&self.clock);
+        if self.group_status.needs_tick() {
             self.replica.post(Mail::Tick);
         }
     }

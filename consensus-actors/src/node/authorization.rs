@@ -105,8 +105,7 @@ impl Shared {
         }
         let group = self.group(name)?;
         let operations = match group.is_eventual() {
-            true => request_roles::eventual_operation(request, group.kind.state.interface)
-                .map(|it| vec![it]),
+            true => request_roles::eventual_operation(request, group.kind.state.interface),
             false => request_roles::operations(
                 request,
                 group.kind.state.interface,

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use consensus_core::{
     Interface, Operation, SubmitError,
-    client::{Attempted, ClusterInfo, Failure, Response},
+    client::{Attempted, ClusterInfo, Failure, Request, Response},
     eventual,
     pbft::{Keyring, PublicKey},
 };
@@ -14,7 +14,7 @@ use tokio::sync::broadcast;
 use super::Shared;
 use crate::{
     base::{error::Code, suggest::listed},
-    group::eventual::inbox,
+    group::{calls::node_request::NodeRequest, eventual::inbox},
     net::{
         access::Principal,
         tls::{PeerCertificate, Tls},
@@ -46,17 +46,24 @@ impl ClientAcceptor for Shared {
         if let Standing::OldDisk(reason) = self.identity.peer_table.standing() {
             return Err(Refusal { ground: Ground::Stopping, reason });
         }
-        let group = self.group(&greeting.group).map_err(|error| {
+        let family_size = self.groups.family_size(&greeting.group).unwrap_or(0);
+        if family_size > 0 && !greeting.knows_families() {
+            let reason = format!("{:?} has a state for each key; add `.family()`", greeting.group);
+            return Err(Refusal { ground: Ground::UnknownGroup, reason });
+        }
+        let group = self.group_or_family(&greeting.group).map_err(|error| {
             let ground = match error.code() {
                 Code::Starting => Ground::Starting,
                 _ => Ground::UnknownGroup,
             };
             Refusal { ground, reason: error.message().to_owned() }
         })?;
-        if let Some(reason) = find_key_mismatch(
-            greeting,
-            group.log.status.byzantine().as_ref().map(|it| it.verifier.keyring()),
-        ) {
+        if family_size == 0
+            && let Some(reason) = find_key_mismatch(
+                greeting,
+                group.log.status.byzantine().as_ref().map(|it| it.verifier.keyring()),
+            )
+        {
             return Err(Refusal { ground: Ground::OtherType, reason: reason.to_owned() });
         }
         if group.is_eventual() && !greeting.knows_eventual() {
@@ -75,6 +82,7 @@ impl ClientAcceptor for Shared {
                 name: greeting.group.clone(),
                 group,
                 certificate: certificate.cloned(),
+                family_size,
             })),
         }
     }
@@ -86,6 +94,8 @@ struct AuthorizedEndpoint {
     name: String,
     group: Arc<dyn ClientEndpoint>,
     certificate: Option<PeerCertificate>,
+    /// If it is not 0, the client only asks for this number.
+    family_size: usize,
 }
 
 impl ClientEndpoint for AuthorizedEndpoint {
@@ -93,9 +103,23 @@ impl ClientEndpoint for AuthorizedEndpoint {
         let principal =
             self.certificate.as_ref().map_or(Ok(Principal::LOCAL), |it| self.node.authenticate(it));
         requests.retain(|Attempted { attempt, request }| {
-            let is_allowed = principal
-                .as_ref()
-                .is_ok_and(|it| self.node.authorize_request(it, &self.name, request).is_ok());
+            if let Request::Query { query, .. } = request
+                && NodeRequest::is_in(query)
+            {
+                super::node_requests::start(
+                    Arc::clone(&self.node),
+                    principal.clone(),
+                    &self.name,
+                    query,
+                    client.clone(),
+                    *attempt,
+                );
+                return false;
+            }
+            let is_allowed = self.family_size == 0
+                && principal
+                    .as_ref()
+                    .is_ok_and(|it| self.node.authorize_request(it, &self.name, request).is_ok());
             if !is_allowed && self.is_eventual() {
                 client.answer(inbox::response(*attempt, Err(eventual::Failure::Forbidden)));
             } else if !is_allowed {
@@ -111,6 +135,10 @@ impl ClientEndpoint for AuthorizedEndpoint {
 
     fn is_eventual(&self) -> bool {
         self.group.is_eventual()
+    }
+
+    fn family_size(&self) -> usize {
+        self.family_size
     }
 
     fn framework_version(&self) -> u32 {

@@ -79,12 +79,20 @@ fn probe(
         && group.log.status.versions().framework >= TRANSACTIONS_FROM;
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));
     let (removed, keys) = (numbers(status.membership.retired()), group.key_report());
+    let effects = group.effect_report();
     async move {
         let answers = match read {
             Some(read) => Some(matches!(read.await, Ok(Ok(_)))),
             None => None,
         };
-        let probed = Probe { is_pending, obstacle, answers, removed, idempotency_keys: keys.await };
+        let probed = Probe {
+            is_pending,
+            obstacle,
+            answers,
+            removed,
+            idempotency_keys: keys.await,
+            effects: effects.await,
+        };
         (name, probed)
     }
 }

@@ -321,6 +321,7 @@ impl Handler<Host> for NodeActor {
         let settings = self.settings.group(&name);
         let (placement, protocol) = (settings.get(&PLACEMENT), settings.get(&PROTOCOL));
         let machine = protocol.machine_of(new.kind.name, new.kind.merge).map_err(invalid)?;
+        protocol.check_effects(new.kind.state.effects).map_err(invalid)?;
         self.check_eventual_data(&name, group, protocol)?;
         if let Some(machine) = machine {
             return self.start_eventual(machine, config, new);

@@ -23,6 +23,7 @@ pub(crate) mod members;
 mod membership_request;
 mod missing_journal;
 
+mod node_requests;
 mod open_journal;
 mod peer_disk_file;
 mod peer_questions;
@@ -31,6 +32,8 @@ pub(crate) mod security;
 mod seeding;
 mod shutdown;
 pub(crate) mod signals;
+pub(crate) mod singletons;
+pub(crate) mod sinks;
 mod start_eventual;
 mod start_group;
 pub(crate) mod status;

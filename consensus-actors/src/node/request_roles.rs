@@ -4,6 +4,7 @@ use consensus_core::{
     Interface, Operation,
     client::Request,
     codec::Decode,
+    effects::{EffectCommand, EffectQuery},
     eventual::Action,
     operation_name, pbft,
     replica::{Batch, Body, Envelope},
@@ -37,13 +38,13 @@ pub(crate) fn operations(
                 let batch = Batch::in_command(&command);
                 let single = batch.is_none().then_some(&*command);
                 for command in batch.into_iter().flatten().chain(single) {
-                    found.push((find(interface.commands, command)?, true));
+                    found.push((command_name(interface, command)?, true));
                 }
             }
         }
     }
     for query in queries {
-        found.push((find(interface.queries, &query)?, false));
+        found.extend(query_names(interface, &query)?);
     }
     Some(found)
 }
@@ -52,15 +53,35 @@ pub(crate) fn operations(
 pub(crate) fn eventual_operation(
     request: &Request,
     interface: Interface,
-) -> Option<(&'static str, bool)> {
-    Some(match remote_request(request)?.action {
-        Action::Command(command) => (find(interface.commands, &command)?, true),
-        Action::Query(query) => (find(interface.queries, &query)?, false),
-        Action::Delete => ("delete", true),
-    })
+) -> Option<Vec<(&'static str, bool)>> {
+    match remote_request(request)?.action {
+        Action::Command(command) => Some(vec![(find(interface.commands, &command)?, true)]),
+        Action::Query(query) => query_names(interface, &query),
+        Action::Delete => Some(vec![("delete", true)]),
+    }
 }
 
-fn find(known: &[Operation], encoded: &[u8]) -> Option<&'static str> {
+fn command_name(interface: Interface, command: &[u8]) -> Option<&'static str> {
+    match EffectCommand::in_request(command) {
+        Some(EffectCommand::Delete(_)) => Some("delete"),
+        Some(EffectCommand::Fenced { command, .. }) => find(interface.commands, &command),
+        Some(_) | None => find(interface.commands, command),
+    }
+}
+
+fn query_names(interface: Interface, query: &[u8]) -> Option<Vec<(&'static str, bool)>> {
+    let named = |query: &[u8]| Some((find(interface.queries, query)?, false));
+    match EffectQuery::in_request(query) {
+        Some(EffectQuery::Scan(range)) => {
+            [Some(("scan", false))].into_iter().chain(range.query.as_deref().map(named)).collect()
+        }
+        Some(EffectQuery::Events { .. }) => Some(vec![("events", false)]),
+        Some(EffectQuery::WithCursor(query)) => Some(vec![named(&query)?]),
+        Some(_) | None => Some(vec![named(query)?]),
+    }
+}
+
+pub(super) fn find(known: &[Operation], encoded: &[u8]) -> Option<&'static str> {
     let name = operation_name(encoded)?;
     known.iter().map(|it| it.name).find(|known| *known == name)
 }

@@ -298,6 +298,7 @@ impl NodeActor {
             group,
             name: Arc::clone(&name),
             protocol: Arc::clone(&protocol),
+            groups: Arc::downgrade(&self.groups),
             links: self.links.clone(),
             features: self.features.clone(),
             failure_detector: self.failure_detector.clone(),

@@ -6,6 +6,7 @@ use consensus_core::{Keyed, StateMachine, divergence::StateDigest, eventual::Mac
 
 use crate::{
     config::sharding::group_of,
+    group::calls::pending_call::CallSink,
     replicated::{KeyedState, Replicated, client::Client},
     schema::Schemas,
 };
@@ -33,6 +34,10 @@ impl<S: KeyedState> std::fmt::Debug for Family<S> {
 impl<S: KeyedState> Family<S> {
     pub(crate) fn of_groups(groups: Vec<Client<Keyed<S>>>) -> Self {
         Self { groups: groups.into() }
+    }
+
+    pub(crate) fn sinks(&self) -> Vec<Arc<dyn CallSink>> {
+        self.groups.iter().map(Client::sink).collect()
     }
 
     /// Returns the client of the state with this key. A key that was never used has the default
@@ -63,6 +68,7 @@ where
     const SETTINGS: &'static [(&'static str, &'static str)] = S::SETTINGS;
     const HAS_KEYS: bool = true;
     const MERGE: Option<Machine> = S::MERGE;
+    const EVENT_TYPE: Option<crate::schema::EventType> = S::EVENT_TYPE;
     const TRUSTED_FIELD: Option<&'static str> = S::TRUSTED_FIELD;
 
     fn state_digest(&self) -> Option<StateDigest> {

@@ -6,7 +6,9 @@
 
 pub(crate) mod client;
 pub(crate) mod family;
+pub(crate) mod scan;
 pub(crate) mod simulate;
+pub(crate) mod streams;
 
 use std::path::Path;
 
@@ -58,6 +60,10 @@ pub trait Replicated: StateMachine {
     #[doc(hidden)]
     const MERGE: Option<Machine> = None;
 
+    /// The type of the events.
+    #[doc(hidden)]
+    const EVENT_TYPE: Option<schema::EventType> = None;
+
     /// The first field that is marked `trust`.
     #[doc(hidden)]
     const TRUSTED_FIELD: Option<&'static str> = None;
@@ -97,6 +103,7 @@ impl HostedType {
                 has_keys: S::HAS_KEYS,
                 keeps_sagas: S::KEEPS_SAGAS,
                 merge: S::MERGE,
+                event_type: S::EVENT_TYPE,
                 trusted_field: S::TRUSTED_FIELD,
                 digest: |state| state.typed::<S>().state_digest(),
                 schema: schema::state_schema::<S>,
@@ -124,6 +131,28 @@ impl HostedType {
 pub trait KeyedState: Replicated {
     /// The type of the keys. Two keys with the same text are the same key.
     type Key: ToString;
+}
+
+/// A state that callers may delete: one with `#[replica(delete)]`, or a mergeable one.
+#[diagnostic::on_unimplemented(
+    message = "callers cannot delete a `{Self}`",
+    note = "add `#[replica(delete)]` to it, or call `cx.delete()` in one of its commands"
+)]
+pub trait Deletable {}
+
+#[diagnostic::do_not_recommend]
+impl<S: consensus_core::eventual::Mergeable> Deletable for S {}
+
+/// A client of the state `S`: the one that `#[replicated]` generates, or a [`Client`].
+pub trait TypedClient<S: StateMachine> {
+    /// Returns the client without the typed methods.
+    fn untyped(client: &Self) -> &Client<S>;
+}
+
+impl<S: StateMachine> TypedClient<S> for Client<S> {
+    fn untyped(client: &Self) -> &Self {
+        client
+    }
 }
 
 /// What `#[replicated]` adds to a state machine.
@@ -163,7 +192,13 @@ pub trait Commands: StateMachine {
     where
         Self: Replicated,
     {
-        schema::check::<Self>(Self::NAME, Self::BODIES, Self::defaults(), file.as_ref());
+        schema::check::<Self>(
+            Self::NAME,
+            Self::BODIES,
+            Self::defaults(),
+            Self::EVENT_TYPE,
+            file.as_ref(),
+        );
     }
 }
 

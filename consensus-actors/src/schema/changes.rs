@@ -92,6 +92,8 @@ impl fmt::Display for DisplayKey<'_> {
             Key::Default(command, name) => write!(f, "default of `{name}` of `{command}`"),
             Key::Body(name) => write!(f, "body of `{name}`"),
             Key::State => f.write_str("state"),
+            Key::Events => f.write_str("type of events"),
+            Key::Option(name) => write!(f, "option `{name}`"),
             Key::Type(name) => write!(f, "type `{name}`"),
             Key::Variant(of, name) => write!(f, "variant `{name}` of `{of}`"),
             Key::Field(of, name) => write!(f, "field `{name}` of `{of}`"),
@@ -119,7 +121,7 @@ impl<'a> Comparison<'a> {
             reached_now
         };
         let in_state = both(|key| *key == Key::State);
-        let in_commands = both(|key| matches!(key, Key::Argument(..)));
+        let in_commands = both(|key| matches!(key, Key::Argument(..) | Key::Events));
         let next_version =
             if program.version > locked.version { program.version } else { locked.version + 1 };
         Self { locked, former, program, next_version, in_state, in_commands }
@@ -162,7 +164,7 @@ impl<'a> Comparison<'a> {
                 let is_of = |key: &Key| key.label() == Some(of);
                 !lines.iter().all(|lines| lines.keys().any(is_of))
             }
-            Key::Command(_) | Key::State => false,
+            Key::Events | Key::Option(_) | Key::Command(_) | Key::State => false,
         }
     }
 
@@ -184,6 +186,14 @@ impl<'a> Comparison<'a> {
         }
         match key {
             Key::Command(name) => self.judge_added_command(name),
+            Key::Events => (
+                SafeIf,
+                format!(
+                    "commands emit them only where `cx.version()` is {} or later",
+                    self.next_version
+                ),
+            ),
+            Key::Option(_) => judge_option(),
             Key::Argument(..) if new.ends_with(OPTIONAL) => (
                 Safe,
                 "commands omit it while it has its default; a call with another value is refused \
@@ -296,6 +306,8 @@ impl<'a> Comparison<'a> {
             Key::Default(..) | Key::Body(_) => {
                 return (Safe, "the lock file will no longer record it".to_owned());
             }
+            Key::Events => EVENTS_ARE_STORED.to_owned(),
+            Key::Option(_) => return judge_option(),
             Key::State | Key::Type(_) => return self.judge_type(key),
         };
         (Unsafe, why)
@@ -304,6 +316,7 @@ impl<'a> Comparison<'a> {
     fn judge_changed(&self, key: &Key, old: &str, new: &str) -> (Verdict, String) {
         match key {
             Key::Command(_) => (Safe, String::new()),
+Key::Events => (Unsafe, EVENTS_ARE_STORED.to_owned()), Key::Option(_) => judge_option(),
             Key::Body(name) => {
                 let next = self.next_version;
                 let keep = format!(
@@ -421,6 +434,13 @@ impl<'a> Comparison<'a> {
         let mut alike = commands.filter(|name| arguments(&self.program.lines, name) == wanted);
         alike.next().filter(|_| alike.next().is_none())
     }
+}
+
+const EVENTS_ARE_STORED: &str =
+    "subscribers must read the retained events: keep their type, and add variants to it";
+
+fn judge_option() -> (Verdict, String) {
+    (Safe, "it takes effect on each node that runs this release".to_owned())
 }
 
 /// Returns the type of a name such as `Type::Variant`.

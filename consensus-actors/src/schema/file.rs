@@ -51,7 +51,7 @@ impl Section {
         let former = std::mem::take(&mut self.lines);
         for (key, (since, text)) in &former {
             // A body is only a number, of which former values are of no use.
-            if lines.get(key) != Some(text) && !matches!(key, Key::Body(_)) {
+            if lines.get(key) != Some(text) && !matches!(key, Key::Body(_) | Key::Option(_)) {
                 self.former_lines.insert((key.clone(), *since, version), text.clone());
             }
         }
@@ -141,7 +141,7 @@ impl Key {
             Self::Command(_) | Self::Argument(..) => 0,
             Self::Default(..) => 1,
             Self::Body(_) => 2,
-            Self::State => 3,
+            Self::Events | Self::Option(_) | Self::State => 3,
             Self::Type(_) | Self::Variant(..) | Self::Field(..) => 4,
         }
     }
@@ -155,6 +155,8 @@ impl fmt::Display for Key {
             Self::Default(command, name) => write!(f, "default {command}.{name}"),
             Self::Body(name) => write!(f, "body {name}"),
             Self::State => f.write_str("state"),
+            Self::Events => f.write_str("events"),
+            Self::Option(name) => write!(f, "option {name}"),
             Self::Type(name) => write!(f, "type {name}"),
             Self::Variant(of, name) => write!(f, "{of}::{name}"),
             Self::Field(of, name) => write!(f, "{of}.{name}"),
@@ -183,6 +185,12 @@ impl FromStr for Key {
         }
         if let Some(name) = text.strip_prefix("type ") {
             return Ok(Self::Type(name.to_owned()));
+        }
+        if let Some(name) = text.strip_prefix("option ") {
+            return Ok(Self::Option(name.to_owned()));
+        }
+        if text == "events" {
+            return Ok(Self::Events);
         }
         if text == "state" {
             return Ok(Self::State);

@@ -37,6 +37,12 @@ impl Schemas {
         self.operations.insert((is_command, name), schema);
     }
 
+    /// Returns the schema of events.
+    pub(crate) fn of_events(&mut self, events: super::EventType) -> Value {
+        let format = (events.0)(&mut self.traces);
+        self.schema(&format)
+    }
+
     /// Adds the arguments of each variant of an enum of commands or queries.
     pub(crate) fn add_arguments<T: DeserializeOwned>(&mut self, is_command: bool) {
         // In a family, the enum follows the key.

@@ -14,8 +14,8 @@ use std::{
 use consensus_core::StateMachine;
 
 use self::changes::Program;
-pub use self::json_schema::Schemas;
 pub(crate) use self::shape::state_schema;
+pub use self::{json_schema::Schemas, shape::EventType};
 
 mod changes;
 pub(crate) mod deterministic;
@@ -38,6 +38,7 @@ pub(crate) fn check<S: StateMachine>(
     name: &str,
     bodies: &'static [(&'static str, &'static str)],
     defaults: Vec<(&'static str, &'static str, String)>,
+    events: Option<EventType>,
     path: &Path,
 ) {
     let update = std::env::var_os("UPDATE_STATE_LOCK").is_some_and(|value| value == "1");
@@ -45,7 +46,7 @@ pub(crate) fn check<S: StateMachine>(
         version: S::VERSION,
         form: S::FORM,
         since: S::since,
-        lines: shape::describe::<S>(bodies, defaults),
+        lines: shape::describe::<S>(bodies, defaults, events),
     };
     if let Err(problem) = compare(name, program, path, update) {
         panic!("{problem}");

@@ -27,6 +27,10 @@ pub(super) enum Key {
     Body(String),
     /// The state.
     State,
+    /// The type of the events.
+    Events,
+    /// An option about effects.
+    Option(String),
     /// A type that contains itself, has no fields, or has fields that cannot be traced.
     Type(String),
     /// A variant of a type.
@@ -41,11 +45,23 @@ pub(super) type Lines = SortedMap<Key, String>;
 /// The end of the format of an argument or a field that may be missing.
 pub(super) const OPTIONAL: &str = ", optional";
 
+/// The type of a state's events.
+#[derive(Clone, Copy)]
+pub struct EventType(pub(super) fn(&mut TypeTraces) -> Format);
+
+impl EventType {
+    /// Describes `T`.
+    pub const fn of<T: serde::de::DeserializeOwned>() -> Self {
+        Self(trace::<T>)
+    }
+}
+
 /// Traces the commands and the state of `S`. `bodies` are the numbers computed from the methods of
 /// its commands. `defaults` are the values of arguments that are left out.
 pub(super) fn describe<S: StateMachine>(
     bodies: &[(&str, &str)],
     defaults: Vec<(&str, &str, String)>,
+    events: Option<EventType>,
 ) -> Lines {
     let mut shape = Shape::default();
     let commands = trace::<S::Command>(&mut shape.traces);
@@ -55,6 +71,7 @@ pub(super) fn describe<S: StateMachine>(
     }
     let state = shape.text(&state);
     shape.lines.insert(Key::State, state);
+    shape.add_effects(events, S::EFFECTS);
     shape.add_types();
     let bodies = bodies.iter().map(|(name, body)| (Key::Body(escape(name)), (*body).to_owned()));
     shape.lines.extend(bodies);
@@ -108,6 +125,26 @@ impl Shape {
                 }
             }
         }
+    }
+
+    fn add_effects(
+        &mut self,
+        events: Option<EventType>,
+        options: consensus_core::effects::Options,
+    ) {
+        if let Some(EventType(trace)) = events {
+            let format = trace(&mut self.traces);
+            let text = self.text(&format);
+            self.lines.insert(Key::Events, text);
+        }
+        for (name, limit) in [("retain", options.events), ("outbox", options.outbox)] {
+            self.lines.extend(limit.map(|it| {
+                (Key::Option(name.to_owned()), format!("{} items, {} bytes", it.items, it.bytes))
+            }));
+        }
+        let flags = options.internal.iter().map(|name| format!("internal {}", escape(name)));
+        let flags = flags.chain(options.is_deletable.then(|| "delete".to_owned()));
+        self.lines.extend(flags.map(|name| (Key::Option(name), String::new())));
     }
 
     /// Adds the lines of all types that other lines name.
@@ -195,6 +232,8 @@ impl Key {
             | Self::Argument(..)
             | Self::Default(..)
             | Self::Body(_)
+            | Self::Events
+            | Self::Option(_)
             | Self::State => None,
         }
     }
@@ -213,6 +252,8 @@ impl Key {
             | Self::Argument(..)
             | Self::Default(..)
             | Self::Body(_)
+            | Self::Events
+            | Self::Option(_)
             | Self::State => self.clone(),
         }
     }
@@ -229,8 +270,10 @@ impl Key {
 pub(super) fn restore_type_names(lines: Lines, locked: &Lines) -> Lines {
     let mut names: SortedMap<String, String> = SortedMap::new();
     let mut next: VecDeque<String> = VecDeque::new();
-    let mut places: Vec<&Key> =
-        lines.keys().filter(|key| matches!(key, Key::Argument(..) | Key::State)).collect();
+    let mut places: Vec<&Key> = lines
+        .keys()
+        .filter(|key| matches!(key, Key::Argument(..) | Key::State | Key::Events))
+        .collect();
     loop {
         for place in places.drain(..) {
             let old = locked.get(&place.renamed(&names));

@@ -48,7 +48,7 @@ impl<S: Any + Clone + Default, A: Any + Clone> StateMachine for Of<S, A> {
 
 /// Returns the lines of a state, without those of the command.
 fn traced<S: Any + Clone + Default>() -> Vec<String> {
-    let lines = shape::describe::<Of<S, u8>>(&[], Vec::new());
+    let lines = shape::describe::<Of<S, u8>>(&[], Vec::new(), None);
     let lines = lines.iter().map(|(key, text)| format!("{key} = {text}"));
     lines.filter(|line| !line.starts_with("command")).collect()
 }

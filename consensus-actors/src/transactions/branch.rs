@@ -266,9 +266,9 @@ fn group_sink(info: &HostedGroupInfo) -> Result<Arc<dyn CallSink>> {
 }
 
 pub(super) fn foreign_call() -> Error {
-    let message = "a transaction needs calls of clients that `node.host` or `node.family` has \
-                   returned, of groups that are not eventual; from another program, \
-                   send the transaction to a node over HTTP";
+    let message = "a transaction needs calls to groups that are not eventual; their clients must \
+                   all come from `node.host` or `node.family`, or all from `connect` with the same \
+                   addresses";
     Error::new(Code::InvalidArgument, message)
 }
 

@@ -4,7 +4,7 @@ use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use actix::{Addr, Handler, Message};
 use bytes::Bytes;
-use consensus_core::StateMachine;
+use consensus_core::{StateMachine, client::Ask};
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
@@ -22,13 +22,14 @@ use crate::{
     },
     group::calls::{
         call::{Call, InTransaction, Reads},
-        encoding::{decode, idempotency_key},
+        encoding::{check_size, decode, idempotency_key, operation},
+        node_request::{NodeRequest, RemoteCall},
         pending_call::CallSink,
     },
     replicated::{KeyedState, client::Client, family::Family},
 };
 
-/// The timeout of transactions without a group that have none of their own.
+/// The timeout of transactions without a hosted group, unless they have their own.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// If a coordinator fails, the locks of its transactions stay until their timeouts. An attempt must
@@ -330,6 +331,10 @@ pub(crate) async fn run(
                        needs no group: `.protocol(CommitProtocol::PaxosCommit)`";
         return Err(Error::new(Code::InvalidArgument, message));
     };
+    if home.remote().is_some() {
+        return remote_call(home, calls, key, timeout.unwrap_or(DEFAULT_TIMEOUT).min(TIMEOUT_MAX))?
+            .await;
+    }
     let plan = Plan::new(calls, key, home)?;
     let services = plan.home.info.services();
     let stopping = || Error::stopping(consensus_core::Outcome::NotApplied);
@@ -339,6 +344,43 @@ pub(crate) async fn run(
     send(coordinator, Run { plan, timeout, answer })?;
     let stopped = |_| Error::stopping(consensus_core::Outcome::Unknown);
     answered.await.map_err(stopped)?
+}
+
+/// Returns the call by which a node runs the transaction of a remote client.
+fn remote_call(
+    home: Arc<dyn CallSink>,
+    planned: Vec<PlannedCall>,
+    key: Option<Bytes>,
+    timeout: Duration,
+) -> Result<Call<Vec<Bytes>>> {
+    let own = home.remote().ok_or_else(super::branch::foreign_call)?;
+    if own.has_key {
+        let message = "a client with a key trusts no node to run a transaction; send it over HTTP";
+        return Err(Error::new(Code::WrongProtocol, message));
+    }
+    let to_remote = |call| {
+        let PlannedCall::Group { sink, ask } = call else { return None };
+        // Another cluster may have a group of the same name.
+        let group =
+            sink.remote().filter(|it| it.addresses.iter().any(|it| own.addresses.contains(it)))?;
+        let is_command = !matches!(ask, Ask::Query { .. });
+        Some(RemoteCall {
+            group: group.name.clone(),
+            is_command,
+            operation: Bytes::copy_from_slice(operation(&sink.address(ask))),
+        })
+    };
+    let calls: Vec<_> = planned
+        .into_iter()
+        .map(to_remote)
+        .collect::<Option<_>>()
+        .ok_or_else(super::branch::foreign_call)?;
+    check_size(calls.iter().map(|it| it.group.len() + it.operation.len()).sum())?;
+    let group = Arc::clone(home.state().map_or(&home, |(_, group)| group));
+    // The node's own answer says more than a timeout here.
+    Ok(NodeRequest::Transaction { calls, key, timeout }
+        .call(group)
+        .deadline(timeout + DEFAULT_TIMEOUT))
 }
 
 /// Sends a transaction to the coordinator, also if its mailbox is full: then many transactions have

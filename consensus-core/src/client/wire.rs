@@ -251,6 +251,7 @@ impl Encode for Response {
                 Rejection::ReplyTooLarge => 23,
                 Rejection::ReplyDropped => 24,
                 Rejection::Locked => 25,
+                Rejection::Fenced => 26,
             }),
         }
     }
@@ -283,6 +284,7 @@ impl Decode for Response {
             23 => rejected(Rejection::ReplyTooLarge),
             24 => rejected(Rejection::ReplyDropped),
             25 => rejected(Rejection::Locked),
+            26 => rejected(Rejection::Fenced),
             32 => {
                 let index = Some(Index(take_u64(input)?));
                 Ok(Answered { reply: std::mem::take(input), index })

@@ -5,7 +5,10 @@ use bytes::Bytes;
 use crate::{
     client::Request,
     contract::{error::SubmitError, process::Submission},
-    state::replica::{AnyReplica, EnvelopeRef, GroupCommand, Mutant},
+    state::{
+        effects::EffectCommand,
+        replica::{AnyReplica, EnvelopeRef, GroupCommand, Mutant},
+    },
 };
 
 /// The maximum size of an encoded command or query, with the key of its state.
@@ -16,7 +19,7 @@ pub const COMMAND_BYTES_MAX: usize = 1 << 20;
 const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 1_024;
 
 /// What the request of a transaction may have beyond that: the lengths of its calls, and the names
-/// of its participants.
+/// of its participants. It also has room for the sender of a message.
 const TRANSACTION_BYTES_MAX: usize = 48 << 10;
 
 pub(super) struct Admission {
@@ -32,7 +35,10 @@ impl Admission {
 
     pub(super) fn is_too_large(request: &Request) -> bool {
         let is_transaction = || match request {
-            Request::Propose(entry) => is_transaction(entry),
+            Request::Propose(entry) => matches!(
+                GroupCommand::in_entry(entry),
+                Some(GroupCommand::Transaction(_) | GroupCommand::Effect(_))
+            ),
             Request::Query { query, .. } => GroupCommand::is_encoded_in(query),
             Request::Admin(_) => false,
         };
@@ -46,6 +52,9 @@ impl Admission {
             // The group is raised soon, unless some member runs an earlier release.
             return Err(SubmitError::NotLeader { leader: None });
         }
+        if !replica.knows_effects() || replica.is_outbox_full() {
+            check_effects(replica, &EnvelopeRef::command(entry).unwrap_or_default())?;
+        }
         if replica.lacks_room_for_key(entry, self.keys_max)
             && !replica.bugs().has(Mutant::KeyLimitIgnored)
         {
@@ -58,7 +67,7 @@ impl Admission {
     /// that they end.
     pub(super) fn must_pause(&self, is_paused: bool, entry: &Bytes) -> bool {
         (is_paused || self.has_paused())
-            && GroupCommand::in_entry(entry).is_none()
+            && matches!(GroupCommand::in_entry(entry), None | Some(GroupCommand::Effect(_)))
             && EnvelopeRef::command(entry).is_some()
     }
 
@@ -73,6 +82,19 @@ impl Admission {
     pub(super) fn take_paused(&mut self) -> Vec<Submission> {
         std::mem::take(&mut self.paused)
     }
+}
+
+fn check_effects(replica: &AnyReplica, request: &[u8]) -> Result<(), SubmitError> {
+    if replica.awaits_effects(request) {
+        return Err(SubmitError::NotLeader { leader: None });
+    }
+    // Two groups that refuse each other's messages would wait for ever.
+    let is_delivery =
+        matches!(EffectCommand::in_request(request), Some(EffectCommand::Deliver { .. }));
+    if replica.is_outbox_full() && !is_delivery && replica.has_effects(request) {
+        return Err(SubmitError::Busy { limit: replica.effects().outbox().len() });
+    }
+    Ok(())
 }
 
 fn is_transaction(entry: &[u8]) -> bool {

@@ -19,6 +19,7 @@ use crate::{
     protocols::pbft,
     state::{
         divergence::{Report, Verdict},
+        effects::Item,
         releases::Release,
         replica::{AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Reply},
         transaction::{Action, Heuristic},
@@ -110,6 +111,9 @@ pub trait NodeView {
     fn is_present(&self, peer: NodeId) -> bool;
     /// Returns whether a backup holds back new commands.
     fn is_paused(&self) -> bool;
+
+    /// Returns the hosted group with this name, or the group of a family that has this key.
+    fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId>;
 }
 
 /// An output of the protocol for the server.
@@ -169,6 +173,11 @@ pub enum Input<C, R> {
     LongLoan,
     /// The lent state is back.
     Returned(Box<AnyReplica>),
+    /// The result of [`Effect::Deliver`]: the receiver has the messages up to this revision. It is 0
+    /// after a failure.
+    Delivered { id: u64, upto: u64 },
+    /// Queries are watched, so the replica must note which keys change.
+    Watched,
     /// The node shuts down, so another one must lead.
     Resign,
 }
@@ -207,8 +216,30 @@ pub enum Effect<C, R> {
     MarkDiverged(String),
     /// Finish a transaction whose coordinator has failed.
     Recover(Box<Action>),
+    /// Send messages, and answer with [`Input::Delivered`].
+    Deliver(Box<Delivery>),
     /// Take note of an event.
     Note(Event),
+}
+
+/// Messages on their way to one receiver.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    /// The id for the answer.
+    pub id: u64,
+    /// The last of the messages.
+    pub last: Item,
+    /// The receiver.
+    pub receiver: Receiver,
+}
+
+/// The receiver of a [`Delivery`].
+#[derive(Clone, Debug)]
+pub enum Receiver {
+    /// A group, which gets this command. Its reply is a revision.
+    Group(GroupId, Bytes),
+    /// The sink that the only message names.
+    Sink,
 }
 
 /// An input for the protocol.
@@ -276,6 +307,10 @@ pub enum Refusal {
     LongKey(String),
     /// This member runs a release without transactions.
     NoTransactions(NodeId),
+    /// Only timers and messages may call the command.
+    Internal(String),
+    /// Callers may not delete states of this type.
+    NotDeletable,
     /// The group's version, or the release of a member, lacks the command.
     UnknownCommand(String),
     /// The replicas of all voters have stopped, this one for this reason.

@@ -14,10 +14,12 @@ mod decoded;
 mod digests;
 mod interface;
 mod locks;
+mod outbox;
 mod reads;
 mod releases;
 mod stamps;
 mod tickets;
+mod timers;
 
 use std::{mem, time::Duration, vec::IntoIter};
 
@@ -29,21 +31,24 @@ use self::{
     decoded::DecodedCommands,
     digests::Digests,
     locks::Locks,
+    outbox::Outbox,
     reads::Reads,
     releases::MemberReleases,
     stamps::Stamps,
     tickets::{REQUESTS_MAX, Requester, Tickets, own_attempt},
+    timers::Timers,
 };
 pub use self::{
     admission::COMMAND_BYTES_MAX,
     interface::{
-        Config, Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput, Refusal,
-        TransactionStatus,
+        Config, Delivery, Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput,
+        Receiver, Refusal, TransactionStatus,
     },
 };
 use crate::{
     base::{
         codec::Encode,
+        msgpack::read_value,
         time::{Time, WallTime},
     },
     client::{
@@ -59,6 +64,7 @@ use crate::{
     protocols::pbft,
     state::{
         divergence::Report,
+        effects::EffectCommand,
         releases::{Duty, NotAdmitted, Release, Releases},
         replica::{
             AnyReplica, Commands, Envelope, GroupCommand, Mutant, Rejection, Reply, StopReason,
@@ -88,6 +94,10 @@ pub struct Server<C, R> {
     releases: MemberReleases,
     locks: Locks,
     digests: Digests,
+    timers: Timers,
+    outbox: Outbox,
+    /// When a timer or a message is due next.
+    wake_at: Option<Time>,
     unsent: Unsent<C>,
 }
 
@@ -132,6 +142,9 @@ impl<C, R> Server<C, R> {
             releases: MemberReleases::new(&config, &replica),
             locks: Locks::new(&config),
             digests: Digests::new(&config),
+            timers: Timers::default(),
+            outbox: Outbox::default(),
+            wake_at: None,
             unsent: Unsent {
                 client: Vec::new(),
                 submissions: Vec::new(),
@@ -175,6 +188,10 @@ impl<C, R> Server<C, R> {
             Input::LongLoan if self.leads() && self.trusts_peers() => self.transfer(None),
             Input::LongLoan => {}
             Input::Returned(lent) => self.on_returned(now, lent, out),
+            Input::Delivered { id, upto } => {
+                self.outbox.on_delivered(now.time, id, upto, &self.replica)
+            }
+            Input::Watched => self.replica.note_changed_keys(),
             Input::Resign => {
                 let ticket = self.tickets.issue(Requester::Shutdown, None);
                 out.push(Effect::Protocol(ProtocolInput::Resign(ticket)));
@@ -245,6 +262,11 @@ impl<C, R> Server<C, R> {
             || !self.reads.has_caught_up() && self.client.leader().is_some()
             || self.locks.needs_ticks(&self.replica)
             || self.admission.has_paused()
+    }
+
+    /// Returns the time from which the server needs a tick for its timers or messages.
+    pub fn wake_at(&self) -> Option<Time> {
+        self.wake_at
     }
 
     /// Returns whether no call of this node waits.
@@ -356,6 +378,13 @@ impl<C, R> Server<C, R> {
             Ask::Admin(_) => return Ok(()),
         };
         check_keys(command)?;
+        self.replica.check_not_internal(command).map_err(Refusal::Internal)?;
+        if GroupCommand::is_encoded_in(command)
+            && !self.replica.state_type().effects.is_deletable
+            && let Some(EffectCommand::Delete(_)) = EffectCommand::in_request(command)
+        {
+            return Err(Refusal::NotDeletable);
+        }
         self.releases.check_call(now, &self.replica, command)?;
         if self.is_stopped()
             && !GroupCommand::is_encoded_in(command)
@@ -532,6 +561,7 @@ impl<C, R> Server<C, R> {
             self.review_releases(now, out);
         }
         self.check_caught_up(now, out);
+        self.drive_effects(now, out);
         let stamp = self.stamps.latest();
         if !self.client.is_idle() {
             self.client.flush(now.time, stamp, &mut self.unsent.client);
@@ -574,10 +604,15 @@ impl<C, R> Server<C, R> {
             ClientEffect::Finish { call, caller: Some(caller), result } => {
                 out.push(Effect::Finish { call, caller, result })
             }
-            ClientEffect::Finish { caller: None, .. } => {}
+            ClientEffect::Finish { call, caller: None, result } => {
+                let reply = result.ok().and_then(|it| read_value(&it.reply).ok());
+                self.timers.on_finished(now.time, call, reply);
+                self.outbox.on_finished(now.time, call, reply);
+                self.drive_effects(now, out);
+            }
             ClientEffect::Request { to, attempt, call, request } => {
                 if let Request::Propose(entry) = &request {
-                    if !self.releases().may_send(to, entry) {
+                    if !self.releases.may_send(to, &self.replica, entry) {
                         // It is sent again later, when another node may lead.
                         return;
                     }
@@ -740,9 +775,13 @@ impl<C, R> Server<C, R> {
         out.push(Effect::Note(Event::Rerouted));
         self.stamps.expire();
         self.releases.review_soon();
+        if leader != self.client.leader() && !self.has_bug(Mutant::TimersBeforeRenewals) {
+            self.timers.on_election(now.time);
+        }
         self.client.route(leader);
         if !self.leads() {
             self.decoded.clear();
+            self.outbox.step_down();
             let waiting = self.locks.step_down();
             self.refuse(now, waiting, &SubmitError::NotLeader { leader }, out);
         }
@@ -873,6 +912,46 @@ impl<C, R> Server<C, R> {
             let actions = self.locks.due_actions(now.time, &self.replica);
             out.extend(actions.into_iter().map(|action| Effect::Recover(Box::new(action))));
         }
+    }
+
+    /// Fires timers and sends messages, if this node leads.
+    #[inline]
+    fn drive_effects(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
+        let tables = self.replica.effects();
+        let has_work = !tables.timers().is_empty() || !tables.outbox().is_empty();
+        self.wake_at = if has_work { self.start_effects(now, out) } else { None };
+    }
+
+    fn start_effects(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> Option<Time> {
+        let leads =
+            self.leads() && self.reads.has_caught_up() || self.has_bug(Mutant::FollowerCallsSink);
+        if !leads || self.is_stopped() || !matches!(self.state, State::Present) {
+            return None;
+        }
+        if now.node.is_paused() {
+            return Some(now.time);
+        }
+        let (stamp, mut delay) = (self.stamp(now, out), 0);
+        if !self.trusts_peers() {
+            // Each replica fires timers, so that none can suppress them. They do so one after another.
+            let rank =
+                now.node.membership().members().take_while(|it| *it != self.config.node).count();
+            delay = rank as u64 * self.config.heartbeat.as_millis() as u64;
+        }
+        let Self { client, config, replica, timers, outbox, .. } = self;
+        let propose = &mut |command: EffectCommand| {
+            client
+                .call(Ask::Command(command.to_request()), None, stamp, now.time + config.deadline)
+                .ok()
+        };
+        let times = [
+            timers.drive(now.time, WallTime(stamp.0.saturating_sub(delay)), replica, propose),
+            outbox.deliver(now, config.group, replica, &mut |it| {
+                out.push(Effect::Deliver(Box::new(it)))
+            }),
+            outbox.acknowledge(now.time, replica, propose),
+        ];
+        times.into_iter().flatten().min()
     }
 
     fn resume_paused(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {

@@ -7,8 +7,9 @@ use crate::{
     base::{codec::Decode, time::Time},
     contract::membership::voters::NodeId,
     state::{
+        effects::EFFECTS_FROM,
         releases::{Duty, Release, Releases},
-        replica::{AnyReplica, GroupCommand, TRANSACTIONS_FROM, Versions},
+        replica::{AnyReplica, EnvelopeRef, GroupCommand, TRANSACTIONS_FROM, Versions},
     },
 };
 
@@ -99,6 +100,13 @@ impl MemberReleases {
         command: &bytes::Bytes,
     ) -> Result<(), Refusal> {
         let membership = || now.node.membership();
+        if replica.awaits_effects(command)
+            && let Some(node) = self.known.find_older(EFFECTS_FROM, membership().members())
+        {
+            return Err(Refusal::UnknownCommand(format!(
+                "{node} runs a release without timers, events, messages and deletion; update all members"
+            )));
+        }
         if !GroupCommand::is_encoded_in(command) {
             return self
                 .known
@@ -112,6 +120,17 @@ impl MemberReleases {
             return Err(Refusal::NoTransactions(node));
         }
         Ok(())
+    }
+
+    /// Returns whether an entry may be sent to a leader. One without effects would lose them.
+    #[inline]
+    pub(super) fn may_send(&self, to: NodeId, replica: &AnyReplica, entry: &bytes::Bytes) -> bool {
+        let has_effects = replica.knows_effects()
+            || to == self.node
+            || self.known.of(to).is_some_and(|it| it.versions().framework >= EFFECTS_FROM);
+        self.known.may_send(to, entry)
+            && (has_effects
+                || EnvelopeRef::command(entry).is_none_or(|it| !replica.awaits_effects(&it)))
     }
 
     pub(super) fn are_all_stopped(&self, now: Now<'_>) -> bool {

@@ -107,6 +107,13 @@ pub(super) enum Event {
         to: NodeId,
         generation: u64,
     },
+    /// The receiver of messages answers.
+    Delivered {
+        node: NodeId,
+        generation: u64,
+        id: u64,
+        upto: u64,
+    },
     /// An incident happens.
     Incident(usize),
     /// All faults are repaired.
@@ -124,6 +131,7 @@ impl Event {
             | Self::Request { from, .. }
             | Self::Response { from, .. } => Some(*from),
             Self::Tick(..)
+            | Self::Delivered { .. }
             | Self::StartCalls(..)
             | Self::Submit(..)
             | Self::Commit(..)
@@ -155,6 +163,7 @@ impl group::Event for Event {
     fn receiver(&self) -> Option<NodeId> {
         match self {
             Self::Tick(node, _)
+            | Self::Delivered { node, .. }
             | Self::StartCalls(node, _)
             | Self::Submit(node, _)
             | Self::Digest { to: node, .. }

@@ -50,6 +50,8 @@ pub(super) enum Caller {
     /// The caller of the operation with this number.
     Operation(usize),
     Operator(Admin),
+    /// The server, with the id of a delivery.
+    Delivery(u64),
 }
 
 /// The server of a simulated node, and its inputs and effects.

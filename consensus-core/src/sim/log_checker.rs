@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::{
     Flaw,
+    effect_model::EffectModel,
     operations::{Asked, Ended, Identity, Operations},
     order::{check_real_time, check_tokens},
     transactional,
@@ -23,11 +24,13 @@ use crate::{
     base::{codec::Decode, time::WallTime},
     contract::{log::Index, process::GroupId},
     state::{
+        effects::{EFFECTS_FROM, EffectCommand},
+        keyed::with_key,
         replica::{
             AnyState, Batch, BatchReplies, Body as Stamped, Envelope, GroupCommand, Program,
             Rejection, Reply, RequestId, SESSION_LIFETIME, SessionId, Versions, encode_reply,
         },
-        state_machine::Cx,
+        state_machine::{Cx, operation_name},
         transaction::{Position, Site},
     },
 };
@@ -49,7 +52,12 @@ impl Contradiction {
 
 pub(super) type CheckResult<T> = Result<T, Contradiction>;
 
-/// Replays the log on the state alone, and checks the answers to callers. Returns the state at the end.
+/// How many timers are fired after the end of the log.
+const LATER_TIMERS: u64 = 200;
+
+/// Replays the log on the state alone, and checks the answers to callers. Returns the state and the
+/// effects at the end.
+#[inline]
 pub(super) fn check_log(
     group: GroupId,
     program: Program,
@@ -57,7 +65,7 @@ pub(super) fn check_log(
     log: &[Entry],
     operations: &Operations,
     workload: &dyn AnyWorkload,
-) -> CheckResult<Bytes> {
+) -> CheckResult<(Bytes, EffectModel)> {
     let mut replay = Replay::new(group, program, versions, operations, workload);
     replay.check_queries(Index::ZERO)?;
     for (place, entry) in log.iter().enumerate() {
@@ -69,7 +77,8 @@ pub(super) fn check_log(
         replay.apply_entry(index, entry)?;
         replay.check_queries(index)?;
     }
-    let state = replay.end()?;
+    let state = (replay.end()?, replay.effects.clone());
+    replay.fire_later_timers(Index(log.len() as u64 + 1))?;
     let executed = replay.executed;
     check_outcomes(operations, &executed, workload)?;
     check_real_time(operations, &executed)?;
@@ -81,6 +90,7 @@ const COPY: &str = "another copy of the state";
 const RESTORED: &str = "a copy that was restored from a snapshot";
 
 /// Describes a reply, for people.
+#[inline]
 pub(super) fn describe_reply(workload: &dyn AnyWorkload, body: &Body, reply: &Reply) -> String {
     match reply {
         Ok(reply) => transactional::describe_reply(workload, body, reply),
@@ -112,6 +122,7 @@ struct Replay<'a> {
     /// Two more copies of the state, which must not differ. One of them goes through a snapshot.
     twin: Box<dyn AnyState>,
     restored: Box<dyn AnyState>,
+    effects: EffectModel,
     executed: BTreeMap<Identity, Executed>,
     /// When each session was last used, by the time in the log, and the oldest request whose answer
     /// its client may still need.
@@ -119,7 +130,9 @@ struct Replay<'a> {
     queries: BTreeMap<Index, Vec<usize>>,
 }
 
+// With `inline`, a function is compiled only for a program that simulates.
 impl<'a> Replay<'a> {
+    #[inline]
     fn new(
         group: GroupId,
         program: Program,
@@ -146,11 +159,13 @@ impl<'a> Replay<'a> {
             twin: (workload.state_type().default)(),
             restored: (workload.state_type().default)(),
             executed: BTreeMap::new(),
+            effects: EffectModel::default(),
             sessions: BTreeMap::new(),
             queries,
         }
     }
 
+    #[inline]
     fn apply_entry(&mut self, index: Index, entry: &Entry) -> CheckResult<()> {
         let Some(command) = &entry.command else { return Ok(()) };
         let Ok(envelope) = Envelope::decode_all(command.clone()) else { return Ok(()) };
@@ -203,6 +218,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Checks the reply to a command: that of its first execution, or else that of the state.
+    #[inline]
     fn check_execution(
         &mut self,
         index: Index,
@@ -239,6 +255,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Records the use of a session. Returns false if the session is unknown or has expired.
+    #[inline]
     fn is_alive(&mut self, index: Index, body: &Stamped) -> bool {
         let now = self.now;
         match body {
@@ -262,6 +279,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Tells whether a command may be refused for this reason.
+    #[inline]
     fn may_refuse(
         &self,
         rejection: Rejection,
@@ -289,32 +307,53 @@ impl<'a> Replay<'a> {
             | Rejection::Malformed
             | Rejection::Panicked
             | Rejection::ReplyTooLarge
+            | Rejection::Fenced
             | Rejection::ReplyDropped => false,
         }
     }
 
     /// Applies a command to all three copies of the state. Their replies must be equal.
+    #[inline]
     fn apply(&mut self, index: Index, command: &[u8], involved: &[usize]) -> CheckResult<Reply> {
         let calls = transactional::calls_in(command);
-        if calls.is_none()
-            && let Ok(command) = GroupCommand::decode_all(Bytes::copy_from_slice(command))
-        {
-            return Ok(self.apply_to_group(command));
-        }
-        let (group, now, Versions { framework, program }) = (self.group, self.now, self.versions);
-        let position = Position { group, index, now, version: program };
-        let kept_fields = self.kept.as_deref();
-        let run = |state: &mut Box<dyn AnyState>| match &calls {
-            Some(calls) => transactional::execute(state, Site { position, kept_fields }, calls),
-            None => {
-                let mut cx = Cx::new(group, index, now).with_version(program);
-                state.apply_encoded(command, &mut cx, framework >= 1).map(|(reply, _)| reply)
-            }
+        let deleted = match GroupCommand::decode_all(Bytes::copy_from_slice(command)) {
+            Ok(GroupCommand::Effect(EffectCommand::Delete(key))) => Some(key),
+            Ok(GroupCommand::Effect(command)) => return self.apply_effect_command(index, command),
+            Ok(command) if calls.is_none() => return Ok(self.apply_to_group(index, command)),
+            Ok(_) | Err(_) => None,
         };
-        let reply = run(&mut self.state);
-        let twin = run(&mut self.twin);
-        let restored = run(&mut self.restored);
-        self.withhold();
+        let (group, now, Versions { framework, program }) = (self.group, self.now, self.versions);
+        let counter = (framework >= EFFECTS_FROM).then_some(self.effects.counter);
+        let position = Position { group, index, now, version: program, counter };
+        let kept_fields = self.kept.as_deref();
+        let run = |state: &mut Box<dyn AnyState>| {
+            let mut cx = Cx::new(group, index, now).with_version(program).with_counter(counter);
+            let reply = match (&calls, &deleted) {
+                (Some(calls), _) => {
+                    return transactional::execute(state, Site { position, kept_fields }, calls);
+                }
+                (None, Some(key)) => {
+                    (cx.collected.key, cx.collected.deletes) = (key.clone(), true);
+                    encode_reply(&mut Vec::new(), &(), true)
+                }
+                (None, None) => {
+                    state.apply_encoded(command, &mut cx, framework >= 1).map(|(reply, _)| reply)
+                }
+            };
+            kept_fields.inspect(|kept| state.keep_fields(kept));
+            state.end_command(&mut cx);
+            (reply, cx.collected)
+        };
+        let [(reply, effects), (twin, of_twin), (restored, of_restored)] =
+            [&mut self.state, &mut self.twin, &mut self.restored].map(run);
+        if effects != of_twin || effects != of_restored {
+            let what = format!(
+                "the state machine is not deterministic: the command at {index} has other timers, \
+                 events or messages on {COPY}"
+            );
+            return Err(Contradiction::new(Flaw::Divergence, what, involved));
+        }
+        self.effects.add(effects);
         let differs = if twin != reply {
             Some((COPY, twin))
         } else if restored != reply {
@@ -341,8 +380,68 @@ impl<'a> Replay<'a> {
         Err(Contradiction::new(Flaw::Divergence, what, involved))
     }
 
+    #[inline]
+    fn apply_effect_command(&mut self, index: Index, command: EffectCommand) -> CheckResult<Reply> {
+        let number = match command {
+            EffectCommand::Fire { .. } => self.fire(index)?,
+            EffectCommand::Acknowledge(all) => {
+                all.into_iter().filter(|it| self.effects.acknowledge(*it)).count() as u64
+            }
+            EffectCommand::Deliver { messages, .. } => {
+                for message in messages {
+                    if !self.effects.applied.contains(&message) {
+                        let reply = self.apply(index, message.value(), &[])?;
+                        if !reply.is_ok_and(|it| operation_name(&it) != Some("Err")) {
+                            self.effects.counter += 1;
+                            self.effects.dead_letters += 1;
+                        }
+                        self.effects.applied.push(message);
+                    }
+                }
+                self.effects.applied.last().map_or(0, |it| it.revision())
+            }
+            _ => return Ok(Err(Rejection::Malformed)),
+        };
+        Ok(encode_reply(&mut Vec::new(), &number, true))
+    }
+
+    /// Fires the timers that are due, and returns their number.
+    #[inline]
+    fn fire(&mut self, index: Index) -> CheckResult<u64> {
+        let mut fired = 0;
+        for timer in self.effects.due(self.now) {
+            if self.effects.fire(&timer, self.now) {
+                let keyed = self
+                    .workload
+                    .state_type()
+                    .is_family
+                    .then(|| with_key(&timer.key_text(), timer.value()));
+                self.apply(index, keyed.as_deref().unwrap_or_else(|| timer.value()), &[])?.ok();
+                fired += 1;
+            }
+        }
+        Ok(fired)
+    }
+
+    /// Jumps to the timers that are left, so that their commands are checked, too.
+    #[inline]
+    fn fire_later_timers(&mut self, index: Index) -> CheckResult<()> {
+        let mut fired = 0;
+        while fired < LATER_TIMERS
+            && let Some(time) = self.effects.next_time()
+        {
+            self.now = self.now.max(time);
+            fired += self.fire(index).map_err(|it| Contradiction {
+                what: format!("when timers fire after the end of the run: {}", it.what),
+                ..it
+            })?;
+        }
+        self.end().map(drop)
+    }
+
     /// Applies a command of the framework itself, and returns its reply.
-    fn apply_to_group(&mut self, command: GroupCommand) -> Reply {
+    #[inline]
+    fn apply_to_group(&mut self, index: Index, command: GroupCommand) -> Reply {
         let (to, fields) = match command {
             GroupCommand::Raise { to, fields } => (to, fields),
             GroupCommand::PassOver { index } => {
@@ -356,8 +455,13 @@ impl<'a> Replay<'a> {
             }
             // No key expires within a run.
             GroupCommand::KeyLifetime(_) => return encode_reply(&mut Vec::new(), &(), true),
-            GroupCommand::Transaction(_) => return Err(Rejection::Malformed),
+            GroupCommand::Effect(_) | GroupCommand::Transaction(_) => {
+                return Err(Rejection::Malformed);
+            }
         };
+        if self.versions.framework < EFFECTS_FROM && to.framework >= EFFECTS_FROM {
+            self.effects.counter = index.0;
+        }
         if to.program > self.versions.program || self.fields.is_empty() {
             self.fields = fields;
         }
@@ -373,6 +477,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Resets the fields that the state does not keep to their defaults.
+    #[inline]
     fn withhold(&mut self) {
         if let Some(kept) = &self.kept {
             for state in [&mut self.state, &mut self.twin, &mut self.restored] {
@@ -382,6 +487,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Checks the answers of the queries that saw the state after `index`.
+    #[inline]
     fn check_queries(&mut self, index: Index) -> CheckResult<()> {
         for operation in self.queries.remove(&index).unwrap_or_default() {
             let Some(asked) = self.operations.get(operation) else { continue };
@@ -422,6 +528,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Encodes the third copy of the state and reads it back, as a snapshot does.
+    #[inline]
     fn snapshot(&mut self) -> CheckResult<()> {
         let restored = self.workload.read_back(&*self.restored);
         self.restored = restored.map_err(|error| {
@@ -432,6 +539,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Returns the state at the end. All copies must be equal.
+    #[inline]
     fn end(&self) -> CheckResult<Bytes> {
         let state = self.workload.encode(&*self.state);
         let who = if self.workload.encode(&*self.twin) != state {
@@ -449,6 +557,7 @@ impl<'a> Replay<'a> {
 }
 
 /// Returns the execution of a command, if it was executed. Fails if it was executed twice.
+#[inline]
 pub(super) fn find_execution<'a>(
     operation: usize,
     asked: &Asked,
@@ -467,6 +576,7 @@ pub(super) fn find_execution<'a>(
 }
 
 /// Checks the answers that callers received to their commands.
+#[inline]
 fn check_outcomes(
     operations: &Operations,
     executed: &BTreeMap<Identity, Executed>,
@@ -523,6 +633,7 @@ fn check_outcomes(
 }
 
 /// Tells whether a rejection means that the command was not executed.
+#[inline]
 fn is_refusal(rejection: Rejection) -> bool {
     match rejection {
         Rejection::Panicked | Rejection::ReplyTooLarge | Rejection::ReplyDropped => false,
@@ -532,6 +643,7 @@ fn is_refusal(rejection: Rejection) -> bool {
         | Rejection::SessionWindow
         | Rejection::RequestReused
         | Rejection::KeyReused
+        | Rejection::Fenced
         | Rejection::Locked => true,
     }
 }

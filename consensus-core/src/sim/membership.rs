@@ -76,6 +76,7 @@ impl<P: LogProtocol> World<'_, P> {
             && self.engine.operations.all_ended()
             && self.serves_everywhere()
             && self.is_raised()
+            && self.observed.is_settled
     }
 
     /// Tells whether each half of a membership has a majority of reliable voters that store

@@ -40,6 +40,8 @@
 //!   group; disks that are replaced by older copies; wall clocks that run ahead.
 //! * `byzantine.rs`: keys, and which replicas lie.
 //! * `log_checker.rs`: whether what callers were told agrees with the log.
+//! * `effects.rs`, `effect_model.rs`: subscribers and the receivers of messages; which timers,
+//!   events and messages the log must give.
 //! * `runner.rs`: one run.
 //! * `workload.rs`, `store.rs`: which operations callers send; the state machine of runs without a
 //!   user's own.
@@ -184,6 +186,8 @@ mod decision_effects;
 mod decision_faults;
 mod decision_script;
 mod disks;
+mod effect_model;
+mod effects;
 mod engine;
 mod event;
 mod eventual;

@@ -8,6 +8,7 @@ use std::{
 use super::{
     byzantine::ByzantineScript,
     callers::describe_level,
+    effect_model::EffectModel,
     engine::Engine,
     event::Event,
     failure::{Failure, Flaw},
@@ -99,6 +100,9 @@ pub(super) fn draw_script<P: LogProtocol>(
     } else if state.has_transactions() {
         transactional::combine(state, &mut bodies, plan.seed());
     }
+    if state.effects.is_deletable && rollout.is_none() {
+        super::effects::add_deletions(&mut bodies, plan.seed());
+    }
     let mut script = Script::draw(&able, (program, begins), bodies, probes);
     if P::FLEXIBLE_QUORUMS {
         script.environment.draw_quorums(plan);
@@ -159,8 +163,8 @@ pub fn run<P: LogProtocol, S: StateMachine>(
 }
 
 impl<P: LogProtocol> World<'_, P> {
-    /// Checks the log against what callers were told. Returns the encoded state at its end.
-    fn check_log(&self) -> Result<bytes::Bytes, Failure> {
+    /// Checks the log against what callers were told. Returns the state and effects at its end.
+    fn check_log(&self) -> Result<(bytes::Bytes, EffectModel), Failure> {
         let Script { rollout, program, versions, .. } = &self.script;
         let latest = rollout.map_or(*program, |rollout| rollout.program(Edition::Later));
 
@@ -183,9 +187,14 @@ impl<P: LogProtocol> World<'_, P> {
 
     /// Checks the whole run after its end.
     fn check_results(&self) -> Result<(), Failure> {
-        let state = self.check_log()?;
+        let (state, effects) = self.check_log()?;
+        let observed = effects
+            .check_observed(&self.observed, self.workload.state_type().effects.events.is_some());
+        observed.map_err(|what| self.engine.failure(Flaw::ExactlyOnce, what))?;
         for (node, host) in self.hosts.iter().filter(|(node, _)| self.must_have_state(**node)) {
-            if self.workload.encode(host.server.replica().machine()) != state {
+            if self.workload.encode(host.server.replica().machine()) != state
+                || !effects.is_in(host.server.replica().effects())
+            {
                 let what = format!(
                     "the state of {node}{} differs from the state that the log gives if each \
                      command is executed once",

@@ -25,6 +25,7 @@ use super::{
 use crate::{
     base::{
         codec::{Decode, Encode},
+        msgpack::read_value,
         time::Time,
     },
     client,
@@ -34,7 +35,7 @@ use crate::{
         log::{Decided, Index},
         membership::{Membership, voters::NodeId},
         process,
-        process::Ticket,
+        process::{GroupId, Ticket},
         read::ReadLevel,
     },
     protocols::{
@@ -87,6 +88,10 @@ impl NodeView for View<'_> {
 
     fn is_paused(&self) -> bool {
         self.is_paused
+    }
+
+    fn find_group(&self, name: &str, _: Option<&str>) -> Option<GroupId> {
+        Some(GroupId::named(name))
     }
 }
 
@@ -168,7 +173,13 @@ impl<P: LogProtocol> World<'_, P> {
             self.host(node).digest_at = now + every;
             self.serve(node, Input::DigestTimer)?;
         }
-        if self.host(node).server.needs_ticks() { self.serve(node, Input::Tick) } else { Ok(()) }
+        self.observe_effects(node);
+        let Host { server, machine, .. } = self.host(node);
+        if server.needs_ticks() || server.wake_at().is_some_and(|at| at <= machine.clock.now(now)) {
+            self.serve(node, Input::Tick)
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn queue_call(
@@ -320,6 +331,7 @@ impl<P: LogProtocol> World<'_, P> {
                     );
                 }
             }
+            Effect::Deliver(delivery) => self.deliver(node, *delivery),
             Effect::ComputeDigest => self.compute_digest(node)?,
             Effect::TakeSnapshot(cut) => self.take_snapshot(node, *cut),
             Effect::SkipSnapshot => self.queue_snapshot_job(node, SnapshotJob::Skip),
@@ -356,6 +368,11 @@ impl<P: LogProtocol> World<'_, P> {
         seen: Option<Index>,
     ) {
         match caller {
+            Caller::Delivery(id) => self.answer_delivery(
+                node,
+                id,
+                result.ok().and_then(|it| read_value(&it.reply).ok()).unwrap_or(0),
+            ),
             Caller::Operator(admin) => self.on_admin_result(&admin, &result),
             Caller::Operation(operation) => {
                 self.host(node).calls.remove(&operation);
@@ -399,6 +416,7 @@ impl<P: LogProtocol> World<'_, P> {
         let replica = host.server.replica();
         let (index, schema) = (replica.applied().0, host.edition as u64);
         let digest = workload.digest(replica.machine()).filter(|_| host.is_checked());
+        let digest = digest.map(|it| it.with_effects(replica.effects().digest()));
         let report = digest.map(|digest| Box::new(Report { index, schema, digest }));
         self.step_server(node, Input::DigestComputed(report), None)
     }

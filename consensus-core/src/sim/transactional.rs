@@ -14,6 +14,7 @@ use crate::{
     contract::read::ReadLevel,
     protocols::sim_hooks::random::Random,
     state::{
+        effects::{Collected, EffectCommand},
         replica::{AnyState, GroupCommand, Reply, StateType},
         state_machine::operation_name,
         transaction::{Answer, Call, Site, TransactionCommand, TransactionId, carry_out},
@@ -72,16 +73,20 @@ pub(super) fn calls_in(command: &[u8]) -> Option<Vec<Call>> {
 }
 
 /// Carries out the calls of a transaction on a state.
-pub(super) fn execute(state: &mut Box<dyn AnyState>, site: Site<'_>, calls: &[Call]) -> Reply {
+pub(super) fn execute(
+    state: &mut Box<dyn AnyState>,
+    site: Site<'_>,
+    calls: &[Call],
+) -> (Reply, Collected) {
     let mut changed = state.copy(None);
-    let answer = match carry_out(&mut *changed, site, calls) {
-        Ok(replies) => {
+    let (answer, effects) = match carry_out(&mut *changed, site, calls) {
+        Ok((replies, effects)) => {
             *state = changed;
-            Answer::Accepted { replies }
+            (Answer::Accepted { replies }, effects)
         }
-        Err(refused) => refused,
+        Err(refused) => (refused, Collected::default()),
     };
-    Ok(answer.encoded().into())
+    (Ok(answer.encoded().into()), effects)
 }
 
 fn to_body(call: &Call) -> Body {
@@ -94,7 +99,8 @@ fn to_body(call: &Call) -> Body {
 /// Describes an operation, for people.
 pub(super) fn describe(workload: &dyn AnyWorkload, body: &Body) -> String {
     match calls_in(body.bytes()) {
-        None => workload.describe(body),
+        None => EffectCommand::in_request(body.bytes())
+            .map_or_else(|| workload.describe(body), |it| format!("{it:?}")),
         Some(calls) => {
             let calls: Vec<_> = calls.iter().map(|it| workload.describe(&to_body(it))).collect();
             format!("transaction: {}", calls.join("; "))

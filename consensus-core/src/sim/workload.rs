@@ -154,7 +154,7 @@ pub(super) fn bodies(
     count: usize,
 ) -> Result<Vec<(Body, ReadLevel)>, String> {
     let draw = |_| {
-        let body = workload.ask(random)?;
+        let body = ask_as_caller(workload, random)?;
         let level = match &body {
             Body::Command(_) => ReadLevel::Linearizable,
             Body::Query(query) => {
@@ -164,6 +164,19 @@ pub(super) fn bodies(
         Ok((body, level))
     };
     (0..count).map(draw).collect()
+}
+
+/// Draws an operation that is not an internal command.
+fn ask_as_caller(workload: &dyn AnyWorkload, random: &mut Random) -> Result<Body, String> {
+    for _ in 0..1_000 {
+        let body = workload.ask(random)?;
+        if operation_name(body.bytes())
+            .is_none_or(|name| !workload.state_type().effects.internal.contains(&name))
+        {
+            return Ok(body);
+        }
+    }
+    Err("all generated operations are internal commands, which callers cannot send".to_owned())
 }
 
 /// Draws a command whose name is `wanted`, and a query, if the workload has any.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{
     Adversary, Failure, Flaw,
+    effects::Observed,
     engine::{Engine, Transit},
     event::{Event, PeerReport},
     group::Group,
@@ -67,6 +68,7 @@ pub(super) struct World<'a, P: LogProtocol> {
     pub(super) last_progress: Time,
     /// Until when a backup holds back new commands.
     pub(super) paused_until: Time,
+    pub(super) observed: Observed,
     /// The first difference between digests. It is reported last, since other checks say more.
     pub(super) divergence: Option<Failure>,
     pub(super) workload: &'a dyn AnyWorkload,
@@ -125,6 +127,10 @@ impl<'a, P: LogProtocol> World<'a, P> {
             backlog: 0,
             last_progress: Time::ZERO,
             paused_until: Time::ZERO,
+            observed: Observed::new(
+                plan.seed(),
+                !workload.state_type().effects.commands.is_empty(),
+            ),
             divergence: None,
             workload,
             script,
@@ -216,7 +222,10 @@ impl<'a, P: LogProtocol> World<'a, P> {
             }
             let stalled = self.engine.now.since(self.last_progress);
             if self.engine.now > deadlines.settled && stalled > stall_max {
-                return Err(self.liveness_failure("the replicas do not converge"));
+                return Err(self.liveness_failure(match self.observed.is_settled {
+                    true => "the replicas do not converge",
+                    false => "timers do not fire, or messages are not delivered",
+                }));
             }
         }
     }
@@ -418,6 +427,12 @@ impl<P: LogProtocol> Group for World<'_, P> {
                 Ok(())
             }
             Event::Incident(number) => self.on_incident(number),
+            Event::Delivered { node, generation, id, upto } => {
+                match self.host(node).machine.is_running(generation) {
+                    true => self.serve(node, server::Input::Delivered { id, upto }),
+                    false => Ok(()),
+                }
+            }
             Event::Mend => self.on_mend(),
         }
     }

@@ -1,13 +1,14 @@
 //! Many states of the same type in one group, each with a key: one account for each owner.
 
-use std::{collections::BTreeMap, io::Read};
+use std::{collections::BTreeMap, io::Read, ops::Bound};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    base::{interface::Interface, time::WallTime},
+    base::{codec::to_compact, interface::Interface, msgpack::write_reply, time::WallTime},
     contract::read::ReadLevel,
     state::{
+        effects::Options,
         state_machine::{Cx, Key, StateError, StateMachine, read_state},
         transaction::Parts,
     },
@@ -74,6 +75,32 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     const FORM: u32 = S::FORM;
     const FIELDS: &'static [&'static str] = S::FIELDS;
     const IS_FAMILY: bool = true;
+    const EFFECTS: Options = S::EFFECTS;
+
+    fn delete_state(&mut self, key: &str) {
+        self.states.remove(key);
+    }
+
+    fn drop_default_state(&mut self) {
+        let encode = |state: &S| {
+            let mut bytes = Vec::new();
+            write_reply(&mut bytes, state, true).ok().map(|()| bytes)
+        };
+        if let Some(key) = &self.last
+            && let Some(bytes) = self.states.get(key).and_then(encode)
+            && Some(bytes) == encode(&S::default())
+        {
+            self.states.remove(key);
+        }
+    }
+
+    fn state_keys(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_> {
+        Box::new(
+            self.states
+                .range::<str, _>((Bound::Included(first), Bound::Unbounded))
+                .map(|(key, _)| &**key),
+        )
+    }
 
     fn has_state(&self, key: &str) -> bool {
         self.states.contains_key(key)
@@ -81,7 +108,14 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
 
     fn apply(&mut self, cx: &mut Cx, ForKey(key, command): Self::Command) -> S::Reply {
         self.last = Some(key.clone());
-        self.states.entry(key).or_default().apply(cx, command)
+        if !S::EFFECTS.commands.is_empty() {
+            cx.collected.key.clone_from(&key);
+        }
+        let state = self.states.entry(key).or_insert_with(|| {
+            cx.collected.is_new_key = true;
+            S::default()
+        });
+        state.apply(cx, command)
     }
 
     fn answer(&self, ForKey(key, query): Self::Query) -> S::Answer {
@@ -129,8 +163,10 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
     }
 
     fn withhold(&mut self, known: &[String]) {
-        match self.last.as_ref().and_then(|last| self.states.get_mut(last)) {
-            Some(state) => state.withhold(known),
+        match &self.last {
+            Some(last) => {
+                self.states.get_mut(last).into_iter().for_each(|state| state.withhold(known))
+            }
             None => self.states.values_mut().for_each(|state| state.withhold(known)),
         }
     }
@@ -172,6 +208,11 @@ fn read_map_length(input: &mut impl Read) -> Result<u32, StateError> {
         [0xdf] => read::<4>(input).map(u32::from_be_bytes),
         [marker] => Err(StateError::Syntax(format!("a map was expected, not marker {marker:#x}"))),
     }
+}
+
+/// Encodes a [`ForKey`] whose operation is encoded already.
+pub(crate) fn with_key(key: &str, operation: &[u8]) -> Vec<u8> {
+    [&[0x92][..], &to_compact(key), operation].concat()
 }
 
 /// Returns an operation without the key that [`ForKey`] adds. Other bytes are returned unchanged.

@@ -2,6 +2,7 @@
 
 pub mod divergence;
 pub(crate) mod dot;
+pub mod effects;
 pub(crate) mod fields;
 pub(crate) mod keyed;
 pub mod releases;

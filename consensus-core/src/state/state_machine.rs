@@ -1,6 +1,6 @@
 //! The interface of an application's state: a deterministic state machine, which is replicated.
 
-use std::{fmt, io::Read};
+use std::{fmt, io::Read, marker::PhantomData};
 
 use rand_chacha::{ChaCha12Rng, rand_core::SeedableRng};
 /// The reason why an encoded state cannot be decoded as the requested type.
@@ -12,6 +12,7 @@ use crate::{
     contract::{log::Index, process::GroupId, read::ReadLevel},
     state::{
         dot::{Dot, Writer},
+        effects::{Collected, Options},
         fields::encoded_fields,
         keyed::without_key,
         transaction::Parts,
@@ -76,7 +77,7 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     ///
     /// That is faster with many callers. But these commands get the same [`Cx`], so return true
     /// only for a command that uses neither its index nor its random numbers. `#[replicated]`
-    /// returns true for the commands without a `Cx`.
+    /// returns true for the commands without a plain `Cx`.
     fn may_batch(command: &Self::Command) -> bool {
         let _ = command;
         false
@@ -209,6 +210,28 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
     #[doc(hidden)]
     const IS_FAMILY: bool = false;
 
+    /// What the macros know about the effects of the commands.
+    #[doc(hidden)]
+    const EFFECTS: Options = Options::NONE;
+
+    /// Deletes the state with this key, or the only state.
+    #[doc(hidden)]
+    fn delete_state(&mut self, key: &str) {
+        let _ = key;
+        *self = Self::default();
+    }
+
+    /// Removes the state that the last command has created in a family, if it is the default one.
+    #[doc(hidden)]
+    fn drop_default_state(&mut self) {}
+
+    /// Returns the keys of a family from `first` on.
+    #[doc(hidden)]
+    fn state_keys(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_> {
+        let _ = first;
+        Box::new(std::iter::empty())
+    }
+
     /// Returns whether a family has stored a state under this key.
     #[doc(hidden)]
     fn has_state(&self, key: &str) -> bool {
@@ -277,8 +300,11 @@ impl fmt::Display for Key {
 ///
 /// In an eventual group a command runs on one node only. Its time is that node's wall clock, and
 /// its index is a random number.
+///
+/// A command that takes a `Cx<Self>` can also set timers, emit events, send messages and delete its
+/// state. It has no index, so it can share an entry of the log with other commands.
 #[derive(Debug)]
-pub struct Cx {
+pub struct Cx<S = ()> {
     group: GroupId,
     index: Index,
     now: WallTime,
@@ -289,53 +315,13 @@ pub struct Cx {
     is_eventual: bool,
     /// Whether the command has asked a mergeable field to remove what it has.
     has_removed: bool,
+    pub(crate) collected: Collected,
+    /// Whether this is a `Cx<Self>`.
+    is_typed: bool,
+    state: PhantomData<fn() -> S>,
 }
 
-impl Cx {
-    /// Creates the context of the command at `index` of `group`, which was created at `now`.
-    #[inline]
-    pub fn new(group: GroupId, index: Index, now: WallTime) -> Self {
-        let last_dot = Dot { writer: Writer(index.0), number: 0 };
-        Self {
-            group,
-            index,
-            now,
-            version: 1,
-            rng: None,
-            last_dot,
-            is_eventual: false,
-            has_removed: false,
-        }
-    }
-
-    /// Returns the context for a command of an eventual group, whose writer has used `last_dot`.
-    pub(crate) fn of_writer(self, last_dot: Dot) -> Self {
-        Self { last_dot, is_eventual: true, ..self }
-    }
-
-    /// Returns whether mergeable fields must note their changes.
-    pub(crate) fn is_eventual(&self) -> bool {
-        self.is_eventual
-    }
-
-    /// Notes a removal from a mergeable field. Returns [`Self::is_eventual`].
-    pub(crate) fn note_removal(&mut self) -> bool {
-        self.has_removed = true;
-        self.is_eventual
-    }
-
-    pub(crate) fn has_removed(&self) -> bool {
-        self.has_removed
-    }
-
-    pub(crate) fn next_dot(&mut self) -> Dot {
-        self.last_dot.advance()
-    }
-
-    pub(crate) fn last_dot(&self) -> Dot {
-        self.last_dot
-    }
-
+impl<S> Cx<S> {
     /// Returns the context with the group's version set to `version`.
     #[must_use]
     #[inline]
@@ -369,23 +355,119 @@ impl Cx {
         self.now
     }
 
-    /// Returns the position of the command in the log, unique within the group.
-    pub fn index(&self) -> u64 {
-        self.index.0
-    }
-
     /// Returns a random generator whose seed is the group and the command's position. It gives the
     /// same numbers on every replica.
     ///
     /// Anyone who can read the log can predict them, so do not use them for secrets.
     pub fn rng(&mut self) -> &mut ChaCha12Rng {
-        let (group, index) = (self.group.0, self.index.0);
+        let (group, mut index) = (self.group.0, u128::from(self.index.0));
+        if self.is_typed && self.rng.is_none() && self.collected.counter.is_some() {
+            index = u128::from(self.next_number()) << 64;
+        }
         self.rng.get_or_insert_with(|| {
             let mut seed = [0_u8; 32];
             let (low, high) = seed.split_at_mut(16);
             low.copy_from_slice(&u128::from(group).to_le_bytes());
-            high.copy_from_slice(&u128::from(index).to_le_bytes());
+            high.copy_from_slice(&index.to_le_bytes());
             ChaCha12Rng::from_seed(seed)
         })
+    }
+
+    /// Raises the group's counter. Before the group has one, the index stands in for it.
+    pub(crate) fn next_number(&mut self) -> u64 {
+        self.collected.counter = self.collected.counter.map(|counter| counter + 1);
+        self.collected.counter.unwrap_or(self.index.0)
+    }
+}
+
+impl Cx {
+    /// Creates the context of the command at `index` of `group`, which was created at `now`.
+    #[inline]
+    pub fn new(group: GroupId, index: Index, now: WallTime) -> Self {
+        let last_dot = Dot { writer: Writer(index.0), number: 0 };
+        Self {
+            group,
+            index,
+            now,
+            version: 1,
+            rng: None,
+            last_dot,
+            is_eventual: false,
+            has_removed: false,
+            collected: Collected::default(),
+            is_typed: false,
+            state: PhantomData,
+        }
+    }
+
+    /// Sets the group's counter; `None` before the group has effects.
+    #[inline]
+    pub(crate) fn with_counter(mut self, counter: Option<u64>) -> Self {
+        self.collected.counter = counter;
+        self
+    }
+
+    /// Runs a command that takes a `Cx<Self>`. Its effects end up in this context, also if it panics.
+    #[doc(hidden)]
+    pub fn typed<S, R>(&mut self, command: impl FnOnce(&mut Cx<S>) -> R) -> R {
+        struct Guard<'a, S>(Cx<S>, &'a mut Collected);
+
+        impl<S> Drop for Guard<'_, S> {
+            fn drop(&mut self) {
+                std::mem::swap(&mut self.0.collected, self.1);
+            }
+        }
+        command(&mut Guard(self.take_typed(), &mut self.collected).0)
+    }
+
+    pub(crate) fn take_typed<S>(&mut self) -> Cx<S> {
+        let Self { group, index, now, version, last_dot, is_eventual, has_removed, .. } = *self;
+        let collected = Collected { is_used: true, ..std::mem::take(&mut self.collected) };
+        Cx {
+            group,
+            index,
+            now,
+            version,
+            last_dot,
+            is_eventual,
+            has_removed,
+            collected,
+            rng: None,
+            is_typed: true,
+            state: PhantomData,
+        }
+    }
+
+    /// Returns the context for a command of an eventual group, whose writer has used `last_dot`.
+    pub(crate) fn of_writer(self, last_dot: Dot) -> Self {
+        Self { last_dot, is_eventual: true, ..self }
+    }
+
+    /// Returns whether mergeable fields must note their changes.
+    pub(crate) fn is_eventual(&self) -> bool {
+        self.is_eventual
+    }
+
+    /// Notes a removal from a mergeable field. Returns [`Self::is_eventual`].
+    pub(crate) fn note_removal(&mut self) -> bool {
+        self.has_removed = true;
+        self.is_eventual
+    }
+
+    pub(crate) fn has_removed(&self) -> bool {
+        self.has_removed
+    }
+
+    pub(crate) fn next_dot(&mut self) -> Dot {
+        self.last_dot.advance()
+    }
+
+    pub(crate) fn last_dot(&self) -> Dot {
+        self.last_dot
+    }
+
+    /// Returns the position of the command in the log, unique within the group.
+    pub fn index(&self) -> u64 {
+        self.index.0
     }
 }

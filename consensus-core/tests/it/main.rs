@@ -15,6 +15,7 @@ mod decisions;
 mod directory;
 mod disk;
 mod driver;
+mod effects;
 mod elections;
 mod encoding;
 mod fast_paxos;

@@ -137,6 +137,7 @@ fn test(bug: Bug) -> fn() {
         ),
         Bug::Transaction(mutant) => named!(
             mutant.test(),
+            effects { transaction_has_effects_only_at_its_commit },
             transactions {
                 locked_part_is_refused_or_waited_for,
                 command_waits_for_the_decision,
@@ -227,6 +228,25 @@ fn test(bug: Bug) -> fn() {
                 new_keys_are_refused_at_the_limit,
                 diverged_replica_serves_nothing,
                 first_entry_follows_the_clocks_of_the_voters,
+            },
+            effects {
+                effects_wait_for_all_members,
+                timer_survives_its_leader_and_restarts,
+                stalled_leader_cannot_expire_a_renewed_lease,
+                cancelled_timer_never_fires,
+                timer_waits_for_a_lock,
+                waiting_renewal_precedes_the_expiry,
+                deleted_key_has_no_state_and_no_timers,
+                pages_of_events_have_no_gaps,
+                dropped_events_are_reported,
+                restore_raises_numbers_and_suspends,
+                old_token_is_refused,
+                message_is_applied_once_although_answers_are_lost,
+                failed_delivery_is_repeated,
+                senders_are_told_apart,
+                delivery_stops_at_a_lock,
+                refused_message_becomes_a_dead_letter,
+                only_the_leader_calls_sinks,
             },
             releases {
                 unreadable_command_stops_the_replica,

@@ -25,6 +25,10 @@ struct View {
 }
 
 impl NodeView for View {
+    fn find_group(&self, _: &str, _: Option<&str>) -> Option<GroupId> {
+        None
+    }
+
     fn clocks(&self, _: Time) -> ClockReading {
         ClockReading { wall: NOON, steady: NOON }
     }

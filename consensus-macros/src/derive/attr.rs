@@ -2,7 +2,7 @@
 
 use syn::{Attribute, Error, Ident, LitInt, LitStr, Meta, Path, Type, ext::IdentExt};
 
-use super::versions::Versions;
+use super::{effects::Effects, versions::Versions};
 use crate::{error::Errors, names, options::Entry, protocols};
 
 /// The options on a type.
@@ -22,6 +22,7 @@ pub(crate) struct Options {
     merge: bool,
     /// The version, and the functions that convert states of earlier versions.
     pub(crate) versions: Versions,
+    pub(crate) effects: Effects,
     /// The word `simulate`, if the option is given. Errors point at it.
     pub(crate) simulate: Option<Ident>,
     /// The lock file that the commands and the state are compared with.
@@ -32,9 +33,9 @@ pub(crate) struct Options {
 
 /// The known options of both derives. One type may have both derives, and they read the same
 /// attribute.
-const KNOWN: [&str; 12] = [
+const KNOWN: [&str; 16] = [
     "protocol", "name", "keyed", "version", "upcast", "lock", "snapshot", "settings", "floats",
-    "simulate", "merge", "crate",
+    "simulate", "merge", "events", "retain", "outbox", "delete", "crate",
 ];
 const PLANNED: [&str; 4] = ["read", "shards", "commands", "queries"];
 
@@ -53,6 +54,7 @@ impl Options {
         let mut options = Self::default();
         let entries = entries(attributes, errors);
         options.versions = Versions::read(&entries, errors);
+        options.effects = Effects::read(&entries, errors);
         for entry in entries {
             match &*entry.key.unraw().to_string() {
                 "floats" => options.floats = errors.take(entry.flag()).is_some(),
@@ -62,7 +64,7 @@ impl Options {
                 }
                 "lock" => options.lock = errors.take(entry.string()),
                 "crate" => options.krate = errors.take(entry.path()),
-                "version" | "upcast" => {}
+                "version" | "upcast" | "events" | "retain" | "outbox" | "delete" => {}
                 "protocol" => options.protocol = protocol(&entry, errors),
                 "name" => options.name = errors.take(name(&entry)),
                 "keyed" => options.key = errors.take(entry.kind()),

@@ -30,6 +30,7 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
         .then(|| tokens::at(ident.span(), &quote!(#state: #private::Commands)));
     let checks = checks(input, checked, has_commands, &private);
     let declared = state::declared(input, &name, &private);
+    let effects = super::effects::traits(input, &private);
     let keyed = state::keyed(input, &private);
     let parameters = deterministic_parameters(input, checked, &private);
     let is_one_type = input.item.generics.params.is_empty();
@@ -40,6 +41,7 @@ pub(crate) fn replicated(input: &Input<'_>, checked: &[&Type]) -> TokenStream {
     quote! {
         #declared
         #keyed
+        #effects
         #parameters
         #checks
         #simulation

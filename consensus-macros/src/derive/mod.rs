@@ -9,6 +9,7 @@ use crate::error::Errors;
 
 mod ast;
 mod attr;
+mod effects;
 mod expand;
 mod fields;
 mod merge;

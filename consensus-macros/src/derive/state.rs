@@ -33,6 +33,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
         let (option, machine) = (quote!(::core::option::Option), quote!(#private::Machine));
         quote!(const MERGE: #option<#machine> = #option::Some(#machine::of::<Self>());)
     });
+    let effects = super::effects::constants(input, private);
     let former = former(versions, private);
     let field_trust = super::trust::of_state(input, private);
     let Encoded { names, optional, .. } = &input.encoded;
@@ -56,6 +57,7 @@ pub(crate) fn declared(input: &Input<'_>, name: &str, private: &TokenStream) -> 
             const IS_KEYED: bool = #is_keyed;
             #trusted
             #merge
+            #effects
 
             #former
 

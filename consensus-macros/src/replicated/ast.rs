@@ -70,12 +70,20 @@ pub(crate) struct Operation<'a> {
     pub(crate) trusted: bool,
     /// Whether the command can be part of a transaction.
     pub(crate) transactional: bool,
+    /// Whether only timers and messages may call the command.
+    pub(crate) internal: bool,
 }
 
 impl Operation<'_> {
     /// Returns the method's name.
     pub(crate) fn method(&self) -> &Ident {
         &self.function.sig.ident
+    }
+
+    /// Returns whether the last parameter is `cx: &mut Cx<Self>`.
+    pub(crate) fn has_effects(&self) -> bool {
+        let Some(syn::FnArg::Typed(last)) = self.function.sig.inputs.last() else { return false };
+        self.takes_cx && crate::tokens::text(&last.ty).contains('<')
     }
 
     /// Returns the method's documentation attributes.

@@ -66,6 +66,8 @@ pub(crate) struct Mark<'a> {
     pub(crate) since: Option<LitInt>,
     /// Whether the command can be part of a transaction.
     pub(crate) transactional: bool,
+    /// Whether only timers and messages may call the command.
+    pub(crate) internal: bool,
 }
 
 impl<'a> Mark<'a> {
@@ -85,6 +87,7 @@ impl<'a> Mark<'a> {
             read: None,
             since: None,
             transactional: false,
+            internal: false,
         };
         let tokens = match &attribute.meta {
             Meta::Path(_) => return mark,
@@ -99,7 +102,7 @@ impl<'a> Mark<'a> {
             }
         };
         let known: &[&str] = match kind {
-            Kind::Command => &["name", "since", "trust", "tx"],
+            Kind::Command => &["name", "since", "trust", "tx", "internal"],
             Kind::Query => &["name", "read"],
         };
         for entry in Entry::parse_all(tokens, errors) {
@@ -114,6 +117,7 @@ impl<'a> Mark<'a> {
                     mark.since = errors.take(since);
                 }
                 ("tx", Kind::Command) => mark.transactional = errors.take(entry.flag()).is_some(),
+                ("internal", Kind::Command) => mark.internal = errors.take(entry.flag()).is_some(),
                 ("tx", Kind::Query) => errors.at_with_help(
                     &entry.key,
                     "`tx` is an option of commands: every query can be part of a transaction",

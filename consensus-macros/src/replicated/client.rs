@@ -14,7 +14,11 @@ use crate::tokens;
 /// Returns the client.
 pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, client, .. } = context;
-    let methods = block.operations.iter().map(|operation| method(operation, context));
+    let methods = block
+        .operations
+        .iter()
+        .filter(|it| !it.internal)
+        .map(|operation| method(operation, context));
     let stubs = block.broken.iter().filter_map(|function| stub(function, context));
     let doc = format!(
         "A client of a replicated [`{}`]: a method for each command and query.",
@@ -22,11 +26,12 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
     );
     let (plain, types, plain_clause) = context.generics.split_for_impl();
     let (generics, _, clause) = context.replicated.split_for_impl();
+    let untyped = untyped(context);
     // The compiler does not check a bound with `for` until the implementation is used.
     let delete = context.generics.params.is_empty().then(|| {
         quote! {
             #[automatically_derived]
-            impl #private::Delete for #client where for<'a> #state: #private::Mergeable {
+            impl #private::Delete for #client where for<'a> #state: #private::Deletable {
                 fn delete(&self) -> #private::Call<()> {
                     self.0.delete()
                 }
@@ -81,6 +86,21 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
         }
 
         #delete
+        #untyped
+    }
+}
+
+/// Returns the implementation that gives the client the method `events`, and singletons.
+fn untyped(context: &Context<'_>) -> TokenStream {
+    let Context { private, state, client, .. } = context;
+    let (generics, types, clause) = context.generics.split_for_impl();
+    quote! {
+        #[automatically_derived]
+        impl #generics #private::TypedClient<#state> for #client #types #clause {
+            fn untyped(client: &Self) -> &#private::Client<#state> {
+                &client.0
+            }
+        }
     }
 }
 
@@ -92,8 +112,8 @@ fn method(operation: &Operation<'_>, context: &Context<'_>) -> TokenStream {
     let names: Vec<_> = arguments.iter().map(|argument| argument.ident).collect();
     let (mut kinds, mut parameters, mut bounds, mut conversions) = (vec![], vec![], vec![], vec![]);
     // The client of a mergeable state takes `&str` for `String`. Its commands all need a `Cx`.
-    let may_merge =
-        context.generics.params.is_empty() && context.block.operations.iter().any(|it| it.takes_cx);
+    let may_merge = context.generics.params.is_empty()
+        && context.block.operations.iter().any(|it| it.takes_cx && !it.has_effects());
     for (place, argument) in arguments.iter().enumerate() {
         let (name, kind) = (argument.ident, context.moved(&argument.kind));
         if !may_merge || kind.to_string() != "String" {

@@ -90,7 +90,8 @@ impl<'a> Context<'a> {
         let (state, method) = (&self.state, operation.method());
         let fields = operation.arguments.iter().map(|argument| argument.ident);
         let cx = operation.takes_cx.then(|| quote!(cx));
-        quote!(<#state>::#method(self, #(message.#fields,)* #cx))
+        let call = quote!(<#state>::#method(self, #(message.#fields,)* #cx));
+        if operation.has_effects() { quote!(cx.typed::<#state, _>(|cx| #call)) } else { call }
     }
 
     /// Returns the type of a marker field that uses the type parameters, if there are any.

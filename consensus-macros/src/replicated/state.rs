@@ -40,6 +40,7 @@ pub(crate) fn expand(context: &Context<'_>) -> TokenStream {
             const IS_KEYED: bool = #declared::IS_KEYED;
             const TRUSTED_FIELD: ::core::option::Option<&'static str> = #declared::TRUSTED_FIELD;
             const MERGE: ::core::option::Option<#private::Machine> = #declared::MERGE;
+            const EVENT_TYPE: ::core::option::Option<#private::EventType> = #declared::EVENT_TYPE;
 
             #digest
 
@@ -91,7 +92,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
     let Context { block, private, state, .. } = context;
     let [command, reply, query, answer] =
         ["Command", "Reply", "Query", "Answer"].map(|of| context.enumeration(of));
-    let interface = interface::expand(context);
+    let (interface, effects) = (interface::expand(context), effects(context));
     let apply = dispatch(context, Kind::Command, &command, &reply);
     let respond = dispatch(context, Kind::Query, &query, &answer);
     let (generics, types, clause) = context.generics.split_for_impl();
@@ -110,6 +111,7 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
             const VERSION: u32 = #declared::VERSION;
             const FORM: u32 = #declared::FORM;
             const FIELDS: &'static [&'static str] = #declared::FIELDS;
+            const EFFECTS: #private::effects::Options = #effects;
 
             fn apply(&mut self, cx: &mut #private::Cx, message: Self::Command) -> Self::Reply {
                 #apply
@@ -150,6 +152,22 @@ fn state_machine(context: &Context<'_>) -> TokenStream {
 
             #transactions
         }
+    }
+}
+
+/// Returns the options of the derive, with the names of the commands that concern effects.
+fn effects(context: &Context<'_>) -> TokenStream {
+    let (private, declared) = (&context.private, declared(context));
+    let names = |is_wanted: fn(&&Operation<'_>) -> bool| {
+        let names = context.block.of(Kind::Command).filter(is_wanted).map(|operation| {
+            let (cfgs, name) = (operation.cfgs(), &operation.name);
+            quote!(#(#cfgs)* #name)
+        });
+        quote!(&[#(#names),*])
+    };
+    let (commands, internal) = (names(|it| it.has_effects()), names(|it| it.internal));
+    quote! {
+        #private::effects::Options { commands: #commands, internal: #internal, ..#declared::EFFECTS }
     }
 }
 
@@ -219,6 +237,10 @@ fn merge_checks(context: &Context<'_>) -> TokenStream {
                 "an eventual group has no linearizable, lease or stale reads: remove `read`, and \
                  call `.read(Level::Quorum)` where one replica is not enough"
             }
+            _ if operation.has_effects() || operation.internal => {
+                "an eventual group has no timers, events or messages: take a plain `Cx` without \
+                 `internal`, or use a protocol with a log"
+            }
             _ => return None,
         };
         let (cfgs, declared) = (operation.cfgs(), declared(context));
@@ -234,7 +256,9 @@ fn merge_checks(context: &Context<'_>) -> TokenStream {
 fn bodies(context: &Context<'_>) -> TokenStream {
     let bodies = context.block.of(Kind::Command).map(|operation| {
         let (cfgs, name) = (operation.cfgs(), &operation.name);
-        let body = tokens::text(&operation.function.block);
+        // The two kinds of context give different random numbers.
+        let body = tokens::text(&operation.function.block)
+            + if operation.has_effects() { "Cx<Self>" } else { "" };
         let body = format!("{:016x}", digest(&body));
         quote!(#(#cfgs)* (#name, #body))
     });
@@ -287,9 +311,12 @@ fn optional(context: &Context<'_>) -> TokenStream {
     quote!(match operation { #(#arms)* _ => &[] })
 }
 
-/// Returns the method that lets commands without a `Cx` share an entry, if there is such a command.
+/// Returns the method that lets commands without a plain `Cx` share an entry, if there are any.
 fn batches(context: &Context<'_>, enumeration: &Ident) -> Option<TokenStream> {
-    let commands = context.block.of(Kind::Command).filter(|operation| !operation.takes_cx);
+    let commands = context
+        .block
+        .of(Kind::Command)
+        .filter(|operation| !operation.takes_cx || operation.has_effects());
     let arms = commands.map(|operation| {
         let (cfgs, message) = (operation.cfgs(), &operation.message);
         quote!(#(#cfgs)* #enumeration::#message(_) => true,)

@@ -146,6 +146,7 @@ fn operation<'a>(
         since: mark.since.clone(),
         trusted: mark.trusted,
         transactional: mark.transactional,
+        internal: mark.internal,
     })
 }
 

@@ -2,6 +2,6 @@
 
 pub(crate) mod idle;
 pub(crate) mod log;
-mod process;
+pub(crate) mod process;
 pub(crate) mod recovery;
 pub(crate) mod snapshot;

@@ -8,7 +8,7 @@ use std::{
 use rustix::time::{ClockId, clock_gettime};
 
 /// Returns the processor time of this process, including threads that have ended.
-pub(super) fn own_processor_time() -> Duration {
+pub(crate) fn own_processor_time() -> Duration {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     let (seconds, nanos) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
     Duration::new(seconds.unwrap_or_default(), nanos.unwrap_or_default())
@@ -18,7 +18,7 @@ pub(super) fn own_processor_time() -> Duration {
 ///
 /// # Errors
 /// If there is no such process.
-pub(super) fn processor_time(process: u32) -> io::Result<Duration> {
+pub(crate) fn processor_time(process: u32) -> io::Result<Duration> {
     let mut nanos = 0;
     for thread in fs::read_dir(format!("/proc/{process}/task"))? {
         let counted = fs::read_to_string(thread?.path().join("schedstat"))?;
@@ -32,7 +32,7 @@ pub(super) fn processor_time(process: u32) -> io::Result<Duration> {
 ///
 /// # Errors
 /// If there is no such process.
-pub(super) fn resident_bytes(process: u32) -> io::Result<u64> {
+pub(crate) fn resident_bytes(process: u32) -> io::Result<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kibibytes =
@@ -44,7 +44,7 @@ pub(super) fn resident_bytes(process: u32) -> io::Result<u64> {
 ///
 /// # Errors
 /// If the process ends.
-pub(super) fn processor_share(process: u32, span: Duration) -> io::Result<f64> {
+pub(crate) fn processor_share(process: u32, span: Duration) -> io::Result<f64> {
     let (began, before) = (Instant::now(), processor_time(process)?);
     std::thread::sleep(span);
     let used = processor_time(process)?.saturating_sub(before);

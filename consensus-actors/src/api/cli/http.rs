@@ -27,6 +27,11 @@ pub(super) fn path(segments: &[&str]) -> String {
     segments.iter().map(|segment| format!("/{}", utf8_percent_encode(segment, &ENCODED))).collect()
 }
 
+/// Returns the parameters that have a value.
+pub(super) fn parameters(all: &[(&str, Option<String>)]) -> Vec<(String, String)> {
+    all.iter().filter_map(|(name, value)| Some(((*name).to_owned(), value.clone()?))).collect()
+}
+
 /// Returns the error if the node cannot have received the request, or `None` if it may have.
 fn error_before_sending(addr: &Endpoint, error: &ureq::Error) -> Option<Error> {
     use std::io::ErrorKind;
@@ -75,7 +80,12 @@ pub(super) fn no_node_message(addr: &Endpoint, error: &ureq::Error) -> String {
 /// there is one.
 fn read_answer(mut response: ureq::http::Response<ureq::Body>) -> Result<Answer, ureq::Error> {
     let status = response.status().as_u16();
-    let mut body: Value = response.body_mut().read_json()?;
+    let mut body: Value = response.body_mut().with_config().limit(256 << 20).read_json()?;
+    if let Some(Ok(cursor)) = response.headers().get("Event-Cursor").map(|it| it.to_str())
+        && let Some(body) = body.as_object_mut()
+    {
+        body.insert("cursor".to_owned(), cursor.into());
+    }
     let token =
         ["Commit-Token", "Session-Token"].into_iter().find_map(|name| response.headers().get(name));
     let token = token.and_then(|token| token.to_str().ok());

@@ -10,6 +10,7 @@ mod cut;
 mod decide;
 mod dev;
 mod doctor;
+mod effects;
 mod endpoint;
 mod flags;
 mod http;
@@ -21,9 +22,11 @@ mod recover;
 #[cfg(test)]
 mod reference_tests;
 mod saga;
+mod scan;
 mod serve;
 mod snapshot;
 mod status;
+mod streams;
 mod target;
 mod tls;
 pub mod tools;
@@ -93,6 +96,13 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::AcceptLoss(options) => change::accept_loss(options),
         OperatorVerb::Call(call) => call::call(&call),
         OperatorVerb::Delete(options) => call::delete(&options),
+        OperatorVerb::Scan(options) => scan::scan(options),
+        OperatorVerb::Events(options) => streams::events(options),
+        OperatorVerb::Watch(options) => streams::watch(&options),
+        OperatorVerb::Timers(verb) => effects::timers(verb),
+        OperatorVerb::Outbox(verb) => effects::outbox(verb),
+        OperatorVerb::DeadLetters(verb) => effects::dead_letters(verb),
+        OperatorVerb::Resume(options) => effects::resume(options),
         OperatorVerb::Availability(options) => Ok(availability::availability(&options)),
         OperatorVerb::Decide(decide) => decide::decide(&decide),
         OperatorVerb::Saga(options) => saga::saga(&options),
@@ -137,6 +147,15 @@ pub fn warn(line: impl std::fmt::Display) {
     use std::io::Write;
     // A closed or full standard error does not change how the command ends.
     writeln!(std::io::stderr(), "{line}").ok();
+}
+
+/// Returns a user's text for a terminal: in quotes if it is empty or has control characters.
+fn shown(text: &str) -> String {
+    if text.is_empty() || text.contains(char::is_control) {
+        format!("{text:?}")
+    } else {
+        text.to_owned()
+    }
 }
 
 /// Prints a line of the command's result to standard output.

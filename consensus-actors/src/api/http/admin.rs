@@ -45,6 +45,12 @@ pub(super) fn group_names(node: &Shared, name: &str) -> Vec<String> {
     (0..groups.max(1)).map(|number| group_name(name, number, groups)).collect()
 }
 
+/// Returns the groups of a family, or the group of this name.
+pub(super) fn groups(node: &Shared, name: &str) -> Result<Vec<std::sync::Arc<crate::node::Group>>> {
+    node.check_membership()?;
+    group_names(node, name).iter().map(|name| node.group(name)).collect()
+}
+
 /// Answers with the result of a group, or with those of a family under `groups`.
 pub(super) fn answer_for_groups(
     name: &str,

@@ -22,13 +22,13 @@ use crate::{
 };
 
 /// Returns the key of the state, and the name of the operation.
-fn target(request: &Request, is_for_key: bool) -> (Option<&str>, &str) {
+pub(super) fn target(request: &Request, is_for_key: bool) -> (Option<&str>, &str) {
     let [_, second, third] = &request.path;
     if is_for_key { (Some(second), third) } else { (None, second) }
 }
 
 /// Returns the group for a call, if the caller may make it.
-fn group(
+pub(super) fn group(
     request: &Request,
     state: Option<&str>,
     name: &str,
@@ -93,7 +93,7 @@ pub(super) async fn query(request: Request, is_for_key: bool) -> Result<HttpResp
     group.query(call, reading, deadline(http)?)?.await.map(respond)
 }
 
-fn respond(Replied { reply, token, session }: Replied) -> HttpResponse {
+fn respond(Replied { reply, token, session, cursor }: Replied) -> HttpResponse {
     let mut response = HttpResponse::Ok();
     response.insert_header((CONTENT_TYPE, const { HeaderValue::from_static("application/json") }));
     if let Some(token) = token {
@@ -102,6 +102,9 @@ fn respond(Replied { reply, token, session }: Replied) -> HttpResponse {
     }
     if let Some(token) = session {
         response.insert_header((levels::SESSION_TOKEN, token.to_string()));
+    }
+    if let Some(cursor) = cursor {
+        response.insert_header(("Event-Cursor", cursor.to_string()));
     }
     response.json(Reply { reply })
 }

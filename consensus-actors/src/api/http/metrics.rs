@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::{Request, connections::HttpConnections};
 use crate::{
-    answers::KeyReport,
+    answers::{EffectReport, KeyReport},
     base::{error::Result, sync::lock},
     group::hosted::Group,
     node::Shared,
@@ -49,8 +49,11 @@ pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
     read_node(&node, connections, &gauges);
     let groups = node.groups.all();
     groups.iter().for_each(|(name, group)| read_group(&node, group, &gauges.with("group", name)));
-    let reports = Vec::from_iter(groups.iter().map(|(name, group)| (name, group.key_report())));
-    for (name, report) in reports {
+    let reports = Vec::from_iter(
+        groups.iter().map(|(name, group)| (name, group.key_report(), group.effect_report())),
+    );
+    for (name, report, effects) in reports {
+        effects.await.inspect(|it| read_effects(it, &gauges.with("group", name)));
         report.await.inspect(|it| read_keys(it, &gauges.with("group", name)));
     }
     let asked = async {
@@ -152,6 +155,25 @@ fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
         gauges.set("eventual_hints", "Keys that peers may lack.", hints as f64);
         gauges.set("eventual_pending_keys", "Keys with marks.", data.pending_keys as f64);
     }
+}
+
+fn read_effects(it: &EffectReport, gauges: &Gauges<'_>) {
+    gauges.set("timers", "Timers that wait.", it.timers as f64);
+    gauges.set(
+        "timer_overdue_seconds",
+        "How late the next timer is.",
+        it.timer_overdue_ms as f64 / 1e3,
+    );
+    gauges.set("events_retained", "Events that subscribers can read.", it.events as f64);
+    gauges.set("streams", "Open streams of events or answers.", it.streams as f64);
+    gauges.set("outbox_messages", "Messages that have not arrived.", it.messages as f64);
+    gauges.set(
+        "outbox_age_seconds",
+        "The age of the oldest of them.",
+        it.message_age_ms as f64 / 1e3,
+    );
+    gauges.set("dead_letters", "Messages that the group has refused.", it.dead_letters as f64);
+    gauges.set("suspended", "Whether the group waits for `resume`.", it.is_suspended);
 }
 
 fn read_keys(keys: &KeyReport, gauges: &Gauges<'_>) {

@@ -25,6 +25,7 @@ mod connections;
 mod cut;
 mod deadline;
 mod decisions;
+mod effects;
 mod encoding;
 mod levels;
 
@@ -36,9 +37,11 @@ mod problem;
 mod reading;
 pub(crate) mod routes;
 mod sagas;
+mod scan;
 mod server;
 mod snapshots;
 mod status;
+pub(crate) mod streams;
 mod transactions;
 pub(crate) mod user_routes;
 

@@ -98,7 +98,9 @@ impl Document {
         for (method, kind, operations) in
             [("POST", "commands", interface.commands), ("GET", "queries", interface.queries)]
         {
-            for operation in operations {
+            for operation in
+                operations.iter().filter(|it| !group.kind.state.effects.internal.contains(&it.name))
+            {
                 let path = format!(
                     "/v1/groups/{name}{key}/{kind}/{}",
                     utf8_percent_encode(operation.name, &ENCODED)
@@ -108,8 +110,41 @@ impl Document {
                 if group.is_eventual() {
                     add_levels(&mut described, method != "GET");
                 }
+                if method == "GET" && !group.is_eventual() {
+                    let mut watch = described.clone();
+                    watch["responses"]["200"] =
+                        stream(&described["responses"]["200"]["content"][JSON]["schema"]);
+                    self.add(
+                        method,
+                        &format!("{path}/watch"),
+                        format!("{name}_{}_watch", operation.name),
+                        watch,
+                    );
+                }
                 self.add(method, &path, format!("{name}_{}", operation.name), described);
             }
+        }
+        if let Some(events) = group.kind.event_type {
+            let event = object(
+                json!({ "key": text(), "time": { "type": "integer" }, "value": self.replies.of_events(events) }),
+            );
+            let parameters = [parameter("after", "query"), parameter("Last-Event-ID", "header")];
+            let mut described = json!({ "tags": [name], "parameters": parameters });
+            described["responses"]["200"] = stream(&event);
+            if is_family {
+                self.add(
+                    "GET",
+                    &format!("/v1/groups/{name}{key}/events"),
+                    format!("{name}_key_events"),
+                    described.clone(),
+                );
+            }
+            self.add(
+                "GET",
+                &format!("/v1/groups/{name}/events"),
+                format!("{name}_events"),
+                described,
+            );
         }
     }
 
@@ -145,6 +180,12 @@ impl Document {
     }
 }
 
+/// Describes an answer of server-sent events, each of which has `data` of this schema.
+fn stream(data: &Value) -> Value {
+    let schema = json!({ "type": "string", "contentMediaType": JSON, "contentSchema": data });
+    json!({ "description": "Server-sent events.", "content": content(EVENTS, schema) })
+}
+
 /// Adds the headers of a call to an eventual group.
 fn add_levels(described: &mut Value, is_write: bool) {
     described["responses"]["200"]["headers"] = json!({ SESSION_TOKEN: { "schema": text() } });
@@ -169,6 +210,7 @@ fn describe_route(route: &RouteInfo) -> Value {
         route.parameters.iter().map(|name| parameter(name, "query")).collect();
     let answer = match route.name {
         "livez" | "readyz" | "metrics" => content("text/plain", text()),
+        "events" | "events_for_key" => content(EVENTS, text()),
         "backup" => {
             content("application/octet-stream", json!({ "type": "string", "format": "binary" }))
         }
@@ -205,6 +247,7 @@ fn describe_route(route: &RouteInfo) -> Value {
 }
 
 const JSON: &str = "application/json";
+const EVENTS: &str = "text/event-stream";
 const PROBLEM: &str = "#/components/schemas/Problem";
 
 fn text() -> Value {

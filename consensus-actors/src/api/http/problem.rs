@@ -17,6 +17,7 @@ impl ResponseError for Error {
             | Code::UnknownSaga
             | Code::UnknownTransaction
             | Code::Undecided => StatusCode::NOT_FOUND,
+            Code::CursorTooOld => StatusCode::GONE,
             Code::WrongMethod => StatusCode::METHOD_NOT_ALLOWED,
             Code::WrongProtocol
             | Code::ForeignToken
@@ -33,6 +34,7 @@ impl ResponseError for Error {
             Code::NotAMember => StatusCode::NOT_FOUND,
             Code::Refused
             | Code::KeyHeld
+            | Code::Fenced
             | Code::OrderRefused
             | Code::ChangeUnderWay
             | Code::CatchingUp

@@ -2,9 +2,13 @@
 
 use actix_service::boxed::BoxFuture;
 use actix_web::{HttpResponse, http::Method};
+use consensus_core::effects::Table::{DeadLetters, Outbox, Timers};
 use percent_encoding::percent_decode_str;
 
-use super::Request;
+use super::{
+    Request,
+    effects::{DROP_LETTER, DROP_MESSAGE, RETRY_LETTER},
+};
 use crate::{
     base::error::Result,
     net::access::Role::{self, Operate, Read, Write},
@@ -90,10 +94,51 @@ routes! {
     list_groups(): GET "/v1/groups", Some(Read) => status::groups;
     /// Lists the commands and queries of a group.
     show_group(): GET "/v1/groups/{group}", Some(Read) => status::group;
-    /// Deletes the state of an eventual group.
+    /// Deletes the state of a group.
     delete_state(): DELETE "/v1/groups/{group}/state", Some(Write) => calls::delete(PLAIN);
-    /// Deletes a state of an eventual family.
+    /// Deletes a state of a family.
     delete_key(): DELETE "/v1/groups/{group}/keys/{key}", Some(Write) => calls::delete(FOR_KEY);
+    /// Lists the keys of a family.
+    list_keys("prefix", "start", "after", "end", "limit"): GET "/v1/groups/{group}/keys",
+        Some(Read) => scan::scan;
+    /// Lists the keys of a family, each with its answer to a query.
+    scan("prefix", "start", "after", "end", "limit"): GET "/v1/groups/{group}/scan/{name}",
+        Some(Read) => scan::scan;
+    /// Streams the events of a group or a family.
+    events("after"): GET "/v1/groups/{group}/events",
+        Some(Read) => streams::events(PLAIN);
+    /// Streams the events of a state of a family.
+    events_for_key("after"): GET "/v1/groups/{group}/keys/{key}/events",
+        Some(Read) => streams::events(FOR_KEY);
+    /// Streams the answers to a query.
+    watch(): GET "/v1/groups/{group}/queries/{name}/watch",
+        Some(Read) => streams::watch(PLAIN);
+    /// Streams the answers to a query to a state of a family.
+    watch_for_key(): GET "/v1/groups/{group}/keys/{key}/queries/{name}/watch",
+        Some(Read) => streams::watch(FOR_KEY);
+    /// Lists the timers that are due next, or those of a key.
+    list_timers("key"): GET "/v1/groups/{group}/timers",
+        Some(Operate) => effects::list(Timers);
+    /// Cancels a timer.
+    cancel_timer("key", "name"): DELETE "/v1/groups/{group}/timers",
+        Some(Operate) => effects::cancel_timer;
+    /// Lists the oldest messages that have not arrived.
+    list_outbox(): GET "/v1/groups/{group}/outbox",
+        Some(Operate) => effects::list(Outbox);
+    /// Drops a message, or `all`.
+    drop_message(): DELETE "/v1/groups/{group}/outbox/{id}",
+        Some(Operate) => effects::change(DROP_MESSAGE);
+    /// Lists the oldest messages that the group has refused.
+    list_dead_letters(): GET "/v1/groups/{group}/dead-letters",
+        Some(Operate) => effects::list(DeadLetters);
+    /// Drops a refused message, or `all`.
+    drop_dead_letter(): DELETE "/v1/groups/{group}/dead-letters/{id}",
+        Some(Operate) => effects::change(DROP_LETTER);
+    /// Applies a refused message again, or `all`.
+    retry_dead_letter(): POST "/v1/groups/{group}/dead-letters/{id}/retry",
+        Some(Operate) => effects::change(RETRY_LETTER);
+    /// Lets timers, sinks and singletons run after a restore.
+    resume("group"): POST "/v1/resume", Some(Operate) => effects::resume;
     /// Cuts a node of a `dev` cluster off from these peers, and from no others.
     cut_links("peers"): POST "/v1/dev/cut", Some(Operate) => cut::cut;
     /// Transfers the leadership of a group, or of all groups of a family.

@@ -80,7 +80,10 @@ pub(super) async fn group(request: Request) -> Result<HttpResponse> {
     };
     ok(&Interface {
         name: name.clone(),
-        commands: describe(interface.commands, false),
+        commands: describe(interface.commands, false)
+            .into_iter()
+            .filter(|it| !group.kind.state.effects.internal.contains(&&*it.name))
+            .collect(),
         queries: describe(interface.queries, true),
         keyed: node.is_family(&name),
         members: changes::member_roles(group.as_ref()),

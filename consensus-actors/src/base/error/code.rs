@@ -2,7 +2,7 @@
 
 /// The kinds of errors. `CX1..` concern a call, `CX2..` a transaction, `CX4..` a node that cannot
 /// start or continue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub enum Code {
     /// CX101: no leader accepted the call before its deadline.
@@ -76,7 +76,7 @@ pub enum Code {
     KeyReused,
     /// CX161: the idempotency key is invalid.
     InvalidKey,
-    /// CX162: the commit token belongs to another group, or is invalid.
+    /// CX162: the commit token or cursor belongs to another group, or is invalid.
     ForeignToken,
     /// CX163: another saga holds a key that this saga requires.
     KeyHeld,
@@ -142,6 +142,10 @@ pub enum Code {
     WrongProtocol,
     /// CX142: a command replaced a mergeable field by a value without its history.
     FieldReplaced,
+    /// CX164: events after the cursor are no longer retained.
+    CursorTooOld,
+    /// CX165: the fencing token is not the latest one.
+    Fenced,
 }
 
 impl Code {
@@ -194,6 +198,8 @@ impl Code {
             Self::InvalidKey => "CX161",
             Self::ForeignToken => "CX162",
             Self::KeyHeld => "CX163",
+            Self::CursorTooOld => "CX164",
+            Self::Fenced => "CX165",
             Self::Stopping => "CX170",
             Self::Starting => "CX171",
             Self::NoPart => "CX172",

@@ -237,6 +237,9 @@ impl Error {
                 "the command was applied with this idempotency key before, and its reply is no \
                  longer stored; read the state",
             ),
+            Rejection::Fenced => {
+                (Code::Fenced, "a later task of the singleton has begun; end this one")
+            }
             Rejection::KeyReused => (
                 Code::KeyReused,
                 "this idempotency key was used with another body; use a new key for a new command",
@@ -271,6 +274,16 @@ impl Error {
     pub(crate) fn stopping(outcome: Outcome) -> Self {
         Self::new(Code::Stopping, "the node is stopping; call another node").with_outcome(outcome)
     }
+}
+
+/// An error as a node sends it to a remote client.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[serde(remote = "Error")]
+pub(crate) struct ErrorFields {
+    code: Code,
+    outcome: Outcome,
+    message: String,
+    refusal: Option<Box<(usize, Bytes)>>,
 }
 
 impl fmt::Display for Error {

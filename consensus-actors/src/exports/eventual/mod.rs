@@ -47,9 +47,11 @@ pub use consensus_macros::Mergeable;
 use crate::group::calls::call::Call;
 pub use crate::group::eventual::call::{LevelCall, WithSessionToken};
 
-/// Gives the typed client of a mergeable state the method `delete`.
+/// Gives the typed client of a [deletable](crate::effects::Deletable) state the method `delete`.
 pub trait Delete {
-    /// Removes what the called node has seen of the state, counters included. A change that another
-    /// node makes at the same time survives.
+    /// Deletes the state with its timers. It waits for transactions that have locked the state.
+    ///
+    /// In an eventual group, it removes what the called node has seen of the state, counters
+    /// included. A change that another node makes at the same time survives.
     fn delete(&self) -> Call<()>;
 }

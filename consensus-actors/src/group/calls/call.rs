@@ -15,6 +15,7 @@ use bytes::Bytes;
 use consensus_core::{
     CommitToken, GroupId, Outcome, ReadLevel, StateMachine,
     client::{Answered, Ask, CallError},
+    effects::{EffectCommand, EffectQuery},
     eventual::SessionToken,
 };
 use serde::de::DeserializeOwned;
@@ -182,6 +183,30 @@ pub struct Call<R, K = Writes> {
 impl<R, K> Call<R, K> {
     pub(crate) fn new(sink: Arc<dyn CallSink>, ask: Result<Ask>) -> Self {
         Self { sink, ask, options: CallOptions::default(), may_batch: false, reply: PhantomData }
+    }
+
+    pub(crate) fn of_effect_command(sink: Arc<dyn CallSink>, command: &EffectCommand) -> Self {
+        Self::new(sink, Ok(Ask::Command(command.to_request())))
+    }
+
+    pub(crate) fn of_effect_query(sink: Arc<dyn CallSink>, query: &EffectQuery) -> Self {
+        Self::new(
+            sink,
+            Ok(Ask::Query { query: query.to_request(), level: ReadLevel::Linearizable }),
+        )
+    }
+
+    /// Puts the operation, with the key of its state, into a request of the framework.
+    pub(crate) fn wrapped<T, L>(self, wrap: impl FnOnce(Bytes) -> Bytes) -> Call<T, L> {
+        let mut ask = self.ask.map(|ask| self.sink.address(ask));
+        if let Ok(
+            Ask::Command(it) | Ask::Keyed { command: it, .. } | Ask::Query { query: it, .. },
+        ) = &mut ask
+        {
+            *it = wrap(it.clone());
+        }
+        let sink = Arc::clone(self.sink.state().map_or(&self.sink, |(_, group)| group));
+        Call { options: self.options, ..Call::new(sink, ask) }
     }
 
     /// Creates the call of a command.

@@ -7,7 +7,7 @@ use consensus_core::client::Ask;
 
 use super::{
     encoding::{check_size, operation},
-    pending_call::{CallSink, PendingCall},
+    pending_call::{CallSink, PendingCall, RemoteGroup},
 };
 use crate::group::calls::pending_call::HostedGroupInfo;
 
@@ -16,6 +16,7 @@ pub(crate) struct KeySink {
     group: Arc<dyn CallSink>,
     /// The encoding that precedes each command and query.
     prefix: Vec<u8>,
+    key_bytes: usize,
 }
 
 impl KeySink {
@@ -23,7 +24,7 @@ impl KeySink {
         // A list of two items: the key, and the operation.
         let mut prefix = vec![0x92];
         rmp_serde::encode::write(&mut prefix, key).expect("a text can be encoded");
-        Self { group, prefix }
+        Self { group, prefix, key_bytes: key.len() }
     }
 
     fn with_key(&self, operation: &[u8]) -> Bytes {
@@ -42,6 +43,15 @@ impl CallSink for KeySink {
 
     fn group(&self) -> Option<&HostedGroupInfo> {
         self.group.group()
+    }
+
+    fn remote(&self) -> Option<&RemoteGroup> {
+        self.group.remote()
+    }
+
+    fn state(&self) -> Option<(&str, &Arc<dyn CallSink>)> {
+        let key = self.prefix.get(self.prefix.len() - self.key_bytes..)?;
+        Some((str::from_utf8(key).ok()?, &self.group))
     }
 
     fn address(&self, ask: Ask) -> Ask {

@@ -56,10 +56,30 @@ pub(crate) trait CallSink: Send + Sync {
         None
     }
 
+    /// Returns the group of a remote client.
+    fn remote(&self) -> Option<&RemoteGroup> {
+        None
+    }
+
+    /// Returns the key and the group, if the calls are for one state of a family.
+    fn state(&self) -> Option<(&str, &Arc<dyn CallSink>)> {
+        None
+    }
+
     /// Returns a request as the group gets it.
     fn address(&self, ask: Ask) -> Ask {
         ask
     }
+}
+
+/// The group that a remote client calls.
+#[derive(Default)]
+pub(crate) struct RemoteGroup {
+    pub(crate) name: String,
+    /// The addresses that the program gave to the client.
+    pub(crate) addresses: Vec<String>,
+    /// Whether the client trusts no single node.
+    pub(crate) has_key: bool,
 }
 
 /// Sends calls to the task of a remote client, from any thread.
@@ -67,6 +87,7 @@ pub(crate) struct CallSender {
     calls: mpsc::UnboundedSender<(PendingCall, OwnedSemaphorePermit)>,
     /// One permit for each waiting call. The channel itself has no limit.
     permits: Arc<Semaphore>,
+    group: RemoteGroup,
 }
 
 /// The receiving end of a [`CallSender`]. Each call holds its permit until it is dropped.
@@ -74,14 +95,18 @@ pub(crate) type CallReceiver = mpsc::UnboundedReceiver<(PendingCall, OwnedSemaph
 
 impl CallSender {
     /// Creates the sender and the receiver.
-    pub(crate) fn new() -> (Arc<Self>, CallReceiver) {
+    pub(crate) fn new(group: RemoteGroup) -> (Arc<Self>, CallReceiver) {
         let (calls, receiver) = mpsc::unbounded_channel();
         let permits = Arc::new(Semaphore::new(WAITING_MAX));
-        (Arc::new(Self { calls, permits }), receiver)
+        (Arc::new(Self { calls, permits, group }), receiver)
     }
 }
 
 impl CallSink for CallSender {
+    fn remote(&self) -> Option<&RemoteGroup> {
+        Some(&self.group)
+    }
+
     fn accept(self: Arc<Self>, call: PendingCall) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             return call.refuse(Error::too_many_waiting(WAITING_MAX));

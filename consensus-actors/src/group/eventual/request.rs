@@ -6,6 +6,7 @@ use bytes::Bytes;
 use consensus_core::{
     CommitToken, GroupId, ReadLevel,
     client::Ask,
+    effects::{EffectCommand, EffectQuery},
     eventual::{Action, Answered, Failure, Level, Request, SessionToken},
     read_state,
 };
@@ -37,13 +38,17 @@ impl EventualOptions {
         group: GroupId,
         name: &str,
     ) -> Result {
-        if self.is_delete || self.level == Some(Level::All) {
-            let what = if self.is_delete { "`delete`" } else { "the level all" };
+        if self.level == Some(Level::All) {
             let message = format!(
-                "{what} is for groups under `protocol = eventual`, but {name:?} has a protocol \
-                 with a log"
+                "the level all is for groups under `protocol = eventual`, but {name:?} has a \
+                 protocol with a log"
             );
             return Err(Error::new(Code::WrongProtocol, message));
+        }
+        if self.is_delete
+            && let Ask::Command(command) | Ask::Keyed { command, .. } = ask
+        {
+            *command = EffectCommand::deletion(command).to_request();
         }
         check_token(after, group, name)?;
         let Some(session) = &self.after else { return Ok(()) };
@@ -119,7 +124,15 @@ impl Addressee {
 
     /// Splits the key from the operation that follows it.
     fn split_key(&self, operation: &Bytes) -> Result<(String, Bytes)> {
-        if !self.has_keys {
+        let is_scan = matches!(EffectQuery::in_request(operation), Some(EffectQuery::Scan(_)));
+        if !is_scan && consensus_core::replica::GroupCommand::is_encoded_in(operation) {
+            let message = format!(
+                "{:?} is eventually consistent, so it has no streams, timers, messages or transactions",
+                self.name
+            );
+            return Err(Error::new(Code::WrongProtocol, message));
+        }
+        if !self.has_keys || is_scan {
             return Ok((String::new(), operation.clone()));
         }
         let mut rest = operation.strip_prefix(&[0x92]).unwrap_or_default();

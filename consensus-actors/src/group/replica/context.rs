@@ -1,6 +1,9 @@
 //! The parts of its node and its protocol that a replica uses.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    path::PathBuf,
+    sync::{Arc, Weak},
+};
 
 use actix::Addr;
 use consensus_core::{
@@ -14,7 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     base::clock::NodeClock,
-    group::{hosted::HostedType, status::GroupStatus, write_pause::WritePause},
+    group::{hosted::HostedType, registry::Groups, status::GroupStatus, write_pause::WritePause},
     net::transport::{FailureDetector, Features, Links, Network, PeerTable, Reports},
     storage::snapshots::{Archive, Workers},
     telemetry::recorder::GroupMetrics,
@@ -41,6 +44,7 @@ pub(crate) struct ReplicaContext {
     pub(crate) name: Arc<str>,
     pub(crate) protocol: Arc<dyn ProtocolHandle>,
     pub(crate) links: Links,
+    pub(crate) groups: Weak<Groups>,
     pub(crate) features: Features,
     pub(crate) failure_detector: FailureDetector,
     pub(crate) network: Arc<dyn Network>,
@@ -91,5 +95,9 @@ impl NodeView for ReplicaContext {
 
     fn is_paused(&self) -> bool {
         self.write_pause.is_on()
+    }
+
+    fn find_group(&self, name: &str, key: Option<&str>) -> Option<GroupId> {
+        self.groups.upgrade()?.id_of(name, key)
     }
 }

@@ -22,7 +22,7 @@ use super::{
     snapshots::Snapshots,
 };
 use crate::{
-    answers::KeyReport,
+    answers::{EffectReport, KeyReport},
     base::{
         abort::AbortOnPanic,
         error::{Code, Error, Result},
@@ -33,7 +33,9 @@ use crate::{
             call::{Answer, lacks_leader},
             pending_call::PendingCall,
         },
+        delivery,
         status::ReleaseStatus,
+        streams::watches::Watches,
     },
     net::transport::{Feature, Item, Kind, known_commands},
     storage::{
@@ -73,6 +75,11 @@ pub(crate) struct ReplicaHost {
     /// Whether a warning about slow work was logged.
     has_warned: bool,
     spans: Spans,
+    watches: Watches,
+    /// The time that the status has for the next timer or message.
+    wake_at: Option<Time>,
+    /// When a failed delivery may be logged again.
+    next_warning: Time,
     signed_replies: SignedReplies,
     /// Channels to notify when no caller on this node waits for an answer.
     idle: Vec<oneshot::Sender<()>>,
@@ -105,6 +112,9 @@ impl ReplicaHost {
             is_working: false,
             applied: 0,
             has_warned: false,
+            watches: Watches::default(),
+            wake_at: None,
+            next_warning: Time::ZERO,
             signed_replies: SignedReplies::default(),
             idle: Vec::new(),
             resigning: Vec::new(),
@@ -127,6 +137,7 @@ impl ReplicaHost {
     }
 
     pub(super) fn on_stopped(&mut self) {
+        self.context.group_status.feed.close();
         for caller in self.server.drain_callers() {
             caller.send(Err(Error::stopping(Outcome::Unknown))).ok();
         }
@@ -288,7 +299,11 @@ impl ReplicaHost {
         if !self.effects.is_empty() {
             self.carry_out(now);
         }
-        self.context.group_status.set_calls(self.server.needs_ticks());
+        let are_watches_due = self.context.group_status.feed.has_followers() && self.publish(now);
+        self.context.group_status.set_calls(self.server.needs_ticks() || are_watches_due);
+        if mem::replace(&mut self.wake_at, self.server.wake_at()) != self.wake_at {
+            self.context.group_status.set_wake_at(self.wake_at);
+        }
         while let Some((to, items)) = self.items.pop_first() {
             self.context.links.send(to, items);
         }
@@ -296,6 +311,46 @@ impl ReplicaHost {
             for idle in self.idle.drain(..) {
                 idle.send(()).ok();
             }
+        }
+    }
+
+    /// Passes new events and answers to the streams. Returns whether watched queries are left to run.
+    fn publish(&mut self, now: Time) -> bool {
+        let ReplicaContext { node, group_status: status, clock, .. } = &self.context;
+        if self.server.is_lent() || self.server.is_restoring() {
+            return false;
+        }
+        if self.replica().effects().counter() == 0 && status.membership().is_witness(*node)
+            || self.server.is_stopped()
+        {
+            status.feed.set_without_state();
+            return false;
+        }
+        if !status.feed.publish(self.server.replica()) {
+            return false;
+        }
+        let is_due = self.watches.run(&status.feed, self.server.replica(), clock);
+        self.step(now, Input::Watched);
+        is_due
+    }
+
+    /// Returns the sizes and ages of the tables of effects.
+    pub(crate) fn effect_report(&self) -> EffectReport {
+        let (tables, status) = (self.replica().effects(), &self.context.group_status);
+        let [timer_overdue_ms, message_age_ms] = [tables.timers(), tables.outbox()].map(|list| {
+            list.first().map_or(0, |it| status.voter_time().since(it.time()).as_millis() as u64)
+        });
+        EffectReport {
+            timers: tables.timers().len(),
+            timer_overdue_ms,
+            events: tables.events().len(),
+            streams: status.feed.followers(),
+            messages: tables.outbox().len(),
+            message_age_ms,
+            dead_letters: tables.dead_letters().len(),
+            is_suspended: tables.is_suspended()
+                && (status.has_singletons()
+                    || !self.context.kind.state.effects.commands.is_empty()),
         }
     }
 
@@ -383,6 +438,7 @@ impl ReplicaHost {
                 Effect::DiscardState => self.context.archive.do_send(Discard(self.context.group)),
                 Effect::Free(replica) => (self.context.workers)(Box::new(move || drop(replica))),
                 Effect::MarkDiverged(reason) => self.mark_diverged(&reason),
+                Effect::Deliver(delivery) => self.deliver(*delivery),
                 Effect::Recover(action) => (self.context.recover)(*action),
                 Effect::Note(event) => self.on_event(now, event),
             }
@@ -400,9 +456,44 @@ impl ReplicaHost {
         };
         let answer = match lacks_leader(&result).then(cause).flatten() {
             Some(cause) => Err(Error::without_leader(name, &cause)),
+            None if matches!(result, Err(CallError::Busy { .. }))
+                && self.replica().is_outbox_full() =>
+            {
+                Err(Error::new(
+                    Code::Busy,
+                    format!(
+                        "the outbox of {name:?} is full; see `outbox list`, and mend the recipients"
+                    ),
+                ))
+            }
             None => Answer::from_result(result, *group, name),
         };
         caller.send(answer).ok();
+    }
+
+    fn deliver(&self, sent: server::Delivery) {
+        let Some(groups) = self.context.groups.upgrade().filter(|_| runtime::is_running()) else {
+            return;
+        };
+        let (from, me) = (self.context.group, self.me());
+        runtime::spawn(async move {
+            let result = delivery::deliver(groups, from, &sent).await;
+            me.run(move |host| {
+                if let Err(error) = &result
+                    && let now = host.context.clock.now()
+                    && now >= host.next_warning
+                {
+                    host.next_warning = now + Duration::from_secs(1);
+                    let (group, to, id) = (
+                        &host.context.name,
+                        sent.last.name_text(),
+                        delivery::item_id(from, &sent.last),
+                    );
+                    tracing::warn!(%group, ?to, id, ?error, "a message will be sent again");
+                }
+                host.input(Input::Delivered { id: sent.id, upto: result.unwrap_or(0) });
+            });
+        });
     }
 
     fn send_to_protocol(&mut self, now: Time, input: ProtocolInput) {
@@ -586,6 +677,13 @@ impl ReplicaHost {
 fn refusal_error(name: &str, refusal: Refusal) -> Error {
     match refusal {
         Refusal::Busy(error) => Error::of_call(&error, name),
+        Refusal::Internal(reason) => Error::new(Code::Forbidden, reason),
+        Refusal::NotDeletable => {
+            let message = format!(
+                "callers cannot delete a state of {name:?}; mark its type `#[replica(delete)]`"
+            );
+            Error::new(Code::WrongProtocol, message)
+        }
         Refusal::LongKey(reason) => Error::new(Code::TooLarge, reason),
         Refusal::NoTransactions(node) => {
             let message = format!(

@@ -216,12 +216,13 @@ impl ReplicaHost {
 
     pub(super) fn compute_digest(&mut self) {
         let (Index(index), kind, me) = (self.replica().applied(), self.context.kind, self.me());
+        let effects = self.replica().effects().digest();
         let report = move |state: &dyn AnyState| {
             let compute = || {
                 Some(Box::new(Report {
                     index,
                     schema: (kind.schema)(),
-                    digest: (kind.digest)(state)?,
+                    digest: (kind.digest)(state)?.with_effects(effects),
                 }))
             };
             me.input(Input::DigestComputed(catch_unwind(AssertUnwindSafe(compute)).ok().flatten()));

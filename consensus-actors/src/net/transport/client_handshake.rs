@@ -26,6 +26,9 @@ const KEY_ANSWERS: &str = "key_answers";
 /// The feature of clients that can call an eventual group.
 const EVENTUAL: &str = "eventual";
 
+/// The feature of clients that ask for the size of a family by its name.
+const FAMILIES: &str = "families";
+
 /// The feature of clients that want to know the version of the framework that the group uses.
 const VERSIONS: &str = "versions";
 
@@ -120,6 +123,16 @@ impl Greeting {
         self
     }
 
+    /// Returns the same greeting for a client that may name a family.
+    pub(crate) fn knowing_families(mut self) -> Self {
+        self.features.push(FAMILIES.to_owned());
+        self
+    }
+
+    pub(crate) fn knows_families(&self) -> bool {
+        self.features.iter().any(|feature| feature == FAMILIES)
+    }
+
     pub(super) fn knows_versions(&self) -> bool {
         self.features.iter().any(|feature| feature == VERSIONS)
     }
@@ -143,6 +156,8 @@ enum Answer {
         node: NodeId,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_eventual: bool,
+        #[serde(default, skip_serializing_if = "consensus_core::is_default")]
+        family_size: usize,
     },
     Refused(Refusal),
 }
@@ -204,6 +219,8 @@ pub(crate) struct Host {
     pub(crate) node: NodeId,
     /// Whether the group is an eventual one.
     pub(crate) is_eventual: bool,
+    /// The number of groups, if the client has named a family with logs; otherwise 0.
+    pub(crate) family_size: usize,
 }
 
 /// Greets a node as a client. The inner error is the node's refusal.
@@ -218,9 +235,9 @@ pub(crate) async fn call(
     handshake::send(&mut stream.write, greeting).await?;
     let answer = handshake::receive(&mut stream.read, ANSWER_BYTES_MAX).await?;
     Ok(match handshake::parse(&answer)? {
-        Answer::Admitted { cluster, node, is_eventual } => {
+        Answer::Admitted { cluster, node, is_eventual, family_size } => {
             stream.check_node(node).map_err(io::Error::other)?;
-            Ok(Host { cluster, node, is_eventual })
+            Ok(Host { cluster, node, is_eventual, family_size })
         }
         Answer::Refused(refusal) => Err(refusal),
     })
@@ -265,9 +282,13 @@ pub(super) fn check_cluster(
 /// Accepts a client.
 pub(super) async fn admit(
     stream: &mut Stream,
-    Host { cluster, node, is_eventual }: Host,
+    Host { cluster, node, is_eventual, family_size }: Host,
 ) -> io::Result<()> {
-    handshake::send(&mut stream.write, &Answer::Admitted { cluster, node, is_eventual }).await
+    handshake::send(
+        &mut stream.write,
+        &Answer::Admitted { cluster, node, is_eventual, family_size },
+    )
+    .await
 }
 
 /// Refuses a client, and sends it the reason.

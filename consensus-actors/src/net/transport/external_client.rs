@@ -121,6 +121,11 @@ pub(crate) trait ClientEndpoint: Send + Sync {
     /// Returns whether the group is an eventual one, whose requests have another form.
     fn is_eventual(&self) -> bool;
 
+    /// Returns the number of groups, if the client has named a family with logs.
+    fn family_size(&self) -> usize {
+        0
+    }
+
     /// Returns the version of the framework that the group uses.
     fn framework_version(&self) -> u32;
 

@@ -224,6 +224,7 @@ impl Port {
                     cluster: cluster.to_string(),
                     node: *node,
                     is_eventual: endpoint.is_eventual(),
+                    family_size: endpoint.family_size(),
                 };
                 client_handshake::admit(&mut stream, host).await?;
                 let answers = Arc::clone(&self.answers);

@@ -67,7 +67,6 @@ use actix::{Addr, ArbiterHandle, Context, ResponseFuture};
 use consensus_core::{
     Keyed, NodeId, StateMachine,
     client::{Admin, Ask},
-    eventual::Mergeable,
 };
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
@@ -253,10 +252,10 @@ impl<S: StateMachine> Client<S> {
         self.start(keyed_command_request(key, &command.into()))
     }
 
-    /// Deletes the state in an eventual group: see [`Delete`](crate::eventual::Delete).
+    /// Deletes the state: see [`Delete`](crate::eventual::Delete).
     pub fn delete(&self) -> Call<()>
     where
-        S: Mergeable,
+        S: super::Deletable,
     {
         self.start(Ok(Ask::Command(bytes::Bytes::new()))).with_eventual(|it| it.is_delete = true)
     }

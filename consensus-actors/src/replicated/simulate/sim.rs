@@ -38,6 +38,9 @@ const RUNS_FOR_ALL_FAULTS: u64 = 50;
 ///
 /// Commands marked `#[command(tx)]` are also sent in transactions with several calls.
 ///
+/// Timers must fire once, subscribers must get each event, and messages must arrive in order.
+/// Timers that are due after the run are fired at its end.
+///
 /// [`simulate`](macro@crate::simulate) turns a simulation into a test. Without the macro:
 ///
 /// ```
@@ -292,6 +295,7 @@ impl<S: Replicated> Sim<S> {
         for protocol in &self.protocols {
             let checked = protocol.check_group(self.nodes, S::TRUSTED_FIELD);
             let checked = checked.and_then(|()| protocol.machine_of(S::NAME, S::MERGE).map(drop));
+            let checked = checked.and_then(|()| protocol.check_effects(S::EFFECTS));
             checked.map_err(|reason| format!("{}: {reason}", self.title()))?;
             let runs = Runs { protocol: *protocol, plan: &plan, operations: &self.operations };
             match one {

@@ -3,11 +3,19 @@
 
 pub(crate) mod shared_disk;
 
-use std::{io, sync::Arc, thread::JoinHandle, time::Duration};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread::JoinHandle,
+    time::Duration,
+};
 
 use actix::Actor;
 use consensus_core::{
-    NodeId,
+    NodeId, WallTime,
     identity::{Greeting, Process},
     journal::Recovered,
     sorted::SortedMap,
@@ -17,7 +25,8 @@ use tokio::sync::oneshot;
 use crate::{
     api::builder::NodeBuilder,
     base::{
-        clock::{NodeClock, NodeTimeSource},
+        clock::{NodeClock, NodeTimeSource, TimeSource},
+        duration::IntoDuration,
         error::{Code, Error, Result},
     },
     net::{
@@ -66,8 +75,27 @@ use crate::{
 #[derive(Debug)]
 pub struct MemoryCluster {
     nodes: Vec<Node>,
+    clocks: Arc<Clocks>,
     stop: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// The clocks of the machine, and the milliseconds that are added to the wall clock.
+#[derive(Debug, Default)]
+struct Clocks(AtomicU64);
+
+impl TimeSource for Clocks {
+    fn wall(&self) -> WallTime {
+        NodeTimeSource.wall() + self.skipped()
+    }
+
+    fn since_boot(&self) -> Option<Duration> {
+        NodeTimeSource.since_boot()
+    }
+
+    fn skipped(&self) -> Duration {
+        Duration::from_millis(self.0.load(Ordering::Relaxed))
+    }
 }
 
 impl MemoryCluster {
@@ -95,16 +123,31 @@ impl MemoryCluster {
             .collect::<Result<_>>()?;
         let (started, start) = std::sync::mpsc::channel();
         let (stop, stopped) = oneshot::channel::<()>();
+        let clocks = Arc::new(Clocks::default());
+        let of_nodes = Arc::clone(&clocks);
         let thread =
             std::thread::Builder::new().name("consensus-memory".to_owned()).spawn(move || {
                 actix_rt::System::new().block_on(async move {
-                    started.send(run(settings)).ok();
+                    started.send(run(settings, &of_nodes)).ok();
                     stopped.await.ok();
                 });
             })?;
         let shared = start.recv().map_err(|_| Error::stopping(consensus_core::Outcome::NotApplied));
         let nodes = shared?.into_iter().map(|shared| Node { shared: shared.into() }).collect();
-        Ok(Self { nodes, stop: Some(stop), thread: Some(thread) })
+        Ok(Self { nodes, clocks, stop: Some(stop), thread: Some(thread) })
+    }
+
+    /// Moves the wall clocks of all nodes forward: `cluster.advance("1h")`. Timers that are due then
+    /// fire within a second.
+    ///
+    /// # Errors
+    /// [`Code::InvalidArgument`] if the text is not a duration.
+    pub fn advance(&self, by: impl IntoDuration) -> Result {
+        self.clocks.0.fetch_add(
+            crate::base::duration::bounded(by.into_duration()?).as_millis() as u64,
+            Ordering::Relaxed,
+        );
+        Ok(())
     }
 
     /// Returns the nodes, in the order of their ids.
@@ -138,7 +181,7 @@ impl Drop for MemoryCluster {
 }
 
 /// Starts the nodes' actors on this thread, each with links to the others.
-fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
+fn run(settings: Vec<crate::config::Settings>, clocks: &Arc<Clocks>) -> Vec<Arc<Shared>> {
     let ids: Vec<_> = settings.iter().map(|settings| settings.id).collect();
     let failure_detectors: SortedMap<_, _> =
         ids.iter().map(|id| (*id, FailureDetector::new(Duration::MAX))).collect();
@@ -149,7 +192,7 @@ fn run(settings: Vec<crate::config::Settings>) -> Vec<Arc<Shared>> {
             let failure_detector = failure_detectors.get(&node).cloned();
             let failure_detector = failure_detector.expect("each node has one");
             let links = Links::in_process(node, &failure_detectors);
-            let time = NodeClock::start(Arc::new(NodeTimeSource));
+            let time = NodeClock::start(Arc::clone(clocks) as _);
             // These nodes have no disks, and send no greetings.
             let disks = Disks::new(Greeting { process: Process(0), began: 0 }, SortedMap::new());
             let identity = Identity {

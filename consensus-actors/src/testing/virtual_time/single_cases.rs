@@ -289,6 +289,7 @@ fn start_replica(node: NodeId, protocol: &Arc<Tickets>) -> Addr<Replica<NameList
     let clock = NodeClock::start(Arc::new(FixedTime));
     let kind = crate::group::hosted::HostedType::of::<NameList>();
     let context = ReplicaContext {
+        groups: Default::default(),
         node,
         group: GroupId(1),
         name: "name_list".into(),

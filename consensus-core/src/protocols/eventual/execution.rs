@@ -19,6 +19,7 @@ use crate::{
     contract::{log::Index, process::Ticket},
     state::{
         dot::{Dot, Writer},
+        effects::{EffectQuery, KeyRange},
         replica::{SCOPED_KEYS_FROM, scoped_to_state, unquoted},
         state_machine::Cx,
     },
@@ -147,10 +148,29 @@ impl Replica {
         let Action::Query(query) = &call.request.action else { return };
         let record = self.store.record(&call.key);
         out.push(Effect::Ran(call.ticket, None));
-        match self.config.machine.answer(&record, query) {
+        let answer = match EffectQuery::in_request(query) {
+            Some(EffectQuery::Scan(range)) => self.scan(&range),
+            Some(_) | None => self.config.machine.answer(&record, query),
+        };
+        match answer {
             Ok(reply) => self.answer_when_durable(&call, self.answered(&call, reply, record), out),
             Err(failure) => self.answer(call.ticket, Err(failure), out),
         }
+    }
+
+    /// Lists the keys for which this replica has data.
+    fn scan(&self, range: &KeyRange) -> Result<Bytes, Failure> {
+        let keys = self.store.states.range(key_of(STATE, range.first().as_bytes())..);
+        let answer = |key: &str| {
+            let record = self.store.record(&key_of(STATE, key.as_bytes()));
+            record.items.values().any(Item::is_live).then(|| match &range.query {
+                Some(query) => self.config.machine.answer(&record, query),
+                None => Ok(Bytes::new()),
+            })
+        };
+        Ok(to_compact(
+            &range.page(&mut keys.filter_map(|key| str::from_utf8(key.get(1..)?).ok()), &answer)?,
+        ))
     }
 
     /// Runs a command, or a delete, unless this replica has the change of an earlier attempt.

@@ -92,6 +92,8 @@ pub(super) struct Stored {
 pub(super) struct Store {
     records: BTreeMap<Position, Stored>,
     hashes: Table<u64, u64>,
+    /// The keys of states, in their own order.
+    pub(super) states: BTreeSet<Bytes>,
     /// The keys whose records later rounds can make smaller, or remove.
     pub(super) pending: BTreeSet<Position>,
     pub(super) bytes: usize,
@@ -132,11 +134,17 @@ impl Store {
             stored.map_or((0, 0, 0), |it| (it.digest, key.len() + it.bytes.len(), is_attempt))
         };
         let added = measure(new.as_ref());
+        let name = position.1.clone();
         let old = match new {
             Some(new) => self.records.insert(position, new),
             None => self.records.remove(&position),
         };
         let removed = measure(old.as_ref());
+        if added.1 == 0 {
+            self.states.remove(&name);
+        } else if old.is_none() && name.first() == Some(&STATE) {
+            self.states.insert(name);
+        }
         self.bytes = self.bytes + added.1 - removed.1;
         self.attempts = self.attempts + added.2 - removed.2;
         for number in (0..=KEPT_DEPTH).map(|depth| Branch::of(hash, depth).number()) {

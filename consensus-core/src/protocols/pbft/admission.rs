@@ -9,6 +9,7 @@ use super::{
     state::State,
 };
 use crate::state::{
+    effects::EffectCommand,
     replica,
     replica::{BodyRef, EnvelopeRef, GroupCommand, KEY_BYTES_MAX},
 };
@@ -78,6 +79,18 @@ impl State {
             && match GroupCommand::in_entry(entry) {
                 None => true,
                 Some(GroupCommand::Raise { .. } | GroupCommand::Transaction(_)) => is_replica,
+                Some(GroupCommand::Effect(command)) => match command {
+                    EffectCommand::Delete(_) | EffectCommand::Fenced { .. } => true,
+                    EffectCommand::Fire { .. }
+                    | EffectCommand::Claim(_)
+                    | EffectCommand::Resume => is_replica,
+                    // One faulty replica could forge a message, or suppress a timer.
+                    EffectCommand::Deliver { .. }
+                    | EffectCommand::Acknowledge(_)
+                    | EffectCommand::CancelTimer { .. }
+                    | EffectCommand::RetryLetter(_)
+                    | EffectCommand::DropLetter(_) => false,
+                },
                 Some(GroupCommand::KeyLifetime(it)) => {
                     is_replica && it == self.config.byzantine.key_lifetime
                 }

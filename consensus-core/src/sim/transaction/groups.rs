@@ -58,6 +58,10 @@ const NODE: NodeId = NodeId::new(1).expect("1 is an id");
 struct OwnClock(WallTime);
 
 impl NodeView for OwnClock {
+    fn find_group(&self, _: &str, _: Option<&str>) -> Option<GroupId> {
+        None
+    }
+
     fn clocks(&self, _: Time) -> ClockReading {
         ClockReading { wall: self.0, steady: self.0 }
     }

@@ -54,6 +54,14 @@ impl StateDigest {
         self
     }
 
+    /// Adds the digest of the group's timers, events and messages.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_effects(mut self, digest: Option<u64>) -> Self {
+        self.fields.extend(digest.map(|it| ("timers, events or messages".to_owned(), it)));
+        self
+    }
+
     /// Returns the names of the fields that differ.
     pub(super) fn differences(&self, other: &Self) -> Vec<String> {
         let names: BTreeSet<_> = self.fields.keys().chain(other.fields.keys()).collect();

@@ -8,6 +8,7 @@ use crate::{
     base::codec::Decode,
     contract::membership::{Membership, voters::NodeId},
     state::{
+        effects::EffectCommand,
         replica::{
             AnyState, Batch, Commands, Decoded, EnvelopeRef, GroupCommand, KEY_SETTINGS_FROM,
             Mutant, Replica, Typed,
@@ -170,14 +171,19 @@ impl Releases {
     }
 }
 
-/// Checks a user's command, or each command of a transaction. Other commands of the framework need
-/// no check.
-fn check_each<E>(command: &[u8], mut check: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
+/// Checks each of the user's commands in a request.
+pub(crate) fn check_each<E>(
+    command: &[u8],
+    mut check: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
     if !GroupCommand::is_encoded_in(command) {
         return check(command);
     }
     if let Some(mut batch) = Batch::in_command(command) {
         return batch.try_for_each(check);
+    }
+    if let Some(effect) = EffectCommand::in_request(command) {
+        return effect.commands().into_iter().try_for_each(check);
     }
     let Ok(GroupCommand::Transaction(transaction)) =
         GroupCommand::decode_all(Bytes::copy_from_slice(command))

@@ -43,6 +43,7 @@ use std::{
 use bytes::Bytes;
 use serde::de::IgnoredAny;
 
+pub(crate) use self::duties::check_each;
 pub use self::duties::{Duty, NotAdmitted};
 use crate::{
     base::{

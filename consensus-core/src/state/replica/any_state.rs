@@ -25,6 +25,7 @@ use crate::{
     },
     contract::{process::GroupId, read::ReadLevel},
     state::{
+        effects::Options,
         state_machine::{Cx, Key, StateError, StateMachine},
         transaction::{Call, Parts},
     },
@@ -49,6 +50,8 @@ pub struct StateType {
     /// Returns whether the program can read entries. It does not depend on a group's state, so all
     /// replicas of a release agree (PBFT-P14).
     pub can_read: fn(&[Bytes]) -> bool,
+    /// What the macros know about the effects of the commands.
+    pub effects: Options,
     pub(crate) fields: &'static [&'static str],
     pub(crate) default_fields: fn() -> Vec<&'static str>,
     pub(crate) field_since: fn(&str) -> u32,
@@ -56,7 +59,7 @@ pub struct StateType {
     /// Adds to an error the field of an encoded state that cannot be read.
     pub(crate) locate: fn(&mut dyn Read, StateError) -> StateError,
     pub(crate) default: fn() -> Box<dyn AnyState>,
-    pub(super) is_family: bool,
+    pub(crate) is_family: bool,
     pub(super) since: fn(&str) -> u32,
     /// Creates the place for a single command, or for a batch of so many.
     pub(super) commands: fn(Option<usize>) -> Box<dyn Commands>,
@@ -73,6 +76,7 @@ impl StateType {
                 read_level: S::read_level,
                 is_transactional: S::is_transactional,
                 can_read: can_read::<S>,
+                effects: S::EFFECTS,
                 fields: S::FIELDS,
                 default_fields: S::default_fields,
                 field_since: S::field_since,
@@ -138,6 +142,13 @@ pub trait AnyState: Any + Send {
     fn answer_encoded(&self, query: &[u8], is_locked: Option<&dyn Fn(&Parts) -> bool>) -> Reply;
     /// [`StateMachine::withhold`].
     fn keep_fields(&mut self, kept: &[String]);
+    /// Ends a command, after [`keep_fields`](Self::keep_fields): removes its state if it has deleted
+    /// that, or has left a new key in the default state.
+    fn end_command(&mut self, cx: &mut Cx);
+
+    /// Returns the keys of a family from `first` on.
+    fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_>;
+
     /// Returns how many idempotency keys the state itself stores.
     fn own_keys(&self, now: WallTime) -> usize;
     /// Returns whether the first command adds such a key.
@@ -216,6 +227,20 @@ impl<S: StateMachine> AnyState for S {
 
     fn keep_fields(&mut self, kept: &[String]) {
         self.withhold(kept);
+    }
+
+    fn end_command(&mut self, cx: &mut Cx) {
+        let is_new_key = std::mem::take(&mut cx.collected.is_new_key);
+        if cx.collected.take_deletion(cx.time()) {
+            self.delete_state(&cx.collected.key);
+        } else if is_new_key && cx.collected.counter.is_some() {
+            // A state that cannot be encoded stays.
+            catch_unwind(AssertUnwindSafe(|| self.drop_default_state())).ok();
+        }
+    }
+
+    fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_> {
+        self.state_keys(first)
     }
 
     fn own_keys(&self, now: WallTime) -> usize {

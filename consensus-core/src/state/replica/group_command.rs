@@ -11,20 +11,21 @@ use bytes::Bytes;
 use crate::{
     base::{
         codec::{
-            Decode, DecodeError, Encode, put_bytes, put_u32, put_u64, take_bytes, take_u8,
-            take_u32, take_u64,
+            Decode, DecodeError, Encode, from_compact, put_bytes, put_u32, put_u64, take_bytes,
+            take_u8, take_u32, take_u64, to_compact,
         },
         time::WallTime,
     },
     contract::log::Index,
     state::{
+        effects::EffectCommand,
         replica::{Batch, EnvelopeRef, Versions},
         transaction::TransactionCommand,
     },
 };
 
 /// The first byte of an encoded [`GroupCommand`].
-pub(super) const MARK: u8 = 0xc1;
+pub(crate) const MARK: u8 = 0xc1;
 
 /// The maximum number of fields in [`GroupCommand::Raise`]; no struct has so many.
 const FIELDS_MAX: usize = 1 << 16;
@@ -56,6 +57,8 @@ pub enum GroupCommand {
     Transaction(TransactionCommand),
     /// Idempotency keys are kept for this time from now on, also those that are stored already.
     KeyLifetime(Duration),
+    /// An entry about timers, messages, singletons or deletion.
+    Effect(EffectCommand),
 }
 
 impl GroupCommand {
@@ -102,6 +105,10 @@ impl Encode for GroupCommand {
                 out.push(7);
                 put_u64(out, lifetime.as_millis() as u64);
             }
+            Self::Effect(command) => {
+                out.push(EffectCommand::TAG);
+                out.extend_from_slice(&to_compact(command));
+            }
             Self::Transaction(command) => {
                 out.push(4);
                 command.encode(out);
@@ -125,6 +132,7 @@ impl Decode for GroupCommand {
             4 => TransactionCommand::decode(input).map(Self::Transaction),
             // The tags 5 and 6 are those of batches.
             7 => Ok(Self::KeyLifetime(Duration::from_millis(take_u64(input)?))),
+            EffectCommand::TAG => from_compact(&std::mem::take(input), "command").map(Self::Effect),
             tag => Err(DecodeError::UnknownTag { what: "command of the framework", tag }),
         }
     }

@@ -9,7 +9,10 @@ use super::{
 };
 use crate::{
     base::{hash::keyed_digest, time::WallTime},
-    state::keyed::split_key,
+    state::{
+        effects::EffectCommand,
+        keyed::{split_key, with_key},
+    },
 };
 
 impl<S: AnyState + ?Sized> Replica<S> {
@@ -23,13 +26,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.keys.usage(now.max(self.now), self.key_lifetime)
     }
 
-    /// Returns about how much memory the idempotency keys take. Copies of the replica share it.
+    /// Returns about how much memory idempotency keys and effects take. Copies share it.
     pub fn key_bytes(&self) -> usize {
-        self.keys.bytes()
+        self.keys.bytes() + self.effects.encoded_bytes()
     }
 
     pub(crate) fn saved_key_bytes(&self) -> usize {
-        self.keys.encoded_bytes()
+        self.keys.encoded_bytes() + self.effects.encoded_bytes()
     }
 
     pub(super) fn expire_keys(&mut self) {
@@ -45,6 +48,15 @@ impl<S: AnyState + ?Sized> Replica<S> {
         execute: impl FnOnce(&mut Self) -> Reply,
     ) -> Reply {
         self.expire_keys();
+        // A repeat may have a later token. A deletion counts as a command to its state.
+        let inner = match EffectCommand::in_request(command) {
+            Some(EffectCommand::Fenced { command, .. }) => Some(command.to_vec()),
+            Some(EffectCommand::Delete(state)) => Some(with_key(&state, &[])),
+            Some(_) | None => None,
+        };
+        let (command, digest) = inner
+            .as_deref()
+            .map_or((command, digest), |it| (it, twox_hash::XxHash3_128::oneshot(it)));
         let key = self.stored_key(key, command);
         if let Some(reply) = self.first_reply(&key, digest, command)
             && !self.bugs.has(Mutant::KeyExecutedAgain)
@@ -52,7 +64,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return reply;
         }
         let reply = execute(self);
-        if reply == Err(Rejection::Locked) {
+        if matches!(reply, Err(Rejection::Locked | Rejection::Fenced)) {
             return reply;
         }
         match self.versions.framework < KEYS_STAY_FROM {

@@ -18,6 +18,8 @@
 mod any_state;
 mod batch;
 mod commands;
+mod effect_commands;
+mod effect_queries;
 mod envelope;
 mod group_command;
 mod key_log;
@@ -44,6 +46,7 @@ pub use commands::{Commands, Decoded};
 pub use envelope::{Body, Envelope, RequestId, STAMP_AGE_MAX, SessionId};
 pub(crate) use envelope::{BodyRef, EnvelopeRef};
 pub use group_command::GroupCommand;
+pub(crate) use group_command::MARK;
 pub use keys::{
     KEY_BYTES_MAX, KEY_LIFETIME, KEY_SETTINGS_FROM, KEYS_MAX, KeyUsage, LONG_REPLIES_BYTES_MAX,
     SCOPED_KEYS_FROM, SHORT_REPLY_BYTES,
@@ -75,6 +78,7 @@ use crate::{
         process::GroupId,
     },
     state::{
+        effects::{EFFECTS_FROM, Tables},
         state_machine::Cx,
         transaction::{Parts, TransactionTable},
     },
@@ -105,6 +109,7 @@ pub struct Replica<S: ?Sized> {
     passed_over: BTreeSet<Index>,
     stopped: Option<Box<Stopped>>,
     transactions: TransactionTable,
+    effects: Tables,
     /// Whether the part that a command changes is noted. Otherwise each command counts as a change
     /// of the whole state, for transactions that read it.
     notes_parts: bool,
@@ -142,6 +147,7 @@ impl Replica<()> {
             passed_over: BTreeSet::new(),
             stopped: None,
             transactions: TransactionTable::default(),
+            effects: Tables::default(),
             notes_parts: state_type.has_transactions(),
             scratch: Vec::new(),
             bugs: Bugs::default(),
@@ -165,6 +171,7 @@ impl Replica<()> {
             passed_over: self.passed_over,
             stopped: self.stopped,
             transactions: self.transactions,
+            effects: self.effects,
             notes_parts: self.notes_parts,
             scratch: self.scratch,
             bugs: self.bugs,
@@ -195,6 +202,7 @@ impl AnyReplica {
             passed_over: self.passed_over.clone(),
             stopped: self.stopped.clone(),
             transactions: self.transactions.clone(),
+            effects: self.effects.clone(),
             notes_parts: self.notes_parts,
             scratch: Vec::new(),
             bugs: self.bugs,
@@ -239,6 +247,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[cfg(feature = "mutants")]
     pub(crate) fn set_bugs(&mut self, bugs: Bugs<Mutant>) {
         (self.bugs, self.sessions.bugs, self.keys.bugs) = (bugs, bugs, bugs);
+        self.effects.bugs = bugs;
     }
 
     /// Returns the type of the state machine.
@@ -460,10 +469,14 @@ impl<S: AnyState + ?Sized> Replica<S> {
             false => self.versions.program,
         };
         let mut cx = Cx::new(self.group, self.applied, self.now).with_version(version);
+        cx.collected.counter = self.counter();
         // The first framework version accepts replies that decode to another value.
         let is_checked = self.versions.framework >= 1;
         let reply = self.machine.apply_first(commands, &mut cx, is_checked, out);
         self.withhold_fields();
+        if cx.collected.is_used || cx.collected.is_new_key {
+            self.end_command(&mut cx);
+        }
         reply
     }
 
@@ -489,6 +502,10 @@ impl<S: AnyState + ?Sized> Replica<S> {
                     self.keys.unquote();
                 }
                 self.note_former_homes(to.framework);
+                if !self.knows_effects() && to.framework >= EFFECTS_FROM {
+                    // The group may come from a backup whose cluster has gone on to draw numbers.
+                    self.effects.numbers.counter = self.applied.0;
+                }
                 if to.program > self.versions.program || self.fields.is_empty() {
                     self.fields = fields;
                 }
@@ -519,8 +536,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 self.expire_keys();
                 encode_reply(&mut self.scratch, &(), true)
             }
+            GroupCommand::Effect(command) => self.execute_effect_command(command),
             GroupCommand::Transaction(command) => {
                 let reply = self.execute_transaction(command);
+                self.effects
+                    .store(self.transactions.take_effects(), self.state_type.effects.events);
                 self.withhold_fields();
                 reply
             }

@@ -7,7 +7,12 @@ crate::base::bug_switch::mutants! {
         seldom AcknowledgedRequestExecuted | AdvanceAgesKeys | KeyGoesWithReply
             | BatchBeforeRaise | IndexShared | BatchPassesLock | BatchReplyUnbounded
         | KeyLimitIgnored | DivergedServes | KeyedBatchBeforeRaise | KeyLifetimeNotSaved
-        | LeaderAloneSetsKeyLifetime | NewLeaderStampsAlone;
+        | LeaderAloneSetsKeyLifetime | NewLeaderStampsAlone
+        | EffectsBeforeRaise | TimersNotSaved | TimerFiresEarly | CancelledTimerFires
+        | LockedTimerLost | TimersBeforeRenewals | DeleteKeepsTimers | CursorPassesEvents
+        | DroppedEventsForgotten | CounterNotRaised | OldTokenAccepted | MessageAppliedAgain
+        | DeliveriesForgotten | FailedDeliveryAcknowledged | SendersShareRevision
+        | DeliveryPassesLock | RefusedMessageLost | FollowerCallsSink;
 
     /// Time in the log follows the clock of the node that stamped the entry, even backwards.
     TimeGoesBack = "time-goes-back", "time_never_goes_back",
@@ -141,4 +146,94 @@ crate::base::bug_switch::mutants! {
     #[doc(hidden)]
     NewLeaderStampsAlone = "new-leader-stamps-alone", "first_entry_follows_the_clocks_of_the_voters",
         "a new leader's first entry is stamped by the clocks of a majority";
+    /// A command with effects is applied before the group stores effects.
+    #[doc(hidden)]
+    EffectsBeforeRaise = "effects-before-raise",
+        "effects_wait_for_all_members",
+        "no effect is lost during a rolling update";
+    /// Snapshots have no timers.
+    #[doc(hidden)]
+    TimersNotSaved = "timers-not-saved",
+        "timer_survives_its_leader_and_restarts",
+        "a timer fires unless it is cancelled";
+    /// An entry fires timers whatever the time in the log is.
+    #[doc(hidden)]
+    TimerFiresEarly = "timer-fires-early",
+        "stalled_leader_cannot_expire_a_renewed_lease",
+        "no timer fires early";
+    /// A timer fires although an earlier one of the same entry has cancelled it.
+    #[doc(hidden)]
+    CancelledTimerFires = "cancelled-timer-fires",
+        "cancelled_timer_never_fires",
+        "a cancelled timer does not fire";
+    /// A timer is removed although its state is locked.
+    #[doc(hidden)]
+    LockedTimerLost = "locked-timer-lost",
+        "timer_waits_for_a_lock",
+        "a timer waits for a transaction";
+    /// A new leader fires timers at once.
+    #[doc(hidden)]
+    TimersBeforeRenewals = "timers-before-renewals",
+        "waiting_renewal_precedes_the_expiry",
+        "calls that waited for an election come before timers";
+    /// Deleting a state leaves its timers.
+    #[doc(hidden)]
+    DeleteKeepsTimers = "delete-keeps-timers",
+        "deleted_key_has_no_state_and_no_timers",
+        "a deleted key has no timers";
+    /// A full page of events claims to reach the last revision.
+    #[doc(hidden)]
+    CursorPassesEvents = "cursor-passes-events",
+        "pages_of_events_have_no_gaps",
+        "a subscriber gets all events after its cursor";
+    /// Snapshots do not say which events were dropped.
+    #[doc(hidden)]
+    DroppedEventsForgotten = "dropped-events-forgotten",
+        "dropped_events_are_reported",
+        "a subscriber learns of events that it has missed";
+    /// A restored group goes on with the counter of its backup.
+    #[doc(hidden)]
+    CounterNotRaised = "counter-not-raised",
+        "restore_raises_numbers_and_suspends",
+        "the numbers of a key rise";
+    /// A fenced command is applied with any token.
+    #[doc(hidden)]
+    OldTokenAccepted = "old-token-accepted",
+        "old_token_is_refused",
+        "no old fencing token takes effect";
+    /// A repeated delivery is applied again.
+    #[doc(hidden)]
+    MessageAppliedAgain = "message-applied-again",
+        "message_is_applied_once_although_answers_are_lost",
+        "a message is applied once";
+    /// Snapshots do not say which messages were delivered.
+    #[doc(hidden)]
+    DeliveriesForgotten = "deliveries-forgotten",
+        "message_is_applied_once_although_answers_are_lost",
+        "a message is applied once after a restart";
+    /// Messages are acknowledged whatever their delivery returns.
+    #[doc(hidden)]
+    FailedDeliveryAcknowledged = "failed-delivery-acknowledged",
+        "failed_delivery_is_repeated",
+        "a message stays until it is applied";
+    /// A recipient keeps one revision for all senders.
+    #[doc(hidden)]
+    SendersShareRevision = "senders-share-revision",
+        "senders_are_told_apart",
+        "no message is mistaken for a repeat";
+    /// A message to a locked state counts as delivered.
+    #[doc(hidden)]
+    DeliveryPassesLock = "delivery-passes-lock",
+        "delivery_stops_at_a_lock",
+        "a message waits for a transaction";
+    /// A message whose command fails is dropped.
+    #[doc(hidden)]
+    RefusedMessageLost = "refused-message-lost",
+        "refused_message_becomes_a_dead_letter",
+        "a refused message is kept";
+    /// Each replica calls sinks, also while it replays the log.
+    #[doc(hidden)]
+    FollowerCallsSink = "follower-calls-sink",
+        "only_the_leader_calls_sinks",
+        "only the leader sends messages";
 }

@@ -18,7 +18,8 @@ use crate::{
         msgpack::{COMMAND_DEPTH_MAX, is_deeper},
     },
     state::{
-        keyed::{STATE_KEY_BYTES_MAX, split_key},
+        effects::EffectCommand,
+        keyed::{STATE_KEY_BYTES_MAX, split_key, with_key},
         state_machine::operation_name,
         transaction::{Call, TransactionCommand, TransactionQuery},
     },
@@ -28,7 +29,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Checks that every replica can apply an entry. Returns the user's commands in it.
     pub(crate) fn check_entry(&self, envelope: &[u8]) -> Result<Option<Box<dyn Commands>>, String> {
         let envelope = EnvelopeRef::read(envelope).map_err(|error| error.to_string())?;
-        envelope.body.command().map_or(Ok(None), |command| self.check_and_decode(command))
+        let Some(command) = envelope.body.command() else { return Ok(None) };
+        if GroupCommand::is_encoded_in(command)
+            && let Some(effect) = EffectCommand::in_request(command)
+        {
+            self.read_effect_command(&effect, envelope.at).map_err(|reason| reason.to_string())?;
+        }
+        self.check_and_decode(command)
     }
 
     pub(super) fn check_and_decode(
@@ -54,6 +61,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             Some(Ok(GroupCommand::Transaction(transaction))) => {
                 return self.check_transaction(&transaction).map(|()| None);
             }
+            Some(Ok(GroupCommand::Effect(effect))) => {
+                return self.check_effect_command(&effect).map(|()| None);
+            }
             Some(_) | None => self.check_limits(command)?,
         }
         match self.read_command(command).map_err(|reason| reason.to_string())? {
@@ -66,6 +76,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
     #[inline]
     pub(super) fn check_limits(&self, command: &[u8]) -> Result<(), String> {
         self.check_version(command)?;
+        self.check_not_internal(command)?;
         self.check_state_keys(command)?;
         if is_deeper(command, COMMAND_DEPTH_MAX) {
             return Err(format!("the command is nested deeper than {COMMAND_DEPTH_MAX} levels"));
@@ -107,6 +118,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 .iter()
                 .try_for_each(|(Call::Command(it) | Call::Query(it))| check(it));
         }
+        if let Some(EffectCommand::Delete(key)) = EffectCommand::in_request(request) {
+            return check(&with_key(&key, &[]));
+        }
         let query = request.strip_prefix(&[MARK]).map(Bytes::copy_from_slice);
         match query.and_then(|query| TransactionQuery::decode_all(query).ok()) {
             Some(query) => query.queries().iter().try_for_each(|it| check(it)),
@@ -145,7 +159,13 @@ impl<S: AnyState + ?Sized> Replica<S> {
             return Ok((envelope, Read::User(commands)));
         }
         let Some(command) = envelope.body.command() else { return Ok((envelope, Read::Session)) };
-        Ok((envelope, self.read_command(command)?))
+        let read = self.read_command(command)?;
+        if let Read::Group(command) = &read
+            && let GroupCommand::Effect(effect) = &**command
+        {
+            self.read_effect_command(effect, envelope.at)?;
+        }
+        Ok((envelope, read))
     }
 
     #[inline]
@@ -171,6 +191,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
 
             GroupCommand::KeyLifetime(_)
             | GroupCommand::Advance { .. }
+            | GroupCommand::Effect(_)
             | GroupCommand::Transaction(_) => {}
         }
         match group_command {
@@ -232,7 +253,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 key.is_some_and(|key| is_full_for(&self.stored_key(key, command)))
             });
         }
-        if let Some(group_command) = group_command(command) {
+        if let Some(group_command) = group_command(command)
+            && !matches!(group_command, Ok(GroupCommand::Effect(_)))
+        {
             let Ok(GroupCommand::Transaction(TransactionCommand::Begin { key, .. })) =
                 group_command
             else {

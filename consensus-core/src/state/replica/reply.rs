@@ -52,6 +52,9 @@ pub enum Rejection {
     /// A transaction has locked what the command or query uses. It must be sent again later.
     #[error("a transaction has locked what the command or query uses")]
     Locked,
+    /// The command has the token of a singleton that another task has taken over.
+    #[error("the fencing token is not the latest one")]
+    Fenced,
 }
 
 impl Rejection {
@@ -66,6 +69,7 @@ impl Rejection {
             | Self::SessionWindow
             | Self::RequestReused
             | Self::KeyReused
+            | Self::Fenced
             | Self::Locked => Outcome::NotApplied,
         }
     }

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! length u32 | tables: group, index, time, sessions, keys, versions, transactions
+//! effects, from version 5 of the framework on
 //! state in named MessagePack
 //! ```
 //!
@@ -35,6 +36,7 @@ use crate::{
         time::WallTime,
     },
     contract::log::Index,
+    state::effects::Tables,
 };
 
 /// The reason why a replica cannot be restored from a snapshot.
@@ -86,6 +88,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// Writes the replica as [`save`](Self::save) does; returns `nils` as updated by the encoder.
     pub(crate) fn write(&self, out: &mut dyn Write, nils: Nils) -> Result<Nils, SaveError> {
         self.write_tables(out)?;
+        if self.knows_effects() {
+            self.effects.write(&self.transactions.counters(), out)?;
+        }
         let nils = self.machine.write_to(out, nils);
         let nils = nils.map_err(|error| SaveError::Unencodable(error.into()))?;
         out.flush()?;
@@ -136,7 +141,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.load_with(input, true)
     }
 
-    /// Reads a snapshot. A replica that only checks it needs no keys, which may take much memory.
+    /// Reads a snapshot. A replica that only checks it needs neither keys nor effects.
     pub(crate) fn load_with(
         &mut self,
         input: &mut dyn Read,
@@ -164,6 +169,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.sessions = Sessions::default();
         self.passed_over.clear();
         self.machine.enter_cluster(index.0);
+        if self.knows_effects() {
+            self.effects.begin_new_cluster(index.0);
+        }
     }
 
     /// Reads everything before the state; returns the version in which the encoding of the state
@@ -186,6 +194,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         if form > self.program.version() {
             let (needed, known) = (form, self.program.version());
             return Err(RestoreError::OtherVersion(StopReason::OlderProgram { needed, known }));
+        }
+        if self.knows_effects() {
+            self.transactions.set_counters(self.effects.read(input, keeps_keys)?);
         }
         Ok(form)
     }
@@ -219,6 +230,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
         let keys = input.limit().saturating_sub(tail.len() as u64);
         io::copy(&mut (&mut input).take(keys), &mut io::sink())?;
         input.read_to_end(&mut former)?;
+        if self.knows_effects() {
+            io::copy(&mut Tables::section(saved)?, &mut io::sink())?;
+        }
         Ok(former == [head, tail].concat())
     }
 
@@ -326,6 +340,7 @@ impl Rejection {
             Self::KeyReused => 8,
             Self::ReplyDropped => 9,
             Self::Locked => 10,
+            Self::Fenced => 11,
         }
     }
 
@@ -341,6 +356,7 @@ impl Rejection {
             8 => Self::KeyReused,
             9 => Self::ReplyDropped,
             10 => Self::Locked,
+            11 => Self::Fenced,
             _ => return None,
         })
     }

@@ -14,6 +14,7 @@ use crate::{
         msgpack::{COMMAND_DEPTH_MAX, is_deeper},
     },
     state::{
+        effects::EffectQuery,
         state_machine::operation_name,
         transaction::{
             Answer, Blocked, Call, KeyHome, KeyState, Mutant, Parts, Position, Site,
@@ -91,6 +92,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
             index: self.applied,
             now: self.now,
             version: self.versions.program,
+            counter: self.counter(),
         };
         let site = Site { position, kept_fields: self.kept_fields.as_deref() };
         let answer = match self.transactions.apply(&mut self.machine, site, command) {
@@ -274,8 +276,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
     /// [`Rejection::Malformed`], [`Rejection::Panicked`], and [`Rejection::Locked`] if a
     /// transaction has locked what the query reads.
     pub fn query(&self, query: &[u8]) -> Reply {
-        if let Some((&MARK, query)) = query.split_first() {
-            return self.answer_transaction(query);
+        if let Some((&MARK, rest)) = query.split_first() {
+            return match EffectQuery::in_request(query) {
+                Some(query) => self.answer_effect_query(query),
+                None => self.answer_transaction(rest),
+            };
         }
         if is_deeper(query, COMMAND_DEPTH_MAX) || self.check_state_keys(query).is_err() {
             return Err(Rejection::Malformed);

@@ -26,6 +26,8 @@ pub(crate) struct Position {
     pub(crate) now: WallTime,
     /// The version of the program that the group uses.
     pub(crate) version: u32,
+    /// The group's counter; `None` before the group has effects.
+    pub(crate) counter: Option<u64>,
 }
 
 /// Where an entry is carried out, and what the group's version of the program knows.
@@ -68,7 +70,7 @@ impl Branch {
     ) -> Result<Self, DecodeError> {
         let (home, expires) = (GroupId(take_u64(input)?), WallTime(take_u64(input)?));
         let (index, now) = (Index(take_u64(input)?), WallTime(take_u64(input)?));
-        let position = Position { group, index, now, version: take_u32(input)? };
+        let position = Position { group, index, now, version: take_u32(input)?, counter: None };
         // The calls are copied, so that they do not keep the whole snapshot in memory.
         let calls = take_list::<Call>(input, CALLS_MAX)?;
         let calls: Vec<Call> = calls.into_iter().map(copied).collect();

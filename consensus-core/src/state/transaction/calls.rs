@@ -8,6 +8,7 @@ use super::{
     command::Call,
 };
 use crate::state::{
+    effects::Collected,
     replica::{AnyState, REPLY_BYTES_MAX, Rejection},
     state_machine::Cx,
 };
@@ -39,9 +40,9 @@ pub(crate) fn carry_out<S: AnyState + ?Sized>(
     state: &mut S,
     Site { position, kept_fields }: Site<'_>,
     calls: &[Call],
-) -> Result<Vec<Bytes>, Answer> {
-    let Position { group, index, now, version } = position;
-    let mut cx = Cx::new(group, index, now).with_version(version);
+) -> Result<(Vec<Bytes>, Collected), Answer> {
+    let Position { group, index, now, version, counter } = position;
+    let mut cx = Cx::new(group, index, now).with_version(version).with_counter(counter);
     let mut replies = Replies::default();
     for call in calls {
         let command = match call {
@@ -55,6 +56,7 @@ pub(crate) fn carry_out<S: AnyState + ?Sized>(
         if let Some(kept) = kept_fields {
             state.keep_fields(kept);
         }
+        state.end_command(&mut cx);
         replies.push(match applied {
             Ok((reply, true)) => {
                 return Err(Answer::Refused { call: replies.list.len() as u32, reply });
@@ -63,5 +65,5 @@ pub(crate) fn carry_out<S: AnyState + ?Sized>(
             Err(rejection) => Err(rejection),
         })?;
     }
-    Ok(replies.list)
+    Ok((replies.list, cx.collected))
 }

@@ -139,6 +139,9 @@ impl LockQueue {
                 Some(GroupCommand::Transaction(command)) => {
                     Lock::of_entry(replica.state_type(), &command)
                 }
+                Some(GroupCommand::Effect(command)) => replica
+                    .parts_awaited_by(&command)
+                    .map(|parts| Lock { parts, holder: None, waits: true }),
                 Some(_) | None => None,
             },
         };

@@ -57,6 +57,12 @@ impl LockTable {
         self.whole.or_else(by_key)
     }
 
+    pub(super) fn first_from<'a>(&'a self, first: &'a str) -> Option<&'a str> {
+        self.whole
+            .map(|_| first)
+            .or_else(|| Some(self.keys.range(Key::new(first)..).next()?.0.as_str()))
+    }
+
     /// Locks parts that are free.
     pub fn lock(&mut self, id: TransactionId, parts: &Parts) {
         match parts {

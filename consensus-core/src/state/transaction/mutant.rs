@@ -1,7 +1,8 @@
 //! Known bugs of transactions across groups.
 
 crate::base::bug_switch::mutants! {
-    pinned by test, "the test", seldom OverrideForgotten | UnreadableBranchSkipped
+    pinned by test, "the test", seldom TrialEffectsKept
+        | OverrideForgotten | UnreadableBranchSkipped
         | FormerClaimReplaced | FormerHomeUnchecked;
 
     // The participant.
@@ -95,4 +96,9 @@ crate::base::bug_switch::mutants! {
     /// A read counts as unchanged although another transaction is about to change it.
     LockedReadAccepted = "transaction-locked-read-accepted", "locked_read_counts_as_changed",
         "what a transaction has read is not locked by another one when it commits";
+    /// The effects of calls are stored when they are tried.
+    #[doc(hidden)]
+    TrialEffectsKept = "trial-effects-kept",
+        "transaction_has_effects_only_at_its_commit",
+        "an aborted transaction has no effects";
 }

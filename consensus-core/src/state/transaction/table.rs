@@ -25,7 +25,10 @@ use crate::{
         time::WallTime,
     },
     contract::{log::Index, process::GroupId},
-    state::replica::{AnyState, StateType},
+    state::{
+        effects::Collected,
+        replica::{AnyState, StateType},
+    },
 };
 
 /// The maximum number of prepared branches, and of decisions that participants have not carried
@@ -52,6 +55,8 @@ pub(crate) struct TransactionTable {
     overrides: BTreeMap<TransactionId, Override>,
     /// It follows from the log since the last restore, and is not saved.
     changes: ChangeTable,
+    /// The effects of the entry that is being applied.
+    effects: Collected,
     bugs: Bugs<Mutant>,
 }
 
@@ -113,6 +118,32 @@ impl TransactionTable {
     /// Returns a transaction that has locked one of these parts.
     pub(crate) fn holder(&self, parts: &Parts) -> Option<TransactionId> {
         self.locks.holder(parts)
+    }
+
+    /// Returns the first locked key from `first` on.
+    pub(crate) fn first_locked<'a>(&'a self, first: &'a str) -> Option<&'a str> {
+        self.locks.first_from(first)
+    }
+
+    pub(crate) fn is_unchanged(&self, parts: &Parts, since: Index) -> bool {
+        self.changes.is_unchanged(parts, since)
+    }
+
+    /// Removes the effects of the entry that was just applied.
+    pub(crate) fn take_effects(&mut self) -> Collected {
+        std::mem::take(&mut self.effects)
+    }
+
+    /// Returns the counter at which each branch was prepared.
+    pub(crate) fn counters(&self) -> Vec<Option<u64>> {
+        self.branches.values().map(|branch| branch.position.counter).collect()
+    }
+
+    pub(crate) fn set_counters(&mut self, counters: Vec<Option<u64>>) {
+        self.branches
+            .values_mut()
+            .zip(counters)
+            .for_each(|(branch, it)| branch.position.counter = it);
     }
 
     /// Notes that a command has changed these parts.
@@ -230,7 +261,7 @@ impl TransactionTable {
             false => carry_out(&mut *state.copy(Some(&parts)), site, &calls),
         };
         let replies = match tried {
-            Ok(replies) => replies,
+            Ok(tried) => self.keep_numbers(tried),
             Err(refusal) => return Ok(refusal),
         };
         self.locks.lock(id, &parts);
@@ -239,6 +270,14 @@ impl TransactionTable {
         let branch = Branch { home, expires, position, parts, calls, replies: replies.clone() };
         self.branches.insert(id, branch);
         Ok(Answer::Accepted { replies })
+    }
+
+    /// Returns the replies of a trial. Its effects are dropped, but the numbers that it has drawn
+    /// stay taken, because the commit gets them again.
+    fn keep_numbers(&mut self, (replies, mut effects): (Vec<Bytes>, Collected)) -> Vec<Bytes> {
+        effects.items.retain(|_| self.bugs.has(Mutant::TrialEffectsKept));
+        self.effects = effects;
+        replies
     }
 
     /// Returns the answer if another transaction has locked one of these parts.
@@ -285,11 +324,11 @@ impl TransactionTable {
                 false => carry_out(&mut *state.copy(Some(&parts)), site, calls),
             };
             let replies = match tried {
-                Ok(replies) => replies,
+                Ok(tried) => self.keep_numbers(tried),
                 Err(refusal) => return Ok(refusal),
             };
             if !leaves_changes {
-                carry_out(state, site, calls).ok();
+                self.effects = carry_out(state, site, calls).unwrap_or_default().1;
             }
             self.changes.note(&parts, position.index);
             replies
@@ -322,7 +361,7 @@ impl TransactionTable {
                 // The parts are as they were when the calls were tried, so the replies are the
                 // same.
                 let prepared = Site { position: branch.position, ..site };
-                carry_out(state, prepared, &branch.calls).ok();
+                self.effects = carry_out(state, prepared, &branch.calls).unwrap_or_default().1;
                 self.changes.note(&branch.parts, site.position.index);
             }
         }

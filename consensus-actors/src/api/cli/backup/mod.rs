@@ -204,7 +204,8 @@ pub(super) fn print_next_steps(dir: &Path, cluster: &str) {
          1. Stop all nodes of the old cluster.\n\
          2. Before you start a node, copy the directory to each node in `peers`.\n\
          3. Start the nodes with `serve`, all with the same release.\n\
-         4. Run `doctor`. Sagas that were under way wait for your order.",
+         4. Run `doctor`. Sagas that were under way wait for your order.\n\
+         5. Unless this is a trial, run `resume`. Timers, sinks and singletons wait for it.",
         dir.display()
     ));
 }

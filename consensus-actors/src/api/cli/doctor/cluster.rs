@@ -79,6 +79,44 @@ fn check_keys(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
     }
 }
 
+fn check_effects(node: &NodeStatus, group: &GroupState, out: &mut Findings) {
+    const LATE_MS: u64 = 60_000;
+    let name = &group.name;
+    let Some(it) = probe(node, name)
+        .and_then(|it| it.effects.as_ref())
+        .filter(|_| group.leader == Some(node.node))
+    else {
+        return;
+    };
+    if it.dead_letters > 0 {
+        out.add(
+            format!("{name} has refused {} messages", it.dead_letters),
+            format!("see `dead-letters list {name}`, and retry or drop them"),
+        );
+    }
+    if it.is_suspended {
+        return out.add(
+            format!("{name} was restored, so its timers, sinks and singletons wait"),
+            "run `resume` once this cluster has taken the place of the old one",
+        );
+    }
+    if it.timer_overdue_ms > LATE_MS {
+        out.add(
+            format!("a timer of {name} is {} s late", it.timer_overdue_ms / 1_000),
+            format!("see `timers list {name}`, `tx list` and the log of node {}", node.node),
+        );
+    }
+    if it.message_age_ms > LATE_MS {
+        out.add(
+            format!("a message of {name} has waited for {} s", it.message_age_ms / 1_000),
+            format!(
+                "see `outbox list {name}`, and the log of node {}, which must have the recipient",
+                node.node
+            ),
+        );
+    }
+}
+
 impl<'a> Cluster<'a> {
     pub(super) fn new(answer: &'a Diagnoses) -> Self {
         let called = &answer.nodes[0];
@@ -108,6 +146,7 @@ impl<'a> Cluster<'a> {
                 self.check_service(node, &group.name, group, out);
                 self.check_state(&node.node, &group.name, group, out);
                 check_keys(node, group, out);
+                check_effects(node, group, out);
             }
         }
         self.check_clocks(out);

@@ -53,8 +53,25 @@ pub(super) enum OperatorVerb {
     AcceptLoss(AcceptLoss),
     /// Calls a command or a query of a group.
     Call(Call),
-    /// Deletes a state of an eventual group.
+    /// Deletes a state, if its type allows that.
     Delete(Delete),
+    /// Lists the keys of a family, each with its answer to a query.
+    Scan(super::scan::Scan),
+    /// Prints the events of a group or a family as they happen.
+    Events(super::streams::Events),
+    /// Prints the answer to a query whenever it changes.
+    Watch(super::streams::Watch),
+    /// Lists and cancels timers.
+    #[command(subcommand)]
+    Timers(super::effects::TimersVerb),
+    /// Lists and drops the messages that have not arrived.
+    #[command(subcommand)]
+    Outbox(super::effects::OutboxVerb),
+    /// Lists, retries and drops the messages that a group has refused.
+    #[command(subcommand)]
+    DeadLetters(super::effects::DeadLettersVerb),
+    /// Lets timers, sinks and singletons run after `backup restore` or `recover`.
+    Resume(super::effects::Resume),
     /// Decides on a value, once for the whole cluster, or shows the decided value.
     Decide(Decide),
     /// Lists and shows sagas, and retries, skips, cancels or abandons them.

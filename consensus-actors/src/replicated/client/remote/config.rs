@@ -33,6 +33,7 @@ pub(super) const TIME_LIMIT: RetryTimes =
 pub(super) const DEFAULT_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The parts that the task is created from.
+#[derive(Clone)]
 pub(crate) struct ClientConfig {
     pub(crate) name: Arc<str>,
     pub(crate) group: GroupId,
@@ -48,19 +49,21 @@ pub(crate) struct ClientConfig {
 }
 
 impl ClientConfig {
-    /// Starts the call `first`, and those that wait in `others`.
+    /// Starts the call `first`, and those that wait in `others`, as far as `pass` returns them.
     pub(super) fn start_calls(
         &self,
         client: &mut Client<Caller>,
         first: PendingCall,
         others: &mut CallReceiver,
         sends_batches: bool,
+        pass: &mut dyn FnMut(PendingCall) -> Option<PendingCall>,
     ) {
         // Calls that come meanwhile get a later reading of the clocks.
         let waiting = others.len();
         let others = iter::from_fn(|| others.try_recv().ok()).take(waiting);
         let clocks = (self.clock.now(), self.clock.wall());
-        for mut call in iter::once(first).chain(others.map(|(call, _permit)| call)) {
+        for mut call in iter::once(first).chain(others.map(|(call, _permit)| call)).filter_map(pass)
+        {
             call.may_batch &= sends_batches;
             self.start_call(client, call, clocks);
         }

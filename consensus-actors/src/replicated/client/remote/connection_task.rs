@@ -21,6 +21,7 @@ use tokio::{
 use super::{
     config::{Caller, ClientConfig, TIME_LIMIT},
     connection::{self, ConnectError, Connection, Event},
+    node_calls::NodeCalls,
 };
 use crate::{
     base::error::Result,
@@ -56,6 +57,7 @@ pub(crate) struct ConnectionTask {
     config: ClientConfig,
     client: Client<Caller>,
     discovery: LeaderDiscovery,
+    node_calls: NodeCalls,
     connection: Connection,
     /// The node that receives queries while the client is not connected to a leader.
     query_target: Option<NodeId>,
@@ -83,6 +85,7 @@ impl ConnectionTask {
         config.greeting = config.greeting.knowing_versions();
         Self {
             client: Client::new(TIME_LIMIT),
+            node_calls: NodeCalls::default(),
             discovery: LeaderDiscovery::new(config.seeds.clone(), config.seed),
             config,
             connection: Connection::Down,
@@ -109,15 +112,16 @@ impl ConnectionTask {
         self.search = Some((found, Instant::now() + crate::base::duration::bounded(deadline)));
         let mut alarm = pin!(sleep_until(Instant::now()));
         let mut open = true;
-        while open || !self.client.is_quiet() {
+        while open || !self.is_quiet() {
             tokio::select! {
                 biased;
                 () = &mut alarm => self.tick(),
                 event = self.connection.next() => self.on_event(event),
                 call = calls.recv(), if open => match call {
                     Some((call, _permit)) => {
-                        let Self { config, client, sends_batches, .. } = &mut self;
-                        config.start_calls(client,call, &mut calls, *sends_batches);
+                        let Self { config, client, sends_batches, node_calls, .. } = &mut self;
+                        let pass = &mut |call| node_calls.start(call);
+                        config.start_calls(client, call, &mut calls, *sends_batches, pass);
                     }
                     None => open = false,
                 },
@@ -133,6 +137,10 @@ impl ConnectionTask {
         }
     }
 
+    fn is_quiet(&self) -> bool {
+        self.client.is_quiet() && self.node_calls.is_empty()
+    }
+
     fn now(&self) -> Time {
         self.config.clock.now()
     }
@@ -140,7 +148,7 @@ impl ConnectionTask {
     /// Returns the time of the next tick.
     fn next_tick(&self) -> Instant {
         let now = Instant::now();
-        if !self.client.is_quiet() {
+        if !self.is_quiet() {
             return now + self.config.tick;
         }
         let later = now + IDLE_TICK;
@@ -152,9 +160,10 @@ impl ConnectionTask {
     fn tick(&mut self) {
         let now = self.now();
         self.client.tick(now, &mut self.effects);
+        self.node_calls.tick();
         self.discovery.tick(now, &mut self.moves);
         let Connection::Up(framed, _) = &self.connection else { return };
-        let silence_max = if self.client.is_quiet() { PROBE_AFTER.1 } else { PROBE_AFTER.0 };
+        let silence_max = if self.is_quiet() { PROBE_AFTER.1 } else { PROBE_AFTER.0 };
         match self.probe_sent_at {
             Some(since) if since.elapsed() > PROBE_TIMEOUT => {
                 self.on_connection_lost(&io::ErrorKind::TimedOut.into());
@@ -217,6 +226,10 @@ impl ConnectionTask {
             match item.kind {
                 Kind::Response => {
                     let Response { attempt, result } = Response::decode_all(item.bytes)?;
+                    if NodeCalls::is_own(attempt) {
+                        self.node_calls.on_answer(attempt, result);
+                        continue;
+                    }
                     let is_lost = |error: &SubmitError| {
                         matches!(error, SubmitError::NotLeader { .. } | SubmitError::NoState { .. })
                     };
@@ -255,6 +268,7 @@ impl ConnectionTask {
                     let ClientConfig { network, greeting, .. } = &self.config;
                     let attempt = connection::connect(network, address.clone(), greeting);
                     self.connection = Connection::Connecting(attempt);
+                    self.node_calls.on_connection_ended();
                     self.address = address;
                 }
                 Move::Route(leader) => {
@@ -299,6 +313,13 @@ impl ConnectionTask {
     fn write(&mut self) {
         let Self { connection, waiting, config, .. } = self;
         let Some(framed) = connection.writable() else { return };
+        // Such a request may wait long. The node would count the rest of its frame for that time.
+        if self.client.leader().is_some()
+            && let Some(request) = self.node_calls.next_request()
+        {
+            return framed
+                .write_frame(|body| put_item(body, config.group, Kind::Request, &request));
+        }
         if waiting.is_empty() {
             if mem::take(&mut self.needs_cluster_info) {
                 framed.write_frame(|_| {});

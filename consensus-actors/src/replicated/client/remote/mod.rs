@@ -36,6 +36,7 @@ mod config;
 mod connection;
 mod connection_task;
 mod eventual_task;
+mod node_calls;
 mod replica_link;
 mod signing_task;
 
@@ -58,9 +59,10 @@ use crate::{
     config::{
         constants::CLIENT_KEY,
         node_names::{NODE_NAME_DEFAULT, NodeNames},
+        sharding::group_name,
         table::{TLS_DIR, TLS_NODE_NAME},
     },
-    group::calls::pending_call::{CallReceiver, CallSender},
+    group::calls::pending_call::{CallSender, RemoteGroup},
     net::{
         keys::Keys,
         tls::Tls,
@@ -178,44 +180,76 @@ impl<S: Replicated> Connecting<S> {
         self
     }
 
-    /// Starts the thread of a client, and waits until it has found its group.
-    async fn connect(self, is_family: bool) -> Result<Arc<CallSender>> {
+    /// Connects to the group, or to each group of the family.
+    async fn connect(self, is_family: bool) -> Result<Vec<Arc<CallSender>>> {
         let network = tls_stream::network(self.read_certificates()?.as_ref());
         let (keys, deadline) = (self.read_keys()?, self.deadline?);
         if self.addresses.is_empty() {
             let message = "a client needs the address of at least one node's peer port";
             return Err(Error::new(Code::Config, message));
         }
-        let seed = getrandom::u64().map_err(io::Error::other)?;
         let greeting = Greeting::of(&self.group, S::NAME, S::INTERFACE, S::optional_arguments)
             .for_cluster(self.cluster);
-        let group = GroupId::named(&self.group);
-        let (name, seeds) = (self.group.as_str().into(), self.addresses);
-        let (calls, receiver) = CallSender::new();
-        let (found, result) = oneshot::channel();
-        let config = move || ClientConfig {
-            name,
-            group,
-            seeds,
-            seed,
+        let config = ClientConfig {
+            name: self.group.as_str().into(),
+            group: GroupId::named(&self.group),
+            seeds: self.addresses,
+            seed: getrandom::u64().map_err(io::Error::other)?,
             greeting,
             network,
             clock: NodeClock::start(Arc::new(MachineTimeSource)),
             tick: TICK,
         };
+        let (is_keyed, is_mergeable) = (S::IS_KEYED, S::MERGE.is_some());
+        let found = Search { config, keys, deadline, is_family, is_keyed, is_mergeable }
+            .start(self.on_caller_runtime)?;
+        found.await.unwrap_or_else(|_| Err(failed_thread()))
+    }
+}
+
+impl<S: KeyedState> Connecting<S> {
+    /// Connects to each group of a family:
+    /// `CartClient::connect(addresses, "carts").family().await?`.
+    ///
+    /// # Errors
+    /// [`Code::OtherType`] if the group has a single state, and the errors of
+    /// [`Client::connect`].
+    pub async fn family(self) -> Result<Family<S>> {
+        Ok(Family::of_groups(
+            self.connect(true).await?.into_iter().map(|it| Client::of_sink(it)).collect(),
+        ))
+    }
+}
+
+fn failed_thread() -> Error {
+    Error::new(Code::Application, "the client's thread has failed; report it")
+}
+
+/// A [`Connecting`] of any state machine.
+struct Search {
+    config: ClientConfig,
+    keys: Option<Keys>,
+    deadline: Duration,
+    is_family: bool,
+    is_keyed: bool,
+    is_mergeable: bool,
+}
+
+impl Search {
+    /// Starts the tasks of the client, on the caller's runtime or on a new thread.
+    fn start(
+        self,
+        on_caller_runtime: bool,
+    ) -> Result<oneshot::Receiver<Result<Vec<Arc<CallSender>>>>> {
+        let (found, result) = oneshot::channel();
         let run = async move {
-            match keys {
-                None if S::MERGE.is_some() => {
-                    run_mergeable(config(), S::IS_KEYED, is_family, receiver, found, deadline)
-                        .await;
-                }
-                None => ConnectionTask::new(config()).run(receiver, (found, deadline)).await,
-                Some(keys) => {
-                    SigningTask::new(config(), keys).run(receiver, (found, deadline)).await
-                }
+            let mut tasks = Vec::new();
+            found.send(self.connect(&mut tasks).await).ok();
+            for task in tasks {
+                task.await.ok();
             }
         };
-        if self.on_caller_runtime {
+        if on_caller_runtime {
             let runtime = Handle::try_current().map_err(|_| {
                 let message = "`on_this_runtime` needs a running tokio runtime, and there is none; \
                                leave it out, and the client has a thread of its own";
@@ -227,56 +261,67 @@ impl<S: Replicated> Connecting<S> {
             let thread = std::thread::Builder::new().name("consensus-client".to_owned());
             thread.spawn(move || runtime.block_on(run))?;
         }
-        let ended = || Error::new(Code::Application, "the client's thread has failed; report it");
-        result.await.unwrap_or_else(|_| Err(ended()))?;
-        Ok(calls)
+        Ok(result)
     }
-}
 
-impl<S: KeyedState> Connecting<S> {
-    /// Connects to an eventual family: `CartClient::connect(addresses, "carts").family().await?`.
-    ///
-    /// # Errors
-    /// [`Code::OtherType`] if the family has another protocol, and the errors of
-    /// [`Client::connect`].
-    pub async fn family(self) -> Result<Family<S>> {
-        if S::MERGE.is_none() || self.key_file.is_some() {
-            return Err(not_an_eventual_family());
+    /// Adds a task for each group to `tasks`, and waits until all have found their groups.
+    async fn connect(
+        self,
+        tasks: &mut Vec<tokio::task::JoinHandle<()>>,
+    ) -> Result<Vec<Arc<CallSender>>> {
+        let Self { mut config, keys, deadline, is_family, is_keyed, is_mergeable } = self;
+        let channel = |it: &ClientConfig| {
+            CallSender::new(RemoteGroup {
+                name: it.name.to_string(),
+                addresses: it.seeds.clone(),
+                has_key: keys.is_some(),
+            })
+        };
+        let mut size = 0;
+        if is_family || is_mergeable && keys.is_none() {
+            config.greeting = config.greeting.knowing_eventual().knowing_families();
+            let (connection, host) = eventual_task::find_node(&mut config, deadline).await?;
+            if (host.family_size > 0 || host.is_eventual && is_keyed) != is_family {
+                let advice = if is_family {
+                    "a single state; leave out"
+                } else {
+                    "a state for each key; add"
+                };
+                return Err(Error::new(
+                    Code::OtherType,
+                    format!("the group has {advice} `.family()`"),
+                ));
+            }
+            size = host.family_size;
+            if host.is_eventual {
+                let (sender, calls) = channel(&config);
+                tasks.push(tokio::spawn(
+                    EventualTask::new(config, is_family, (connection, host)).run(calls),
+                ));
+                return Ok(vec![sender]);
+            }
         }
-        Ok(Family::of_groups(vec![Client::of_sink(self.connect(true).await?)]))
+        let mut senders = Vec::new();
+        // The names have the number of groups, so a node that lies about it causes only an error.
+        for name in (0..size.max(1)).map(|number| group_name(&config.name, number, size)) {
+            let mut config = ClientConfig {
+                group: GroupId::named(&name),
+                name: name.as_str().into(),
+                ..config.clone()
+            };
+            config.greeting.group = name;
+            let ((sender, calls), (found, result)) = (channel(&config), oneshot::channel());
+            tasks.push(match keys.clone() {
+                None => tokio::spawn(ConnectionTask::new(config).run(calls, (found, deadline))),
+                Some(keys) => {
+                    tokio::spawn(SigningTask::new(config, keys).run(calls, (found, deadline)))
+                }
+            });
+            result.await.unwrap_or_else(|_| Err(failed_thread()))?;
+            senders.push(sender);
+        }
+        Ok(senders)
     }
-}
-
-fn not_an_eventual_family() -> Error {
-    Error::new(Code::OtherType, "`family()` connects to families under `protocol = eventual` only")
-}
-
-/// Runs the client of a mergeable state, with the task that the group's protocol needs.
-async fn run_mergeable(
-    mut config: ClientConfig,
-    is_keyed: bool,
-    is_family: bool,
-    calls: CallReceiver,
-    found: oneshot::Sender<Result>,
-    deadline: Duration,
-) {
-    config.greeting = config.greeting.knowing_eventual();
-    let error = match eventual_task::find_node(&mut config, deadline).await {
-        Err(error) => error,
-        Ok((_, host)) if is_family && !host.is_eventual => not_an_eventual_family(),
-        Ok((connection, host)) if !host.is_eventual => {
-            drop(connection);
-            return ConnectionTask::new(config).run(calls, (found, deadline)).await;
-        }
-        Ok(_) if is_keyed && !is_family => {
-            Error::new(Code::OtherType, "the group has a state for each key; add `.family()`")
-        }
-        Ok(node) => {
-            found.send(Ok(())).ok();
-            return EventualTask::new(config, is_family, node).run(calls).await;
-        }
-    };
-    found.send(Err(error)).ok();
 }
 
 impl<S> std::fmt::Debug for Connecting<S> {
@@ -294,6 +339,6 @@ impl<S: Replicated> IntoFuture for Connecting<S> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async { Ok(Client::of_sink(self.connect(false).await?).into()) })
+        Box::pin(async { Ok(Client::of_sink(self.connect(false).await?.remove(0)).into()) })
     }
 }

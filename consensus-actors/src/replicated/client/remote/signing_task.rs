@@ -98,7 +98,8 @@ impl SigningTask {
                 call = calls.recv(), if open => {
                     open = call.is_some();
                     if let Some((call, _permit)) = call {
-                        self.config.start_calls(&mut self.client,call, &mut calls, false);
+                        let Self { config, client, .. } = &mut self;
+                        config.start_calls(client, call, &mut calls, false, &mut Some);
                     }
                 }
                 Some(event) = self.events.recv() => {

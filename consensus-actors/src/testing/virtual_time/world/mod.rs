@@ -316,7 +316,7 @@ impl World {
 
     /// Creates an external client, which has its own place in the network.
     pub(super) async fn connect(&self, number: u64) -> CallTarget {
-        let (calls, called) = CallSender::new();
+        let (calls, called) = CallSender::new(Default::default());
         let (found, finding) = oneshot::channel();
         let node_run = client(number);
         self.clients.borrow_mut().push(node_run.node);

@@ -1,0 +1,196 @@
+//! `timers`, `outbox`, `dead-letters` and `resume`.
+
+use std::{
+    process::ExitCode,
+    time::{Duration, SystemTime},
+};
+
+use clap::{Args, Subcommand};
+use comfy_table::{Table, presets};
+
+use super::{
+    call::print_error,
+    http,
+    json::typed,
+    options::{Output, Target},
+    say, shown,
+};
+use crate::{
+    answers::{Affected, Items},
+    base::error::Result,
+};
+
+/// The last millisecond of the year 9999, after which a time has no text.
+const TIME_MAX: u64 = 253_402_300_799_999;
+
+/// A table shows so many characters of a value.
+const SHOWN_MAX: usize = 200;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum TimersVerb {
+    /// Lists the timers that are due next.
+    List {
+        #[command(flatten)]
+        of: Group,
+        /// Lists only the timers of this key.
+        #[arg(long, value_name = "KEY")]
+        key: Option<String>,
+    },
+    /// Cancels a timer. Its command never runs.
+    Cancel {
+        #[command(flatten)]
+        of: Group,
+        /// The name of the timer.
+        name: String,
+        /// The key of the state in a family.
+        #[arg(long, value_name = "KEY")]
+        key: Option<String>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum OutboxVerb {
+    /// Lists the oldest messages.
+    List(Group),
+    /// Gives a message up. An attempt that is under way may still arrive.
+    Drop(Message),
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum DeadLettersVerb {
+    /// Lists the oldest refused messages, each with the reason.
+    List(Group),
+    /// Applies a message again. It stays if it is refused again.
+    Retry(Message),
+    /// Gives a message up.
+    Drop(Message),
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Group {
+    /// The group or family.
+    group: String,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Message {
+    #[command(flatten)]
+    of: Group,
+    /// The id that `list` shows, or `all`.
+    id: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Resume {
+    /// The group or family. Default: all.
+    group: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(super) fn timers(verb: TimersVerb) -> Result<ExitCode> {
+    match verb {
+        TimersVerb::List { of, key } => of.list("timers", key, ["DUE", "KEY", "NAME", "COMMAND"]),
+        TimersVerb::Cancel { of, name, key } => {
+            of.delete(&["timers"], &[("key", key), ("name", Some(name))])
+        }
+    }
+}
+
+pub(super) fn outbox(verb: OutboxVerb) -> Result<ExitCode> {
+    match verb {
+        OutboxVerb::List(of) => of.list("outbox", None, ["SENT", "FROM", "TO", "MESSAGE"]),
+        OutboxVerb::Drop(Message { of, id }) => of.delete(&["outbox", &id], &[]),
+    }
+}
+
+pub(super) fn dead_letters(verb: DeadLettersVerb) -> Result<ExitCode> {
+    match verb {
+        DeadLettersVerb::List(of) => {
+            of.list("dead-letters", None, ["REFUSED", "FROM", "REASON", "MESSAGE"])
+        }
+        DeadLettersVerb::Drop(Message { of, id }) => of.delete(&["dead-letters", &id], &[]),
+        DeadLettersVerb::Retry(Message { of, id }) => {
+            let answer =
+                http::post(&of.target.address()?, &of.path(&["dead-letters", &id, "retry"]), &[])?;
+            let code = report(&answer, &of.target, |it| {
+                format!("applied: {}; refused again: {}", it.changed, it.unchanged)
+            })?;
+            Ok(if typed::<Affected>(&answer.1)?.unchanged > 0 { ExitCode::FAILURE } else { code })
+        }
+    }
+}
+
+pub(super) fn resume(Resume { group, target }: Resume) -> Result<ExitCode> {
+    let answer =
+        http::post(&target.address()?, "/v1/resume", &http::parameters(&[("group", group)]))?;
+    report(&answer, &target, |it| {
+        format!("groups resumed: {}; not suspended: {}", it.changed, it.unchanged)
+    })
+}
+
+fn report(
+    (status, body): &http::Answer,
+    target: &Target,
+    text: fn(Affected) -> String,
+) -> Result<ExitCode> {
+    match target.output {
+        output if *status != 200 => return Ok(print_error(body, output)),
+        Output::Json => say(body),
+        Output::Table => say(text(typed(body)?)),
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Group {
+    fn path(&self, rest: &[&str]) -> String {
+        http::path(&[&["v1", "groups", &self.group], rest].concat())
+    }
+
+    fn delete(&self, rest: &[&str], parameters: &[(&str, Option<String>)]) -> Result<ExitCode> {
+        let answer = http::delete(
+            &self.target.address()?,
+            &self.path(rest),
+            &http::parameters(parameters),
+            &[],
+        )?;
+        report(&answer, &self.target, |it| format!("removed: {}", it.changed))
+    }
+
+    fn list(&self, name: &str, key: Option<String>, columns: [&str; 4]) -> Result<ExitCode> {
+        let (status, body) = http::get(
+            &self.target.address()?,
+            &self.path(&[name]),
+            &http::parameters(&[("key", key)]),
+        )?;
+        match self.target.output {
+            output if status != 200 => return Ok(print_error(&body, output)),
+            Output::Json => say(&body),
+            Output::Table => {
+                let (Items { total, items }, mut table) = (typed(&body)?, Table::new());
+                table.load_style(presets::NOTHING).set_header(["ID"].into_iter().chain(columns));
+                for item in &items {
+                    let time = humantime::format_rfc3339_millis(
+                        SystemTime::UNIX_EPOCH + Duration::from_millis(item.time_ms.min(TIME_MAX)),
+                    );
+                    let period = item.period_ms.map_or_else(String::new, |it| {
+                        format!(", every {}", humantime::format_duration(Duration::from_millis(it)))
+                    });
+                    let cells = [
+                        item.id.clone(),
+                        format!("{time}{period}"),
+                        shown(&item.key),
+                        shown(&item.name),
+                        item.value.to_string(),
+                    ];
+                    table
+                        .add_row(cells.map(|cell| String::from_iter(cell.chars().take(SHOWN_MAX))));
+                }
+                say(format_args!("{table}\n{} of {total}", items.len()));
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}

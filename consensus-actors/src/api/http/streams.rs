@@ -1,0 +1,201 @@
+//! Events and the answers of watches as server-sent events.
+
+use std::{
+    convert::Infallible,
+    pin::Pin,
+    task::{Context, Poll},
+    time::{Duration, Instant},
+};
+
+use actix_web::{
+    HttpRequest, HttpResponse,
+    body::{BodySize, MessageBody},
+};
+use bytes::Bytes;
+use consensus_core::effects::{Item, Kind, Start};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{Request, admin::groups, auth, calls, header, read_parameters, url_arguments};
+use crate::{
+    base::{
+        arguments::{Arguments, to_json},
+        error::{Code, Error, Result},
+    },
+    group::{
+        named_call::NamedCall,
+        streams::{Plan, Subscription, Topic},
+    },
+    replicated::streams::{Subscribing, watch_plan},
+};
+
+/// A chunk of the body ends at about this length.
+const CHUNK_BYTES: usize = 16 << 10;
+
+/// How often a stream checks that its caller may still read it.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+
+type Check = Box<dyn Fn() -> Result>;
+
+/// Answers a request to one of the program's routes with a stream for a browser's `EventSource`:
+/// `server_sent_events(&request, shows.at("hamlet").events()).await`.
+///
+/// The header `Last-Event-ID`, or else the parameter `after`, overrides where `events` begin.
+///
+/// # Errors
+/// Those of the subscription, and [`Code::ForeignToken`] for an invalid cursor.
+pub async fn server_sent_events<T>(
+    request: &HttpRequest,
+    events: Subscribing<T>,
+) -> Result<HttpResponse> {
+    respond(request, events.0, Box::new(|| Ok(()))).await
+}
+
+pub(super) async fn events(request: Request, is_for_key: bool) -> Result<HttpResponse> {
+    let (name, (key, _)) = (&request.path[0], calls::target(&request, is_for_key));
+    let check = check(&request, "events")?;
+    let groups = if is_for_key {
+        vec![calls::group(&request, key, "events", false)?]
+    } else {
+        groups(&request.node, name)?
+    };
+    if groups[0].kind.state.effects.events.is_none() {
+        let message = format!("{name:?} has no events; its type needs `#[replica(events = ..)]`");
+        return Err(Error::new(Code::UnknownOperation, message));
+    }
+    if let Some((other, _)) = url_arguments(&request.http)?.iter().find(|(name, _)| name != "after")
+    {
+        return Err(Error::new(
+            Code::InvalidArgument,
+            format!("{other:?} is not a parameter; write ?after=CURSOR"),
+        ));
+    }
+    let plan = Plan::new(
+        groups.iter().map(|it| it.sink()).collect(),
+        Topic::Events(key.map(str::to_owned)),
+    );
+    respond(&request.http, plan, check).await
+}
+
+pub(super) async fn watch(request: Request, is_for_key: bool) -> Result<HttpResponse> {
+    let (state, name) = calls::target(&request, is_for_key);
+    let call = NamedCall {
+        state,
+        name,
+        arguments: Arguments::Text(url_arguments(&request.http)?),
+        eventual: Default::default(),
+    };
+    let plan = watch_plan(calls::group(&request, state, name, false)?.query_call(call)?)?;
+    respond(&request.http, plan, check(&request, name)?).await
+}
+
+/// Checks that the caller may read. Returns the function that does so again.
+fn check(request: &Request, operation: &str) -> Result<Check> {
+    let (node, http, group, operation) =
+        (request.node.clone(), request.http.clone(), request.path[0].clone(), operation.to_owned());
+    let check =
+        move || node.authorize(&auth::authenticate(&node, &http)?, &group, &operation, false);
+    check().map(|()| Box::new(check) as _)
+}
+
+#[derive(Deserialize)]
+struct After {
+    after: Option<String>,
+}
+
+async fn respond(request: &HttpRequest, mut plan: Plan, check: Check) -> Result<HttpResponse> {
+    let is_watch = matches!(plan.topic, Topic::Answers(_));
+    if !is_watch {
+        let After { after } = read_parameters(request, "?after=CURSOR")?;
+        match header(request, "Last-Event-ID", Code::ForeignToken)?
+            .filter(|it| !it.is_empty())
+            .or(after.as_deref())
+        {
+            Some("oldest") => (plan.cursor, plan.start) = (None, Start::Oldest),
+            Some(cursor) => plan.cursor = Some(cursor.parse()?),
+            None => {}
+        }
+    }
+    let mut body = EventBody {
+        stream: Some(plan.open().await?),
+        is_watch,
+        check,
+        checked_at: Instant::now(),
+        chunk: "retry: 1000\n".to_owned(),
+    };
+    // A subscriber that loses its connection before the first event needs a cursor, too.
+    body.add(None)?;
+    if request.method() == "HEAD" {
+        body.stream = None;
+    }
+    let mut response = HttpResponse::Ok();
+    response
+        .content_type("text/event-stream")
+        .insert_header(("Cache-Control", "no-store"))
+        .insert_header(("X-Accel-Buffering", "no"));
+    Ok(response.body(body))
+}
+
+struct EventBody {
+    /// `None` after an error.
+    stream: Option<Subscription>,
+    is_watch: bool,
+    check: Check,
+    checked_at: Instant,
+    chunk: String,
+}
+
+impl EventBody {
+    /// Adds an item, or a notice of progress. JSON has no line breaks, so a user's text stays data.
+    fn add(&mut self, item: Option<Item>) -> Result {
+        if self.checked_at.elapsed() >= CHECK_EVERY {
+            self.checked_at = Instant::now();
+            (self.check)()?;
+        }
+        let (kind, data) = match item {
+            None => ("event: progress\n", json!({})),
+            Some(it) if self.is_watch => ("", json!({ "reply": to_json(it.value())? })),
+            Some(it) if it.kind() == Kind::Deletion => {
+                ("event: deleted\n", json!({ "key": it.key_text(), "time": it.time() }))
+            }
+            Some(it) => (
+                "",
+                json!({ "key": it.key_text(), "time": it.time(), "value": to_json(it.value())? }),
+            ),
+        };
+        if let Some(stream) = self.stream.as_ref().filter(|_| !self.is_watch) {
+            self.chunk += &format!("id: {}\n", stream.cursor());
+        }
+        self.chunk += &format!("{kind}data: {data}\n\n");
+        Ok(())
+    }
+}
+
+impl MessageBody for EventBody {
+    type Error = Infallible;
+
+    fn size(&self) -> BodySize {
+        BodySize::Stream
+    }
+
+    fn poll_next(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Bytes, Infallible>>> {
+        let this = self.get_mut();
+        while this.chunk.len() < CHUNK_BYTES
+            && let Some(Poll::Ready(Some(next))) = this.stream.as_mut().map(|it| it.poll(cx))
+        {
+            if let Err(error) = next.and_then(|item| this.add(item)) {
+                let problem = json!({ "code": error.code().as_str(), "detail": error.message() });
+                this.chunk += &format!("event: problem\ndata: {problem}\n\n");
+                this.stream = None;
+            }
+        }
+        match std::mem::take(&mut this.chunk) {
+            chunk if !chunk.is_empty() => Poll::Ready(Some(Ok(chunk.into()))),
+            _ if this.stream.is_some() => Poll::Pending,
+            _ => Poll::Ready(None),
+        }
+    }
+}

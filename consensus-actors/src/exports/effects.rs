@@ -1,0 +1,17 @@
+//! Timers, events, messages, singletons, and the deletion and listing of keys.
+//!
+//! A command that takes a [`Cx<Self>`](crate::Cx) causes these effects. They are stored together
+//! with its changes to the state. `docs/effects.md` explains them.
+
+pub use consensus_core::effects::{Emits, KeyTarget, Recipient, Sink, Target};
+
+pub use super::eventual::Delete;
+pub use crate::{
+    group::streams::cursor::Cursor,
+    node::{singletons::FencingToken, sinks::Message},
+    replicated::{
+        Deletable, TypedClient,
+        scan::{Page, Scan},
+        streams::{Event, Events, HasEvents, Subscribing, Watch},
+    },
+};

@@ -1,0 +1,57 @@
+//! Requests of a remote client that the connected node answers itself, and not the group's server.
+//! They travel as queries, which nodes of earlier releases refuse.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use consensus_core::{ReadLevel, client::Ask, msgpack::read_value};
+use serde::{Deserialize, Serialize};
+
+use super::{call::Call, pending_call::CallSink};
+use crate::{
+    base::error::{Error, ErrorFields},
+    group::streams::Topic,
+};
+
+/// The framework's mark, and a tag that the core does not use.
+const PREFIX: [u8; 2] = [0xc1, 64];
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum NodeRequest {
+    /// Waits for the next events or the next answer of a stream, or for a notice of progress.
+    Next { topic: Topic, after: u64, last_answer: Option<u64> },
+    /// Runs a transaction.
+    Transaction { calls: Vec<RemoteCall>, key: Option<Bytes>, timeout: Duration },
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct RemoteCall {
+    pub(crate) group: String,
+    pub(crate) is_command: bool,
+    pub(crate) operation: Bytes,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum NodeAnswer {
+    Reply(Bytes),
+    Error(#[serde(with = "ErrorFields")] Error),
+}
+
+impl NodeRequest {
+    pub(crate) fn is_in(query: &[u8]) -> bool {
+        query.starts_with(&PREFIX)
+    }
+
+    pub(crate) fn read(query: &[u8]) -> Option<Self> {
+        read_value(query.strip_prefix(&PREFIX)?).ok()
+    }
+
+    pub(crate) fn call<R>(&self, sink: Arc<dyn CallSink>) -> Call<R> {
+        let query = [&PREFIX[..], &compact(self)].concat().into();
+        Call::new(sink, Ok(Ask::Query { query, level: ReadLevel::Linearizable }))
+    }
+}
+
+pub(crate) fn compact(value: &impl Serialize) -> Bytes {
+    rmp_serde::to_vec(value).expect("plain data can be encoded").into()
+}

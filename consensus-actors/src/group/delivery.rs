@@ -1,0 +1,54 @@
+//! Carries the messages of a group's outbox to other groups and to the program's sinks.
+
+use std::sync::Arc;
+
+use consensus_core::{
+    GroupId,
+    effects::Item,
+    server::{Delivery, Receiver},
+};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{calls::call::Call, registry::Groups};
+use crate::base::error::{Code, Error, Result};
+
+/// The way to the handler of a sink. The server limits the messages in flight.
+pub(crate) type SinkSender = mpsc::UnboundedSender<(GroupId, Item, oneshot::Sender<Result>)>;
+
+/// Returns the id of a message or a dead letter, unique in the cluster.
+pub(crate) fn item_id(group: GroupId, item: &Item) -> String {
+    format!("{:016x}-{}", group.0, item.revision())
+}
+
+/// Sends a delivery, and returns up to which revision its receiver has the messages.
+pub(super) async fn deliver(
+    groups: Arc<Groups>,
+    from: GroupId,
+    delivery: &Delivery,
+) -> Result<u64> {
+    let missing =
+        || Error::new(Code::UnknownGroup, "this node lacks the recipient; add it on all nodes");
+    match &delivery.receiver {
+        Receiver::Group(id, command) => {
+            let group = groups.name(*id).and_then(|name| groups.find(&name)).ok_or_else(missing)?;
+            if group.protocol.is_byzantine() {
+                return Err(Error::new(
+                    Code::WrongProtocol,
+                    "a group under pbft takes no messages",
+                ));
+            }
+            Call::<u64>::new(
+                group.sink(),
+                Ok(consensus_core::client::Ask::Command(command.clone())),
+            )
+            .await
+        }
+        Receiver::Sink => {
+            let (answer, answered) = oneshot::channel();
+            let sink = groups.find_sink(&delivery.last.name_text()).ok_or_else(missing)?;
+            sink.send((from, delivery.last.clone(), answer)).ok();
+            answered.await.map_err(|_| Error::application("the handler has panicked"))??;
+            Ok(delivery.last.revision())
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! Runs watched queries again when their states have changed. Equal watches share a run.
+
+use std::time::Duration;
+
+use consensus_core::{
+    Index, Time, WallTime,
+    effects::{Item, Kind},
+    replica::AnyReplica,
+};
+
+use super::feed::Feed;
+use crate::base::{clock::NodeClock, sync::lock};
+
+/// The shortest time between two runs of a query.
+pub(super) const SPACING: Duration = Duration::from_millis(50);
+
+/// How long queries run at a time. They then pause nine times as long as they took.
+const SLICE: Duration = Duration::from_millis(5);
+
+#[derive(Default)]
+pub(crate) struct Watches {
+    /// The applied index at which the last pass over all queries began.
+    began: Index,
+    /// The last query of a pass that is not finished.
+    last: Option<Vec<u8>>,
+    not_before: Time,
+}
+
+impl Watches {
+    /// Runs queries, if it is time. Returns whether some are left.
+    pub(crate) fn run(&mut self, feed: &Feed, replica: &AnyReplica, clock: &NodeClock) -> bool {
+        let (applied, start) = (replica.applied(), clock.now());
+        if self.last.is_none() && self.began == applied {
+            return false;
+        }
+        if start < self.not_before {
+            return true;
+        }
+        if self.last.is_none() {
+            self.began = applied;
+        }
+        while let Some((query, recent)) = feed.next_watch(self.last.take().as_deref()) {
+            if !replica.is_unchanged(&query, Index(lock(&recent).upto)) {
+                match replica.query(&query) {
+                    Ok(answer) => lock(&recent).push_answer(answer_item(applied, &answer)),
+                    // The followers' own queries wait for the lock, or return the error.
+                    Err(_) => lock(&recent).restart(applied.0),
+                }
+            }
+            self.last = Some(query);
+            if clock.now() >= start + SLICE {
+                break;
+            }
+        }
+        self.not_before = start + (clock.now().since(start) * 10).max(SPACING);
+        true
+    }
+}
+
+pub(super) fn answer_item(index: Index, answer: &[u8]) -> Item {
+    Item::new(Kind::Event, WallTime(0), &[], &[], answer).with_revision(index.0)
+}

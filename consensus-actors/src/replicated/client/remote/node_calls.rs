@@ -1,0 +1,137 @@
+//! The [`NodeRequest`]s of a remote client. A request of a stream is repeated on each new connection.
+//! A transaction is sent only once, since a second attempt could commit after the first has failed.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use consensus_core::{
+    Outcome,
+    client::{Answered, Ask, Attempt, Attempted, Failure, Request},
+};
+use tokio::time::Instant;
+
+use super::config::DEFAULT_DEADLINE;
+use crate::{
+    base::error::{Code, Error},
+    group::calls::{
+        call::Answer,
+        encoding::decode,
+        node_request::{NodeAnswer, NodeRequest},
+        pending_call::PendingCall,
+    },
+};
+
+/// The attempts of these requests have numbers above those of the client's calls.
+const FIRST: u64 = 1 << 63;
+
+#[derive(Default)]
+pub(super) struct NodeCalls {
+    calls: BTreeMap<u64, Open>,
+    unsent: VecDeque<u64>,
+    started: u64,
+}
+
+struct Open {
+    call: PendingCall,
+    deadline: Instant,
+    is_transaction: bool,
+    /// `Unknown` once a transaction is sent.
+    outcome: Outcome,
+}
+
+impl NodeCalls {
+    pub(super) fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+
+    pub(super) fn is_own(attempt: Attempt) -> bool {
+        attempt.0 >= FIRST
+    }
+
+    /// Takes a call that has such a request, and returns any other.
+    pub(super) fn start(&mut self, call: PendingCall) -> Option<PendingCall> {
+        let Ask::Query { query, .. } = &call.ask else { return Some(call) };
+        let Some(request) = NodeRequest::read(query) else { return Some(call) };
+        let deadline = Instant::now() + call.deadline.unwrap_or(DEFAULT_DEADLINE);
+        let is_transaction = matches!(request, NodeRequest::Transaction { .. });
+        self.started += 1;
+        self.calls.insert(
+            FIRST + self.started,
+            Open { call, deadline, is_transaction, outcome: Outcome::NotApplied },
+        );
+        self.unsent.push_back(FIRST + self.started);
+        None
+    }
+
+    /// Returns the next request, which the caller must write.
+    pub(super) fn next_request(&mut self) -> Option<Attempted> {
+        loop {
+            let number = self.unsent.pop_front()?;
+            if let Some(open) = self.calls.get_mut(&number)
+                && let Ask::Query { query, level } = open.call.ask.clone()
+            {
+                open.outcome =
+                    if open.is_transaction { Outcome::Unknown } else { Outcome::NotApplied };
+                return Some(Attempted {
+                    attempt: Attempt(number),
+                    request: Request::Query { query, level },
+                });
+            }
+        }
+    }
+
+    pub(super) fn on_answer(
+        &mut self,
+        Attempt(number): Attempt,
+        result: Result<Answered, Failure>,
+    ) {
+        let Some(open) = self.calls.remove(&number) else { return };
+        let older = |_| {
+            Error::new(
+                Code::NotYet,
+                "the node has no streams and transactions for remote clients; update it",
+            )
+        };
+        let answer = match result
+            .map_err(older)
+            .and_then(|it| decode(&it.reply).map_err(|it| it.with_outcome(open.outcome)))
+        {
+            Ok(NodeAnswer::Reply(reply)) => Ok(Answer { reply, token: None, session: None }),
+            // The connection ends soon, and the next node takes the request.
+            Ok(NodeAnswer::Error(error))
+                if error.code() == Code::Stopping
+                    && (error.outcome() == Outcome::NotApplied || !open.is_transaction) =>
+            {
+                return drop(
+                    self.calls.insert(number, Open { outcome: Outcome::NotApplied, ..open }),
+                );
+            }
+            Ok(NodeAnswer::Error(error)) | Err(error) => Err(error),
+        };
+        open.call.answer.send(answer).ok();
+    }
+
+    pub(super) fn on_connection_ended(&mut self) {
+        self.fail(&|open| open.outcome == Outcome::Unknown);
+        self.unsent = self.calls.keys().copied().collect();
+    }
+
+    pub(super) fn tick(&mut self) {
+        let now = Instant::now();
+        self.fail(&|open| open.deadline <= now || open.call.answer.is_closed());
+    }
+
+    fn fail(&mut self, is_over: &dyn Fn(&Open) -> bool) {
+        for (_, Open { call, outcome, .. }) in self.calls.extract_if(.., |_, open| is_over(open)) {
+            let message = match outcome {
+                Outcome::Unknown => {
+                    "the node's answer is lost, and the transaction may have committed; read the \
+                     state, or repeat it with the same `.key(..)`"
+                }
+                Outcome::NotApplied | Outcome::Applied => {
+                    "no leader has answered in time; start the missing nodes, then call again"
+                }
+            };
+            call.refuse(Error::new(Code::Deadline, message).with_outcome(outcome));
+        }
+    }
+}

@@ -1,0 +1,182 @@
+//! Lists the keys of a family.
+
+use std::{
+    marker::PhantomData,
+    ops::{Bound, RangeBounds},
+    pin::Pin,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use consensus_core::effects::{EffectQuery, KeyPage, KeyRange, PAGE_KEYS_MAX};
+use serde::de::DeserializeOwned;
+
+use super::{KeyedState, client::Client, family::Family};
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        runtime::join_all,
+    },
+    group::calls::{
+        call::{Call, Reads},
+        encoding::{decode, operation},
+        pending_call::CallSink,
+    },
+};
+
+/// A page ends early if its keys and answers are this long.
+const PAGE_BYTES: usize = 4 << 20;
+
+/// A scan of a family that has not been sent: `bank.scan().prefix("eu/").keys().await?`.
+///
+/// Keys come in the order of their bytes. Each group answers linearizably, at a moment of its own.
+/// An eventual family lists what the called node has.
+#[must_use = "a scan does nothing without `keys` or `query`"]
+pub struct Scan<S>(ScanPlan, PhantomData<fn() -> S>);
+
+/// A page of a scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Page<T> {
+    /// The keys, or the keys with their answers.
+    pub items: Vec<T>,
+    /// The key to pass to [`Scan::after`] for the next page; `None` after the last page.
+    pub next: Option<String>,
+}
+
+impl<S: KeyedState> Family<S> {
+    /// Begins a scan of the keys that have a state.
+    pub fn scan(&self) -> Scan<S> {
+        Scan(ScanPlan::new(self.sinks()), PhantomData)
+    }
+}
+
+impl<S: KeyedState> Scan<S> {
+    /// Lists only keys that begin with this text.
+    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.0.range.prefix = prefix.into();
+        self
+    }
+
+    /// Lists only keys in a range, such as `"a".."m"`.
+    pub fn range<'a>(mut self, range: impl RangeBounds<&'a str>) -> Self {
+        self.0.begin_at(range.start_bound().cloned());
+        self.0.range.end = match range.end_bound() {
+            Bound::Included(last) => Some(successor(last)),
+            Bound::Excluded(end) => Some((*end).to_owned()),
+            Bound::Unbounded => None,
+        };
+        self
+    }
+
+    /// Lists only keys after this one.
+    pub fn after(mut self, key: impl AsRef<str>) -> Self {
+        self.0.begin_at(Bound::Excluded(key.as_ref()));
+        self
+    }
+
+    /// Sets the number of keys in a page, 1 to 1,000. Default: 1,000.
+    pub fn limit(mut self, keys: usize) -> Self {
+        self.0.range.limit = keys;
+        self
+    }
+
+    /// Returns a page of keys.
+    ///
+    /// # Errors
+    /// Those of a query.
+    pub async fn keys(self) -> Result<Page<String>> {
+        let Page { items, next } = self.0.run().await?;
+        Ok(Page { items: items.into_iter().map(|(key, _)| key).collect(), next })
+    }
+
+    /// Returns a page of keys, each with its answer to a query: `.query(|it| it.balance())`.
+    ///
+    /// # Errors
+    /// Those of the query.
+    pub async fn query<R: DeserializeOwned>(
+        mut self,
+        query: impl FnOnce(&S::Client) -> Call<R, Reads>,
+    ) -> Result<Page<(String, R)>> {
+        let (_, ask) = query(&Client::of_sink(Arc::clone(&self.0.groups[0])).into()).into_parts();
+        self.0.range.query = Some(Bytes::copy_from_slice(operation(&ask?)));
+        let Page { items, next } = self.0.run().await?;
+        Ok(Page {
+            items: items
+                .into_iter()
+                .map(|(key, answer)| Ok((key, decode(&answer)?)))
+                .collect::<Result<_>>()?,
+            next,
+        })
+    }
+}
+
+/// Returns the first text after `key`.
+fn successor(key: &str) -> String {
+    format!("{key}\0")
+}
+
+/// A scan of any family.
+pub(crate) struct ScanPlan {
+    groups: Vec<Arc<dyn CallSink>>,
+    pub(crate) range: KeyRange,
+}
+
+type EncodedPage = Page<(String, Bytes)>;
+
+impl ScanPlan {
+    pub(crate) fn new(groups: Vec<Arc<dyn CallSink>>) -> Self {
+        Self { groups, range: KeyRange { limit: PAGE_KEYS_MAX, ..KeyRange::default() } }
+    }
+
+    pub(crate) fn begin_at(&mut self, start: Bound<&str>) {
+        let start = match start {
+            Bound::Included(first) => first.to_owned(),
+            Bound::Excluded(key) => successor(key),
+            Bound::Unbounded => return,
+        };
+        self.range.start = start.max(std::mem::take(&mut self.range.start));
+    }
+
+    /// The future is boxed here, so that a program does not compile it again.
+    #[inline(never)]
+    pub(crate) fn run(self) -> Pin<Box<dyn Future<Output = Result<EncodedPage>> + Send>> {
+        let Self { groups, mut range } = self;
+        Box::pin(async move {
+            if !(1..=PAGE_KEYS_MAX).contains(&range.limit) {
+                let message = format!(
+                    "a page has 1 to {PAGE_KEYS_MAX} keys; ask for further pages with `after`"
+                );
+                return Err(Error::new(Code::InvalidArgument, message));
+            }
+            let (mut items, mut bytes) = (Vec::new(), 0);
+            loop {
+                let query = EffectQuery::Scan(range.clone());
+                let calls = Vec::from_iter(groups.iter().map(|it| {
+                    Call::<KeyPage>::of_effect_query(Arc::clone(it), &query).into_future()
+                }));
+                let page = KeyPage::merge(
+                    join_all(calls.into_iter()).await.into_iter().collect::<Result<_>>()?,
+                    range.limit,
+                );
+                for (key, answer) in page.entries {
+                    if bytes >= PAGE_BYTES {
+                        return Ok(with_next(items));
+                    }
+                    bytes += key.len() + answer.len();
+                    range.limit -= 1;
+                    items.push((key, answer));
+                }
+                match page.next {
+                    None => return Ok(Page { items, next: None }),
+                    Some(_) if range.limit == 0 => return Ok(with_next(items)),
+                    Some(next) => range.start = next,
+                }
+            }
+        })
+    }
+}
+
+fn with_next(items: Vec<(String, Bytes)>) -> EncodedPage {
+    Page { next: items.last().map(|(key, _)| key.clone()), items }
+}

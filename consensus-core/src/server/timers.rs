@@ -1,0 +1,86 @@
+//! When the leader proposes the entries that fire timers.
+
+use std::time::Duration;
+
+use crate::{
+    base::time::{Time, WallTime},
+    client::CallId,
+    state::{
+        effects::{ENTRY_LIMIT, EffectCommand},
+        replica::AnyReplica,
+    },
+};
+
+/// How long a new leader fires nothing, so that calls that have waited for it can renew timers.
+const AFTER_ELECTION: Duration = Duration::from_millis(500);
+
+/// The time between two entries, unless the first was full. Timers within it share an entry.
+const SPACING: Duration = Duration::from_millis(10);
+
+/// The pause after an entry that has fired nothing.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// The longest time between two looks at the clocks, which may jump.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Timers {
+    /// The entry in flight. There is only one, so that callers get turns.
+    firing: Option<CallId>,
+    /// The entry that waits in the queue for a lock. Without it, one transaction after the other
+    /// could keep a timer from firing.
+    waiting: Option<CallId>,
+    not_before: Time,
+    is_new_leader_until: Time,
+}
+
+impl Timers {
+    pub(super) fn on_election(&mut self, now: Time) {
+        self.is_new_leader_until = now + AFTER_ELECTION;
+    }
+
+    /// Proposes what is due at the time `wall`. Returns when to look again.
+    pub(super) fn drive(
+        &mut self,
+        now: Time,
+        wall: WallTime,
+        replica: &AnyReplica,
+        propose: &mut dyn FnMut(EffectCommand) -> Option<CallId>,
+    ) -> Option<Time> {
+        let first = replica
+            .effects()
+            .timers()
+            .first()
+            .filter(|_| self.firing.is_none() && !replica.effects().is_suspended())?;
+        let due = (now + first.time().since(wall).min(SLEEP_MAX))
+            .max(self.not_before)
+            .max(self.is_new_leader_until);
+        if due > now {
+            return Some(due);
+        }
+        for (timer, is_locked) in replica.due_timers(wall) {
+            if !is_locked {
+                self.firing = propose(EffectCommand::Fire { behind: None });
+                break;
+            }
+            if self.waiting.is_none() {
+                self.waiting =
+                    propose(EffectCommand::Fire { behind: Some(timer.key_text().into_owned()) });
+            }
+        }
+        self.not_before = now + SPACING;
+        Some(self.not_before)
+    }
+
+    /// Notes the end of a call of the server, with its reply.
+    pub(super) fn on_finished(&mut self, now: Time, call: CallId, reply: Option<u64>) {
+        self.waiting.take_if(|it| *it == call);
+        if self.firing.take_if(|it| *it == call).is_some() {
+            match reply.unwrap_or(0) as usize {
+                0 => self.not_before = now + RETRY,
+                fired if fired > ENTRY_LIMIT.items / 2 => self.not_before = now,
+                _ => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The timers, events and messages that a log must give. The model shares no logic with the tables
+//! of replicas, goes through no snapshot, and forgets nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::effects::Observed;
+use crate::{
+    base::time::WallTime,
+    state::effects::{Collected, ENTRY_LIMIT, Item, Kind, Tables},
+};
+
+#[derive(Clone, Default)]
+pub(super) struct EffectModel {
+    pub(super) counter: u64,
+    /// By time and revision.
+    timers: Vec<Item>,
+    events: Vec<Item>,
+    messages: Vec<Item>,
+    acknowledged: BTreeSet<u64>,
+    /// The messages that the group has applied itself, in order.
+    pub(super) applied: Vec<Item>,
+    pub(super) dead_letters: usize,
+}
+
+impl EffectModel {
+    #[inline]
+    pub(super) fn add(&mut self, effects: Collected) {
+        let Some(counter) = effects.counter else { return };
+        self.counter = counter;
+        for item in effects.items {
+            self.counter += 1;
+            let (item, kind) = (item.clone().with_revision(self.counter), item.kind());
+            let is_named =
+                |it: &Item| matches!(kind, Kind::Timer | Kind::Cancel) && it.name() == item.name();
+            self.timers
+                .retain(|it| it.key() != item.key() || kind != Kind::Deletion && !is_named(it));
+            match kind {
+                Kind::Timer => self.schedule(item),
+                Kind::Event | Kind::Deletion => self.events.push(item),
+                Kind::Message | Kind::SinkMessage => self.messages.push(item),
+                Kind::Cancel | Kind::DeadLetter => {}
+            }
+        }
+    }
+
+    #[inline]
+    fn schedule(&mut self, timer: Item) {
+        let place = self
+            .timers
+            .partition_point(|it| (it.time(), it.revision()) < (timer.time(), timer.revision()));
+        self.timers.insert(place, timer);
+    }
+
+    pub(super) fn next_time(&self) -> Option<WallTime> {
+        self.timers.first().map(Item::time)
+    }
+
+    #[inline]
+    pub(super) fn due(&self, now: WallTime) -> Vec<Item> {
+        ENTRY_LIMIT.take(&mut self.timers.iter().filter(|it| it.time() <= now))
+    }
+
+    /// Returns whether a timer that was due is still there, and so fires.
+    #[inline]
+    pub(super) fn fire(&mut self, timer: &Item, now: WallTime) -> bool {
+        let Some(place) = self.timers.iter().position(|it| it == timer) else { return false };
+        let (timer, at) = (self.timers.remove(place), timer.time().0);
+        if let Some(period) = timer.period() {
+            let periods = (now.0 - at) / period + 1;
+            self.schedule(
+                timer.with_time(WallTime(at.saturating_add(periods.saturating_mul(period)))),
+            );
+        }
+        true
+    }
+
+    pub(super) fn acknowledge(&mut self, revision: u64) -> bool {
+        self.acknowledged.insert(revision)
+    }
+
+    /// Checks what subscribers and receivers have got.
+    #[inline]
+    pub(super) fn check_observed(
+        &self,
+        observed: &Observed,
+        has_events: bool,
+    ) -> Result<(), String> {
+        for (key, page) in observed.pages.iter().filter(|_| has_events) {
+            let covered = self
+                .events
+                .iter()
+                .filter(|it| page.after < it.revision() && it.revision() <= page.upto);
+            if !covered
+                .filter(|it| key.as_ref().is_none_or(|key| key.as_bytes() == it.key()))
+                .eq(&page.items)
+            {
+                return Err(format!(
+                    "after revision {}, a subscriber gets other events than were emitted",
+                    page.after
+                ));
+            }
+        }
+        let mut waiting = BTreeMap::new();
+        waiting.extend(
+            self.messages.iter().map(|it| ((it.kind(), it.name(), it.key(), it.revision()), it)),
+        );
+        let mut arrived = BTreeSet::new();
+        for message in
+            observed.arrived.iter().chain(&self.applied).filter(|it| arrived.insert(it.revision()))
+        {
+            let mut oldest = waiting
+                .extract_if((message.kind(), message.name(), message.key(), 0).., |_, _| true);
+            if oldest.next().is_none_or(|(_, oldest)| oldest != message) {
+                return Err(format!("{message:?} arrives out of order, or was never sent"));
+            }
+        }
+        match self.acknowledged.difference(&arrived).next() {
+            Some(lost) => Err(format!("message {lost} has left the outbox, but has never arrived")),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns whether a replica has these timers and messages.
+    #[inline]
+    pub(super) fn is_in(&self, tables: &Tables) -> bool {
+        let outbox = self.messages.iter().filter(|it| !self.acknowledged.contains(&it.revision()));
+        (tables.counter(), tables.dead_letters().len()) == (self.counter, self.dead_letters)
+            && tables.timers().iter().eq(&self.timers)
+            && tables.outbox().iter().eq(outbox)
+    }
+}

@@ -1,0 +1,260 @@
+//! The methods of `Cx<Self>`, and the recipients of messages.
+
+use std::{fmt, marker::PhantomData, time::Duration};
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{Emits, Item, Kind, NAME_BYTES_MAX};
+use crate::{
+    base::{
+        msgpack::{read_value, write_command},
+        time::WallTime,
+    },
+    contract::{log::Index, process::GroupId},
+    state::{
+        keyed::{STATE_KEY_BYTES_MAX, with_key},
+        state_machine::{Cx, StateMachine},
+    },
+};
+
+/// The maximum length of the value of an effect: that of a command.
+const VALUE_BYTES_MAX: usize = 1 << 20;
+
+/// The effects of a command, or of the commands of a transaction, before they are stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Collected {
+    /// The group's counter; `None` before the group has effects.
+    pub(crate) counter: Option<u64>,
+    pub(crate) items: Vec<Item>,
+    /// The key of the state whose command runs.
+    pub(crate) key: String,
+    /// Whether that key had no state.
+    pub(crate) is_new_key: bool,
+    /// Whether the command has asked to delete its state.
+    pub(crate) deletes: bool,
+    /// Whether a command has taken a `Cx<Self>`.
+    pub(crate) is_used: bool,
+}
+
+impl Collected {
+    /// Ends a command. Returns whether its state must be deleted.
+    pub(crate) fn take_deletion(&mut self, now: WallTime) -> bool {
+        let deletes = std::mem::take(&mut self.deletes) && self.counter.is_some();
+        if deletes {
+            self.add(Kind::Deletion, now, "", &[], 0);
+        }
+        deletes
+    }
+
+    fn add(&mut self, kind: Kind, time: WallTime, name: &str, value: &[u8], period: u64) {
+        assert!(
+            name.len() <= NAME_BYTES_MAX,
+            "a name may have {NAME_BYTES_MAX} bytes, but this one has {}",
+            name.len()
+        );
+        let bytes = value.len() + self.key.len().saturating_sub(STATE_KEY_BYTES_MAX);
+        assert!(
+            bytes <= VALUE_BYTES_MAX,
+            "a timer, event or message may have {VALUE_BYTES_MAX} bytes, but this one has {bytes}"
+        );
+        let item = Item::new(kind, time, self.key.as_bytes(), name.as_bytes(), value);
+        self.items.push(if period > 0 { item.with_period(period) } else { item });
+    }
+}
+
+fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(64);
+    write_command(&mut bytes, value).expect("a timer, event or message must be encodable");
+    bytes
+}
+
+/// Effects. They take place together with the command's changes to the state: also if it returns an
+/// error or panics later, and in a transaction only if that commits.
+///
+/// # Panics
+/// Each method panics if a name is longer than 256 bytes, or if a value is longer than 1 MiB or
+/// cannot be encoded.
+impl<S: StateMachine> Cx<S> {
+    /// Returns the key of the state in its family; empty for a single state.
+    pub fn key(&self) -> &str {
+        &self.collected.key
+    }
+
+    /// Returns a number that is higher than all that this state has got before, also after a
+    /// deletion or a restore. It serves as an id, or as a fencing token.
+    pub fn number(&mut self) -> u64 {
+        self.next_number()
+    }
+
+    /// Runs `command` on this state once, at `at` or later. It replaces the timer of this name.
+    pub fn schedule(
+        &mut self,
+        name: impl AsRef<str>,
+        at: WallTime,
+        command: impl Into<S::Command>,
+    ) {
+        self.collected.add(Kind::Timer, at, name.as_ref(), &encode(&command.into()), 0);
+    }
+
+    /// Runs `command` after each `period`, which counts as at least a millisecond. Periods that were
+    /// missed run it once. It replaces the timer of this name.
+    pub fn schedule_every(
+        &mut self,
+        name: impl AsRef<str>,
+        period: Duration,
+        command: impl Into<S::Command>,
+    ) {
+        let period = u64::try_from(period.as_millis()).unwrap_or(u64::MAX).max(1);
+        let at = WallTime(self.time().0.saturating_add(period));
+        self.collected.add(Kind::Timer, at, name.as_ref(), &encode(&command.into()), period);
+    }
+
+    /// Removes this state's timer of this name, if it has one.
+    pub fn cancel(&mut self, name: impl AsRef<str>) {
+        self.collected.add(Kind::Cancel, self.time(), name.as_ref(), &[], 0);
+    }
+
+    /// Emits an event to the subscribers.
+    pub fn emit(&mut self, event: impl Into<S::Event>)
+    where
+        S: Emits,
+    {
+        self.collected.add(Kind::Event, self.time(), "", &encode(&event.into()), 0);
+    }
+
+    /// Sends a command to a [`Target`] exactly once, or a value to a [`Sink`] at least once. Messages
+    /// from one state to one recipient keep their order. It needs `#[replica(outbox)]`.
+    pub fn send<M>(&mut self, to: impl Recipient<M>, message: M) {
+        const {
+            assert!(
+                S::EFFECTS.outbox.is_some(),
+                "a state that sends messages needs `#[replica(outbox)]`"
+            )
+        };
+        let (kind, name, value) = to.address(message);
+        self.collected.add(kind, self.time(), name, &value, 0);
+    }
+
+    /// Deletes this state and its timers when the command ends. Its messages are still delivered. A
+    /// later command finds the default state.
+    pub fn delete(&mut self) {
+        self.collected.deletes = true;
+    }
+}
+
+/// For unit tests of commands.
+impl<S: StateMachine> Cx<S> {
+    /// Creates the context of a command at this time.
+    pub fn for_test(time: WallTime) -> Self {
+        Cx::new(GroupId(0), Index(1), time).with_counter(Some(0)).take_typed()
+    }
+
+    /// Returns when the timer of this name is due, if the commands have left one.
+    pub fn scheduled(&self, name: &str) -> Option<WallTime> {
+        let is_it = |it: &&Item| {
+            matches!(it.kind(), Kind::Timer | Kind::Cancel) && it.name() == name.as_bytes()
+        };
+        self.collected
+            .items
+            .iter()
+            .rfind(is_it)
+            .filter(|it| it.kind() == Kind::Timer)
+            .map(Item::time)
+    }
+
+    /// Returns the events that the commands have emitted.
+    pub fn emitted(&self) -> Vec<S::Event>
+    where
+        S: Emits,
+    {
+        let events = self.collected.items.iter().filter(|it| it.kind() == Kind::Event);
+        events.filter_map(|it| read_value(it.value()).ok()).collect()
+    }
+
+    /// Returns how often the commands have sent this message to this recipient.
+    pub fn times_sent<M>(&self, to: impl Recipient<M>, message: M) -> usize {
+        let (kind, name, value) = to.address(message);
+        self.collected
+            .items
+            .iter()
+            .filter(|it| (it.kind(), it.name(), it.value()) == (kind, name.as_bytes(), &value))
+            .count()
+    }
+
+    /// Returns whether a command has called [`delete`](Self::delete).
+    pub fn is_deleted(&self) -> bool {
+        self.collected.deletes
+    }
+}
+
+/// A recipient of messages of the type `M`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` takes no message of the type `{M}`",
+    note = "a `Target<T>` takes the commands of `T`, and a `Sink<M>` takes an `M`"
+)]
+pub trait Recipient<M> {
+    /// Returns the kind, the name and the value of the message's item.
+    #[doc(hidden)]
+    fn address(self, message: M) -> (Kind, &'static str, Vec<u8>);
+}
+
+/// A group or family that gets messages: `const BANK: Target<Account> = Target::named("bank");`.
+pub struct Target<T>(&'static str, PhantomData<fn() -> T>);
+
+/// A state of a family that gets messages: `BANK.at("alice")`.
+pub struct KeyTarget<T>(Target<T>, String);
+
+/// A handler in the program that gets messages: `const MAIL: Sink<Mail> = Sink::named("mail");`.
+pub struct Sink<M>(&'static str, PhantomData<fn() -> M>);
+
+impl<T> Target<T> {
+    /// Names the group or family. Each node of the sender must host it.
+    pub const fn named(name: &'static str) -> Self {
+        Self(name, PhantomData)
+    }
+
+    /// Returns the state with this key.
+    ///
+    /// # Panics
+    /// If the key is longer than [`STATE_KEY_BYTES_MAX`].
+    pub fn at(&self, key: impl fmt::Display) -> KeyTarget<T>
+    where
+        T: StateMachine,
+    {
+        const { assert!(T::EFFECTS.is_keyed, "this target has a single state: leave out `.at(key)`") };
+        let key = key.to_string();
+        assert!(key.len() <= STATE_KEY_BYTES_MAX, "a key may have {STATE_KEY_BYTES_MAX} bytes");
+        KeyTarget(Self::named(self.0), key)
+    }
+}
+
+impl<M> Sink<M> {
+    /// Names the sink. Each node of the sender must add a handler for it.
+    pub const fn named(name: &'static str) -> Self {
+        Self(name, PhantomData)
+    }
+
+    /// Returns the name.
+    pub const fn name(&self) -> &'static str {
+        self.0
+    }
+}
+
+impl<T: StateMachine, M: Into<T::Command>> Recipient<M> for Target<T> {
+    fn address(self, message: M) -> (Kind, &'static str, Vec<u8>) {
+        const { assert!(!T::EFFECTS.is_keyed, "this target is a family: add `.at(key)`") };
+        (Kind::Message, self.0, encode(&message.into()))
+    }
+}
+
+impl<T: StateMachine, M: Into<T::Command>> Recipient<M> for KeyTarget<T> {
+    fn address(self, message: M) -> (Kind, &'static str, Vec<u8>) {
+        (Kind::Message, self.0.0, with_key(&self.1, &encode(&message.into())))
+    }
+}
+
+impl<M: Serialize + DeserializeOwned> Recipient<M> for Sink<M> {
+    fn address(self, message: M) -> (Kind, &'static str, Vec<u8>) {
+        (Kind::SinkMessage, self.0, encode(&message))
+    }
+}

@@ -1,0 +1,209 @@
+//! A timer, an event or a message. It is one allocation, with the same bytes as in a snapshot.
+//!
+//! ```text
+//! kind u8 | revision u64 | time u64 | period u64 | lengths of key and name u32 | key | name | value
+//! ```
+
+use std::{borrow::Cow, fmt, sync::Arc};
+
+use bytes::Bytes;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+
+use crate::base::{codec::DecodeError, time::WallTime};
+
+const REVISION: usize = 1;
+const TIME: usize = 9;
+const PERIOD: usize = 17;
+const KEY_LENGTH: usize = 25;
+const NAME_LENGTH: usize = 29;
+const HEADER: usize = 33;
+
+/// What an item is, and what its name and value are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Kind {
+    /// A timer. The value is its command, without the key.
+    Timer,
+    /// The end of the timer with this name. It is never stored.
+    Cancel,
+    /// An event.
+    Event,
+    /// The notice that a state was deleted.
+    Deletion,
+    /// A command for the group or family with this name.
+    Message,
+    /// A value for the sink with this name.
+    SinkMessage,
+    /// A message that this group has refused. The name is the encoded reply; empty after a panic.
+    DeadLetter,
+}
+
+const KINDS: [Kind; 7] = [
+    Kind::Timer,
+    Kind::Cancel,
+    Kind::Event,
+    Kind::Deletion,
+    Kind::Message,
+    Kind::SinkMessage,
+    Kind::DeadLetter,
+];
+
+/// An effect of a command. Clones share the memory.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Item(Arc<[u8]>);
+
+impl Item {
+    /// Creates an item without a revision.
+    pub fn new(kind: Kind, time: WallTime, key: &[u8], name: &[u8], value: &[u8]) -> Self {
+        let length = |part: &[u8]| (part.len() as u32).to_le_bytes();
+        let parts: [&[u8]; 9] = [
+            &[kind as u8],
+            &[0; 8],
+            &time.0.to_le_bytes(),
+            &[0; 8],
+            &length(key),
+            &length(name),
+            key,
+            name,
+            value,
+        ];
+        Self(parts.concat().into())
+    }
+
+    pub(super) fn read(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let item = Self(bytes.into());
+        let is_known = bytes.first().is_some_and(|kind| usize::from(*kind) < KINDS.len());
+        if is_known && item.name_end() <= bytes.len() {
+            Ok(item)
+        } else {
+            Err(DecodeError::Invalid("item"))
+        }
+    }
+
+    /// Returns the item with this revision.
+    #[must_use]
+    pub fn with_revision(self, revision: u64) -> Self {
+        self.with(REVISION, revision)
+    }
+
+    pub(crate) fn with_time(self, time: WallTime) -> Self {
+        self.with(TIME, time.0)
+    }
+
+    pub(super) fn with_period(self, milliseconds: u64) -> Self {
+        self.with(PERIOD, milliseconds)
+    }
+
+    fn with(mut self, at: usize, number: u64) -> Self {
+        let place = Arc::make_mut(&mut self.0).get_mut(at..at + 8).expect("an item has a header");
+        place.copy_from_slice(&number.to_le_bytes());
+        self
+    }
+
+    /// Returns the kind.
+    pub fn kind(&self) -> Kind {
+        let [kind] = self.field(0);
+        *KINDS.get(usize::from(kind)).expect("the kind was checked")
+    }
+
+    /// Returns the number that the group's counter had when the item was stored.
+    #[inline]
+    pub fn revision(&self) -> u64 {
+        u64::from_le_bytes(self.field(REVISION))
+    }
+
+    /// Returns when a timer is due, and when any other item was made.
+    #[inline]
+    pub fn time(&self) -> WallTime {
+        WallTime(u64::from_le_bytes(self.field(TIME)))
+    }
+
+    /// Returns the period of a repeating timer, in milliseconds.
+    pub fn period(&self) -> Option<u64> {
+        Some(u64::from_le_bytes(self.field(PERIOD))).filter(|period| *period > 0)
+    }
+
+    /// Returns the key of the state whose command has made the item; empty outside of families.
+    #[inline]
+    pub fn key(&self) -> &[u8] {
+        self.0.get(HEADER..self.key_end()).unwrap_or_default()
+    }
+
+    /// Returns the key as text.
+    pub fn key_text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(self.key())
+    }
+
+    /// Returns the name.
+    #[inline]
+    pub fn name(&self) -> &[u8] {
+        self.0.get(self.key_end()..self.name_end()).unwrap_or_default()
+    }
+
+    /// Returns the name as text.
+    pub fn name_text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(self.name())
+    }
+
+    /// Returns the value, in named MessagePack.
+    #[inline]
+    pub fn value(&self) -> &[u8] {
+        self.0.get(self.name_end()..).unwrap_or_default()
+    }
+
+    /// Returns the bytes that count towards a [`Limit`](super::Limit).
+    pub fn size(&self) -> usize {
+        self.key().len() + self.value().len()
+    }
+
+    pub(super) fn encoded(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Hashes the numbers and the key. Two releases may encode one value in different ways.
+    pub(super) fn digest(&self) -> u64 {
+        let seed = self.revision() ^ self.time().0.rotate_left(32) ^ self.period().unwrap_or(0);
+        twox_hash::XxHash3_64::oneshot_with_seed(seed, self.key())
+    }
+
+    #[inline]
+    fn field<const LENGTH: usize>(&self, at: usize) -> [u8; LENGTH] {
+        self.0.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or([0; LENGTH])
+    }
+
+    #[inline]
+    fn key_end(&self) -> usize {
+        HEADER.saturating_add(u32::from_le_bytes(self.field(KEY_LENGTH)) as usize)
+    }
+
+    #[inline]
+    fn name_end(&self) -> usize {
+        self.key_end().saturating_add(u32::from_le_bytes(self.field(NAME_LENGTH)) as usize)
+    }
+}
+
+impl fmt::Debug for Item {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{:?} {} {:?} of {:?} at {}",
+            self.kind(),
+            self.revision(),
+            self.name_text(),
+            self.key_text(),
+            self.time().0
+        )
+    }
+}
+
+impl Serialize for Item {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Item {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::read(&Bytes::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
+}

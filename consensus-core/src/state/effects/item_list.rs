@@ -1,0 +1,175 @@
+//! A sorted list of items in shared chunks. A copy takes no time per item, so that a snapshot of
+//! millions of timers does not pause the group.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use super::Item;
+
+const CHUNK_ITEMS: usize = 256;
+
+/// Returns whether an item comes before the wanted place.
+type IsBefore<'a> = &'a dyn Fn(&Item) -> bool;
+
+/// Items in the order that the owner of the list keeps.
+#[derive(Clone, Debug, Default)]
+pub struct ItemList {
+    /// No chunk is empty.
+    chunks: VecDeque<Arc<VecDeque<Item>>>,
+    length: usize,
+    bytes: usize,
+    encoded_bytes: usize,
+    digest: u64,
+}
+
+impl ItemList {
+    /// Returns the number of items.
+    pub fn len(&self) -> usize {
+        self.length
+    }
+
+    /// Returns whether there is no item.
+    pub fn is_empty(&self) -> bool {
+        self.length == 0
+    }
+
+    /// Returns the sum of the [sizes](Item::size).
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the length in a snapshot.
+    pub(super) fn encoded_bytes(&self) -> usize {
+        self.encoded_bytes + 4 * self.length
+    }
+
+    pub(super) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    /// Returns the first item.
+    pub fn first(&self) -> Option<&Item> {
+        self.chunks.front()?.front()
+    }
+
+    /// Returns all items.
+    pub fn iter(&self) -> impl Iterator<Item = &Item> {
+        self.seek(&|_| false)
+    }
+
+    /// Returns the items after a revision, in a list that is sorted by revision.
+    pub fn after(&self, revision: u64) -> impl Iterator<Item = &Item> {
+        self.seek(&|item| item.revision() <= revision)
+    }
+
+    /// Returns an item of a list that is sorted by revision.
+    pub(crate) fn find(&self, revision: u64) -> Option<&Item> {
+        self.after(revision.checked_sub(1)?).next().filter(|item| item.revision() == revision)
+    }
+
+    /// Returns the items from a place on.
+    pub(super) fn seek<'a>(
+        &'a self,
+        is_before: IsBefore<'_>,
+    ) -> impl Iterator<Item = &'a Item> + use<'a> {
+        let (chunk, mut at) = self.place(is_before);
+        self.chunks.range(chunk..).flat_map(move |items| items.range(std::mem::take(&mut at)..))
+    }
+
+    fn place(&self, is_before: IsBefore<'_>) -> (usize, usize) {
+        let chunk = self.chunks.partition_point(|items| items.back().is_some_and(is_before));
+        (chunk, self.chunks.get(chunk).map_or(0, |items| items.partition_point(is_before)))
+    }
+
+    pub(super) fn push(&mut self, item: Item) {
+        self.count(&item);
+        match self.chunks.back_mut().filter(|items| items.len() < CHUNK_ITEMS) {
+            Some(items) => Arc::make_mut(items).push_back(item),
+            None => self.chunks.push_back(Arc::new([item].into())),
+        }
+    }
+
+    pub(super) fn insert(&mut self, item: &Item, is_before: IsBefore<'_>) {
+        let (chunk, at) = self.place(is_before);
+        let Some(items) = self.chunks.get_mut(chunk).map(Arc::make_mut) else {
+            return self.push(item.clone());
+        };
+        items.insert(at, item.clone());
+        if items.len() > CHUNK_ITEMS {
+            let rest = items.split_off(CHUNK_ITEMS / 2);
+            items.shrink_to_fit();
+            self.chunks.insert(chunk + 1, Arc::new(rest));
+        }
+        self.count(item);
+    }
+
+    fn count(&mut self, item: &Item) {
+        self.length += 1;
+        self.bytes += item.size();
+        self.encoded_bytes += item.encoded().len();
+        self.digest ^= item.digest();
+    }
+
+    /// Removes the item at a place, if it is the wanted one.
+    pub(super) fn remove(
+        &mut self,
+        is_before: IsBefore<'_>,
+        is_wanted: &dyn Fn(&Item) -> bool,
+    ) -> Option<Item> {
+        let (chunk, at) = self.place(is_before);
+        self.chunks.get(chunk)?.get(at).filter(|item| is_wanted(item))?;
+        self.remove_at(chunk, at)
+    }
+
+    /// Removes an item from a list that is sorted by revision.
+    pub(crate) fn remove_revision(&mut self, revision: u64) -> Option<Item> {
+        self.remove(&|item| item.revision() < revision, &|item| item.revision() == revision)
+    }
+
+    pub(super) fn pop_first(&mut self) -> Option<Item> {
+        self.remove_at(0, 0)
+    }
+
+    fn remove_at(&mut self, chunk: usize, at: usize) -> Option<Item> {
+        let items = Arc::make_mut(self.chunks.get_mut(chunk)?);
+        let item = items.remove(at)?;
+        if items.is_empty() {
+            self.chunks.remove(chunk);
+        } else if items.len() < items.capacity() / 8 {
+            items.shrink_to_fit();
+        }
+        self.length -= 1;
+        self.bytes -= item.size();
+        self.encoded_bytes -= item.encoded().len();
+        self.digest ^= item.digest();
+        Some(item)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::{super::Kind, *};
+    use crate::base::time::WallTime;
+
+    // Goal: under random changes the list equals a set, and an earlier copy stays as it was.
+    #[test]
+    fn list_equals_a_set() {
+        let (mut list, mut set, mut copies) = (ItemList::default(), BTreeSet::new(), Vec::new());
+        for step in 0..20_000_u64 {
+            let revision = twox_hash::XxHash3_64::oneshot(&step.to_le_bytes()) % 3_000;
+            assert_eq!(list.remove_revision(revision).is_some(), set.remove(&revision));
+            if step % 3 > 0 && step < 10_000 {
+                let item =
+                    Item::new(Kind::Event, WallTime(0), b"k", b"", b"v").with_revision(revision);
+                list.insert(&item, &|other| other.revision() < revision);
+                set.insert(revision);
+            }
+            copies.extend((step % 500 == 0).then(|| (list.clone(), set.clone())));
+        }
+        for (list, set) in copies {
+            assert!(list.after(700).map(Item::revision).eq(set.range(701..).copied()));
+            assert_eq!((list.len(), list.bytes()), (set.len(), 2 * set.len()));
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! What a command does beyond its state: timers, events, messages and deletion.
+//!
+//! A [`Cx<Self>`](crate::Cx) collects these effects. The replica stores them in its [`Tables`] when
+//! the command ends, and for a transaction when it commits. So they are replicated like the state.
+//!
+//! Each stored [`Item`] gets the next number of the group's counter, its *revision*. Cursors,
+//! fencing tokens and the ids of messages are revisions.
+//!
+//! The [server](crate::server) of the leader reads the tables, and proposes the [`EffectCommand`]s
+//! that fire timers and deliver messages. Each of these may be late or repeated without harm.
+
+mod context;
+mod item;
+mod item_list;
+mod options;
+mod requests;
+mod scan;
+mod tables;
+
+pub(crate) use context::Collected;
+pub use context::{KeyTarget, Recipient, Sink, Target};
+pub use item::{Item, Kind};
+pub use item_list::ItemList;
+pub use options::{Emits, Limit, Options};
+pub use requests::{EffectCommand, EffectQuery, EventPage, Start, Table};
+pub use scan::{KeyPage, KeyRange, PAGE_KEYS_MAX};
+pub use tables::Tables;
+
+/// The first version of the framework in which groups have effects.
+pub const EFFECTS_FROM: u32 = 5;
+
+/// The maximum length of the name of a timer, a recipient or a singleton.
+pub const NAME_BYTES_MAX: usize = 256;
+
+/// How many timers one entry fires, and how many messages it delivers. Callers wait for so long.
+pub const ENTRY_LIMIT: Limit = Limit { items: 256, bytes: 1 << 20 };
+
+/// How many items one query returns.
+pub const PAGE_LIMIT: Limit = Limit { items: 1_000, bytes: 1 << 20 };
+
+/// With so many dead letters, a group takes no further messages.
+pub const DEAD_LETTERS_LIMIT: Limit = Limit { items: 10_000, bytes: 64 << 20 };
+
+/// How many items one entry or query looks at, if it skips most of them.
+pub(crate) const EXAMINED_MAX: usize = 16_384;

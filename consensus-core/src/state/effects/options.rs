@@ -1,0 +1,74 @@
+//! What a state machine declares about its effects.
+
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{Item, ItemList};
+
+/// A state whose commands emit events: `#[replica(events = Type)]`.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` has no events",
+    note = "name their type: `#[replica(events = MyEvent)]`"
+)]
+pub trait Emits {
+    /// The type of the events.
+    type Event: Serialize + DeserializeOwned + Send + 'static;
+}
+
+/// A limit for the number of items, and for the bytes of their keys and values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limit {
+    /// The number.
+    pub items: usize,
+    /// The bytes.
+    pub bytes: usize,
+}
+
+impl Limit {
+    /// Returns whether a list has no room for another item.
+    pub fn is_reached_by(self, list: &ItemList) -> bool {
+        list.len() >= self.items || list.bytes() >= self.bytes
+    }
+
+    /// Returns the first items, as far as they fit. The first one always does.
+    pub(crate) fn take(self, items: &mut dyn Iterator<Item = &Item>) -> Vec<Item> {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        for item in items.take(self.items) {
+            bytes += item.encoded().len();
+            if bytes > self.bytes && !taken.is_empty() {
+                break;
+            }
+            taken.push(item.clone());
+        }
+        taken
+    }
+}
+
+/// The options of the macros that concern effects.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// How many events a group retains; `None` if it has none.
+    pub events: Option<Limit>,
+    /// How many messages may wait; `None` if the state sends none.
+    pub outbox: Option<Limit>,
+    /// Whether callers may delete a state.
+    pub is_deletable: bool,
+    /// Whether the state is one of a family.
+    pub is_keyed: bool,
+    /// The commands that take a `Cx<Self>`.
+    pub commands: &'static [&'static str],
+    /// The commands that only timers and messages may call.
+    pub internal: &'static [&'static str],
+}
+
+impl Options {
+    /// The options of a state without effects.
+    pub const NONE: Self = Self {
+        events: None,
+        outbox: None,
+        is_deletable: false,
+        is_keyed: false,
+        commands: &[],
+        internal: &[],
+    };
+}

@@ -1,0 +1,170 @@
+//! The framework's commands and queries about effects.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Item, KeyRange};
+use crate::{
+    base::codec::{from_compact, to_compact},
+    contract::process::GroupId,
+    state::{keyed::split_key, replica::MARK},
+};
+
+/// An entry about effects. Unless stated, its reply is the number of items that it has changed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EffectCommand {
+    /// Runs the first timers that are due by the time in the log. It names none, so it cannot fire
+    /// a timer that was renewed meanwhile.
+    Fire {
+        /// The key for whose lock the entry waits at the leader.
+        behind: Option<String>,
+    },
+    /// Applies the messages that the group has not had yet. The reply is the last revision that it
+    /// has had.
+    Deliver {
+        /// The sending group.
+        from: GroupId,
+        /// Its oldest messages for this group, without gaps.
+        messages: Vec<Item>,
+    },
+    /// Removes the messages with these revisions from the outbox.
+    Acknowledge(Vec<u64>),
+    /// Draws a new fencing token for the singleton of this name. That is the reply; 0 while the
+    /// group is suspended.
+    Claim(String),
+    /// Applies a command if the token is the singleton's latest. The reply is the command's.
+    Fenced {
+        /// The singleton's group.
+        group: GroupId,
+        /// The singleton.
+        name: String,
+        /// The token.
+        token: u64,
+        /// The command.
+        command: Bytes,
+    },
+    /// Deletes a state. The reply is `()`.
+    Delete(String),
+    /// Lets timers, sinks and singletons run after a restore.
+    Resume,
+    /// Removes a timer.
+    CancelTimer {
+        /// The key of its state.
+        key: String,
+        /// Its name.
+        name: String,
+    },
+    /// Applies the dead letter with this revision again, and removes it unless it is refused again.
+    RetryLetter(u64),
+    /// Removes the dead letter with this revision.
+    DropLetter(u64),
+}
+
+impl EffectCommand {
+    pub(crate) const TAG: u8 = 8;
+
+    /// Returns the deletion of the state whose key `operation` begins with, or of the only state.
+    pub fn deletion(operation: &[u8]) -> Self {
+        Self::Delete(
+            String::from_utf8_lossy(split_key(operation).unwrap_or_default().0).into_owned(),
+        )
+    }
+
+    /// Returns the command as a client sends it.
+    pub fn to_request(&self) -> Bytes {
+        [&[MARK, Self::TAG][..], &to_compact(self)].concat().into()
+    }
+
+    /// Reads what [`to_request`](Self::to_request) returns; `None` for any other command.
+    pub fn in_request(command: &[u8]) -> Option<Self> {
+        from_compact(command.strip_prefix(&[MARK, Self::TAG])?, "command").ok()
+    }
+
+    /// Returns the user's commands that the entry itself has.
+    pub(crate) fn commands(&self) -> Vec<&[u8]> {
+        if let Self::Deliver { messages, .. } = self {
+            return messages.iter().map(Item::value).collect();
+        }
+        if let Self::Fenced { command, .. } = self { vec![command] } else { Vec::new() }
+    }
+}
+
+/// A query about keys or effects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EffectQuery {
+    /// Answers with a [`KeyPage`](super::KeyPage).
+    Scan(KeyRange),
+    /// Answers with an [`EventPage`].
+    Events {
+        /// The key whose events are wanted; `None` for all.
+        key: Option<String>,
+        /// Where the page begins.
+        start: Start,
+    },
+    /// Answers with the group's counter, and with the encoded answer to this query.
+    WithCursor(Bytes),
+    /// Answers with the latest token of a singleton, 0 before the first; `None` while the group is
+    /// suspended.
+    Token(String),
+    /// Answers with the number of items in a table, and with the first of them.
+    List {
+        /// The table.
+        table: Table,
+        /// The key whose timers are wanted; `None` for those that are due next.
+        key: Option<String>,
+        /// The revision after which messages and dead letters are wanted.
+        after: u64,
+    },
+}
+
+impl EffectQuery {
+    const TAG: u8 = 32;
+
+    /// Returns the query as a client sends it.
+    pub fn to_request(&self) -> Bytes {
+        [&[MARK, Self::TAG][..], &to_compact(self)].concat().into()
+    }
+
+    /// Reads what [`to_request`](Self::to_request) returns; `None` for any other query.
+    pub fn in_request(query: &[u8]) -> Option<Self> {
+        from_compact(query.strip_prefix(&[MARK, Self::TAG])?, "query").ok()
+    }
+}
+
+/// A table that operators can list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Table {
+    /// The timers.
+    Timers,
+    /// The messages that are not acknowledged.
+    Outbox,
+    /// The messages that the group has refused.
+    DeadLetters,
+}
+
+/// Where a subscriber begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Start {
+    /// After all events so far.
+    Now,
+    /// At the oldest retained event.
+    Oldest,
+    /// After this revision.
+    After(u64),
+}
+
+/// All wanted events between two revisions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EventPage {
+    /// The revision before the page. If it is above the requested one, events were dropped. If it
+    /// is below, the replica has not reached the requested one.
+    pub after: u64,
+    /// The events.
+    pub items: Vec<Item>,
+    /// The last revision that the page covers.
+    pub upto: u64,
+    /// Whether the replica has later revisions.
+    pub has_more: bool,
+}

@@ -1,0 +1,318 @@
+//! Checks and applies the entries that fire timers, deliver messages, fence commands and delete states.
+
+use std::mem;
+
+use bytes::Bytes;
+
+use super::{AnyState, GroupCommand, Mutant, Read, Rejection, Replica, Reply, StopReason};
+use crate::{
+    base::{codec::to_compact, time::WallTime},
+    contract::process::GroupId,
+    state::{
+        effects::{
+            Collected, DEAD_LETTERS_LIMIT, EFFECTS_FROM, ENTRY_LIMIT, EXAMINED_MAX, EffectCommand,
+            Item, Kind, NAME_BYTES_MAX, Tables,
+        },
+        keyed::{split_key, with_key},
+        releases::check_each,
+        state_machine::{Cx, Key, operation_name},
+        transaction::Parts,
+    },
+};
+
+/// The beginning of an encoded `Err`.
+const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
+
+/// A dead letter keeps no longer reply.
+const REFUSAL_BYTES_MAX: usize = 4 << 10;
+
+/// Checks.
+impl<S: AnyState + ?Sized> Replica<S> {
+    /// Returns the timers, events and messages.
+    pub fn effects(&self) -> &Tables {
+        &self.effects
+    }
+
+    /// Returns whether all members of the group know effects.
+    #[inline]
+    pub fn knows_effects(&self) -> bool {
+        self.versions.framework >= EFFECTS_FROM
+    }
+
+    /// Returns whether the group refuses callers' commands that could send messages.
+    #[inline]
+    pub fn is_outbox_full(&self) -> bool {
+        self.state_type
+            .effects
+            .outbox
+            .is_some_and(|limit| limit.is_reached_by(&self.effects.outbox))
+    }
+
+    #[inline]
+    pub(super) fn counter(&self) -> Option<u64> {
+        self.knows_effects().then_some(self.effects.numbers.counter)
+    }
+
+    /// Returns whether a request has a command that takes a `Cx<Self>`.
+    pub(crate) fn has_effects(&self, request: &[u8]) -> bool {
+        let names = self.state_type.effects.commands;
+        let check = |command: &[u8]| {
+            operation_name(command).filter(|name| names.contains(name)).map_or(Ok(()), |_| Err(()))
+        };
+        !names.is_empty() && check_each(request, check).is_err()
+    }
+
+    /// Returns whether a request must wait until the group knows effects.
+    #[inline]
+    pub(crate) fn awaits_effects(&self, request: &[u8]) -> bool {
+        !self.knows_effects()
+            && !self.bugs.has(Mutant::EffectsBeforeRaise)
+            && (self.has_effects(request) || EffectCommand::in_request(request).is_some())
+    }
+
+    /// Checks that callers may send a command.
+    #[inline]
+    pub(crate) fn check_not_internal(&self, command: &[u8]) -> Result<(), String> {
+        let names = self.state_type.effects.internal;
+        if !names.is_empty() && !GroupCommand::is_encoded_in(command) {
+            // An alias or the number of a variant could stand for an internal command.
+            let name = operation_name(command).unwrap_or_default();
+            if names.contains(&name)
+                || self.state_type.interface.commands.iter().all(|it| it.name != name)
+            {
+                return Err(format!(
+                    "{name:?} is not for callers: only timers and messages call an internal command"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_effect_command(&self, command: &EffectCommand) -> Result<(), String> {
+        let reason = match command {
+            _ if !self.knows_effects() => "not all members of the group know effects yet",
+            EffectCommand::Delete(_) if !self.state_type.effects.is_deletable => {
+                "the state lacks `#[replica(delete)]`"
+            }
+            EffectCommand::Delete(key) if !self.state_type.is_family && !key.is_empty() => {
+                "the group has no keys"
+            }
+            EffectCommand::Delete(key) => return self.check_state_keys(&with_key(key, &[])),
+            EffectCommand::Claim(name) if name.len() > NAME_BYTES_MAX => "the name is too long",
+            EffectCommand::Fenced { command, .. } => return self.check_limits(command),
+            _ => return command.commands().into_iter().try_for_each(|it| self.check_version(it)),
+        };
+        Err(reason.to_owned())
+    }
+
+    /// Checks that this program can read all commands that an entry with the time `at` runs.
+    pub(super) fn read_effect_command(
+        &self,
+        command: &EffectCommand,
+        at: WallTime,
+    ) -> Result<(), StopReason> {
+        let read = |command: &[u8]| self.read_users_command(command).map(drop);
+        match command {
+            EffectCommand::Fire { .. } => self
+                .timers_to_fire(self.now.max(at))
+                .iter()
+                .try_for_each(|it| read(&self.command_of(it))),
+            EffectCommand::RetryLetter(revision) => {
+                self.effects.dead_letters.find(*revision).map_or(Ok(()), |it| read(it.value()))
+            }
+            _ => command.commands().into_iter().try_for_each(read),
+        }
+    }
+
+    /// Returns the part of the state for whose lock an entry waits at the leader.
+    pub(crate) fn parts_awaited_by(&self, command: &EffectCommand) -> Option<Parts> {
+        Some(match command {
+            EffectCommand::Fire { behind: Some(key) } | EffectCommand::Delete(key) => {
+                self.parts_of(key.as_bytes())
+            }
+            EffectCommand::RetryLetter(revision) => {
+                self.parts_of_operation(self.effects.dead_letters.find(*revision)?.value())
+            }
+            _ => self.parts_of_operation(command.commands().first()?),
+        })
+    }
+
+    fn parts_of(&self, key: &[u8]) -> Parts {
+        Parts::of_key(self.state_type.is_family.then(|| Key::new(String::from_utf8_lossy(key))))
+    }
+
+    pub(super) fn parts_of_operation(&self, operation: &[u8]) -> Parts {
+        self.parts_of(split_key(operation).unwrap_or_default().0)
+    }
+
+    /// Returns the first timers that are due, each with whether a transaction has locked its state.
+    pub(crate) fn due_timers(&self, now: WallTime) -> impl Iterator<Item = (&Item, bool)> {
+        let is_due = move |it: &&Item| {
+            !self.effects.is_suspended()
+                && (it.time() <= now || self.bugs.has(Mutant::TimerFiresEarly))
+        };
+        let is_locked = |it: &Item| {
+            self.has_locks()
+                && self.is_locked(&self.parts_of(it.key()))
+                && !self.bugs.has(Mutant::LockedTimerLost)
+        };
+        self.effects
+            .timers()
+            .iter()
+            .take_while(is_due)
+            .take(EXAMINED_MAX)
+            .map(move |it| (it, is_locked(it)))
+    }
+
+    fn timers_to_fire(&self, now: WallTime) -> Vec<Item> {
+        ENTRY_LIMIT.take(
+            &mut self
+                .due_timers(now)
+                .filter_map(|(timer, is_locked)| (!is_locked).then_some(timer)),
+        )
+    }
+
+    fn command_of(&self, timer: &Item) -> Vec<u8> {
+        if self.state_type.is_family {
+            with_key(&timer.key_text(), timer.value())
+        } else {
+            timer.value().to_vec()
+        }
+    }
+}
+
+/// Changes.
+impl<S: AnyState + ?Sized> Replica<S> {
+    #[inline(never)]
+    pub(super) fn end_command(&mut self, cx: &mut Cx) {
+        self.machine.end_command(cx);
+        self.effects.store(mem::take(&mut cx.collected), self.state_type.effects.events);
+    }
+
+    pub(super) fn execute_effect_command(&mut self, command: EffectCommand) -> Reply {
+        let number: u64 = match command {
+            // Only a faulty replica sends it so early. A snapshot could not keep its result.
+            _ if !self.knows_effects() => return Err(Rejection::Malformed),
+            EffectCommand::Fire { .. } => self.fire(),
+            EffectCommand::Deliver { from, messages } => self.deliver(from, &messages),
+            EffectCommand::Acknowledge(all) => {
+                all.into_iter().filter_map(|it| self.effects.outbox.remove_revision(it)).count()
+                    as u64
+            }
+            EffectCommand::Claim(_) if self.effects.is_suspended() => 0,
+            EffectCommand::Claim(name) => {
+                let token = self.effects.next_revision();
+                self.effects.numbers.tokens.insert(name, token);
+                token
+            }
+            EffectCommand::Fenced { group, name, token, command } => {
+                let is_latest =
+                    group == self.group && self.effects.numbers.tokens.get(&name) == Some(&token);
+                return match is_latest || self.bugs.has(Mutant::OldTokenAccepted) {
+                    true => self.execute_encoded(&command),
+                    false => Err(Rejection::Fenced),
+                };
+            }
+            EffectCommand::Delete(key) => return self.delete(key),
+            EffectCommand::Resume => mem::take(&mut self.effects.numbers.is_suspended).into(),
+            EffectCommand::CancelTimer { key, name } => {
+                self.effects.cancel_timer(key.as_bytes(), name.as_bytes()).is_some().into()
+            }
+            EffectCommand::RetryLetter(revision) => {
+                let letter = self.effects.dead_letters.find(revision).cloned();
+                let is_accepted =
+                    letter.map(|it| self.execute_message(&it)).transpose()? == Some(None);
+                (is_accepted && self.effects.dead_letters.remove_revision(revision).is_some())
+                    .into()
+            }
+            EffectCommand::DropLetter(revision) => {
+                self.effects.dead_letters.remove_revision(revision).is_some().into()
+            }
+        };
+        Ok(to_compact(&number))
+    }
+
+    fn execute_encoded(&mut self, command: &[u8]) -> Reply {
+        let Ok(Read::User(mut commands)) = self.read_users_command(command) else {
+            return Err(Rejection::Malformed);
+        };
+        self.execute_single(&mut *commands)
+    }
+
+    fn fire(&mut self) -> u64 {
+        let mut fired = 0;
+        for timer in self.timers_to_fire(self.now) {
+            if self.effects.begin_firing(&timer, self.now) {
+                fired += 1;
+                if self.execute_encoded(&self.command_of(&timer)) == Err(Rejection::Panicked) {
+                    tracing::error!(?timer, "the command of a timer panicked; it is not repeated");
+                }
+            }
+        }
+        fired
+    }
+
+    /// Applies new messages in order, up to one whose state is locked.
+    fn deliver(&mut self, from: GroupId, messages: &[Item]) -> u64 {
+        let Some(first) = messages.first() else { return 0 };
+        let mut last = *self.effects.delivered(from, first);
+        for message in messages {
+            if message.revision() <= last && !self.bugs.has(Mutant::MessageAppliedAgain) {
+                continue;
+            }
+            if DEAD_LETTERS_LIMIT.is_reached_by(&self.effects.dead_letters) {
+                break;
+            }
+            match self.execute_message(message) {
+                Ok(Some(refusal)) if !self.bugs.has(Mutant::RefusedMessageLost) => {
+                    let letter = Item::new(
+                        Kind::DeadLetter,
+                        self.now,
+                        message.key(),
+                        &refusal,
+                        message.value(),
+                    );
+                    self.effects.store(
+                        Collected {
+                            counter: self.counter(),
+                            items: vec![letter],
+                            ..Collected::default()
+                        },
+                        None,
+                    );
+                }
+                Ok(_) => {}
+                Err(_) if self.bugs.has(Mutant::DeliveryPassesLock) => {}
+                Err(_) => break,
+            }
+            last = message.revision();
+        }
+        *self.effects.delivered(from, first) = last;
+        last
+    }
+
+    /// Applies a message, unless its state is locked. Returns the reply if that refuses the message.
+    fn execute_message(&mut self, message: &Item) -> Result<Option<Bytes>, Rejection> {
+        Ok(match self.execute_encoded(message.value()) {
+            Err(Rejection::Locked) => return Err(Rejection::Locked),
+            Ok(reply) if !reply.starts_with(ERROR_PREFIX) => None,
+            Ok(reply) if reply.len() <= REFUSAL_BYTES_MAX => Some(reply),
+            Ok(_) | Err(Rejection::ReplyTooLarge) => {
+                Some(to_compact("a reply that is too long to be kept"))
+            }
+            Err(_) => Some(Bytes::new()),
+        })
+    }
+
+    fn delete(&mut self, key: String) -> Reply {
+        let parts = self.parts_of(key.as_bytes());
+        if self.is_locked(&parts) {
+            return Err(Rejection::Locked);
+        }
+        self.transactions.note_change(&parts, self.applied);
+        let mut cx = Cx::new(self.group, self.applied, self.now).with_counter(self.counter());
+        (cx.collected.key, cx.collected.deletes) = (key, true);
+        self.end_command(&mut cx);
+        Ok(to_compact(&()))
+    }
+}

@@ -1,0 +1,94 @@
+//! Effects under all faults of the simulator. `EFFECT_SEEDS` sets the number of runs.
+
+use std::time::Duration;
+
+use consensus_core::{
+    ForKey, Keyed, LogProtocol,
+    multi_paxos::MultiPaxos,
+    pbft::Pbft,
+    raft::Raft,
+    sim::{Builder, Failure, Faults, Made, Plan, Profile, Random, run},
+};
+
+use super::actor::{Actor, Command, Query, Step};
+
+fn key(random: &mut Random) -> String {
+    random.below(4).to_string()
+}
+
+fn steps(random: &mut Random, depth: u64, sends: bool) -> Vec<Step> {
+    let count = 1 + random.below(3);
+    let step = |_| match random.below(if depth == 0 { 14 } else { 24 }) {
+        0..=1 => Step::Number,
+        2 => Step::Roll,
+        3..=5 => Step::Cancel(random.below(3)),
+        6 => Step::Delete,
+        7 => Step::Require,
+        8 => Step::Panic,
+        9..=10 if sends => Step::Mail(random.any()),
+        14..=18 => {
+            Step::After(random.below(3), random.below(5) * 200, steps(random, depth - 1, sends))
+        }
+        19 => Step::Every(random.below(3), 300 + random.below(900), steps(random, 0, sends)),
+        20.. if sends => Step::Tell(key(random), steps(random, depth - 1, sends)),
+        _ => Step::Emit(random.any()),
+    };
+    (0..count).map(step).collect()
+}
+
+fn failure<P: LogProtocol>(plan: Builder, seed: u64) -> Option<Failure> {
+    let nodes = if P::BYZANTINE { 4 } else { 3 + seed % 2 * 2 };
+    let plan = plan.seed(seed).nodes(nodes).operations(60).duration(Duration::from_secs(5)).pace(4);
+    let workload = Made::new(
+        |random: &mut Random| {
+            Ok(ForKey(key(random), Command::Run { steps: steps(random, 2, !P::BYZANTINE) }))
+        },
+        |random: &mut Random| Ok(ForKey(key(random), Query::Notes {})),
+        20,
+    );
+    run::<P, Keyed<Actor>>(&plan.build().unwrap(), &workload).unwrap().failure
+}
+
+#[expect(clippy::disallowed_methods, reason = "it only sets the number of runs")]
+fn check<P: LogProtocol>(faults: Faults, share: u64) {
+    let seeds = std::env::var("EFFECT_SEEDS").map_or(100, |it| it.parse::<u64>().unwrap()) / share;
+    let failed = (0..seeds)
+        .filter_map(|seed| Some((seed, failure::<P>(Plan::builder().faults(faults), seed)?)));
+    assert_eq!(Vec::from_iter(failed.take(3)), []);
+}
+
+// Goal: timers fire once, subscribers miss nothing, and messages arrive once and in order.
+#[test]
+fn effects_hold_under_raft() {
+    check::<Raft>(Profile::All.faults(), 1);
+}
+
+// Goal: as under Raft.
+#[test]
+fn effects_hold_under_multi_paxos() {
+    check::<MultiPaxos>(Profile::All.faults(), 1);
+}
+
+// Goal: as under Raft, without messages, and with a replica that lies.
+#[test]
+fn effects_hold_under_pbft() {
+    check::<Pbft>(Faults::byzantine(), 20);
+}
+
+// Goal: the simulator's checks of effects can fail.
+#[cfg(feature = "mutants")]
+#[test]
+fn simulator_notices_broken_effects() {
+    for bug in [
+        "timers-not-saved",
+        "timer-fires-early",
+        "cancelled-timer-fires",
+        "delete-keeps-timers",
+        "message-applied-again",
+        "failed-delivery-acknowledged",
+        "refused-message-lost",
+    ] {
+        let plan = || Plan::builder().faults(Profile::All.faults()).bug(bug.parse().unwrap());
+        assert!((0..500).any(|seed| failure::<Raft>(plan(), seed).is_some()), "{bug} is not found");
+    }
+}
