@@ -9,6 +9,7 @@ use super::{
 use crate::{
     contract::read::ReadLevel,
     protocols::sim_hooks::{fault::Faults, random::Random},
+    state::{effects::EffectCommand, keyed::split_key},
 };
 
 pub(super) fn calls(
@@ -27,7 +28,9 @@ pub(super) fn calls(
         // Sometimes a caller uses the key of another call for a different command.
         let other = calls.get(number / 2).filter(|other: &&PlannedCall| other.body != body);
         let is_calm = plan.faults() == Faults::NONE;
-        let reused = other.is_some() && random.happens(30_000) && !is_calm;
+        let reused = other.is_some_and(|other| {
+            random.happens(30_000) && state_of(&other.body) == state_of(&body)
+        }) && !is_calm;
         let number = if reused { number / 2 } else { number };
         let key = key.then(|| Bytes::from(format!("op{number}")));
         // Some callers give up early. Most wait longer than a change of leaders takes.
@@ -47,6 +50,15 @@ pub(super) fn calls(
         calls.push(PlannedCall { at, body, pick: random.any(), key, time_limit, read_level });
     }
     calls
+}
+
+/// Returns the state of a family for which the idempotency key of a call counts.
+fn state_of(body: &Body) -> Option<Vec<u8>> {
+    let (Body::Command(request) | Body::Query(request)) = body;
+    match EffectCommand::in_request(request) {
+        Some(EffectCommand::Delete(key)) => Some(key.into_bytes()),
+        Some(_) | None => split_key(request).map(|(key, _)| key.to_vec()),
+    }
 }
 
 /// Draws the level at which a caller reads. `declared` is the level that the state machine declares

@@ -63,6 +63,12 @@ fn effects_hold_under_raft() {
     check::<Raft>(Profile::All.faults(), 1);
 }
 
+// Goal: one idempotency key for two states of a family is not reported as a repeated command.
+#[test]
+fn idempotency_key_counts_for_one_state() {
+    assert_eq!(failure::<Raft>(Plan::builder().faults(Profile::All.faults()), 157), None);
+}
+
 // Goal: as under Raft.
 #[test]
 fn effects_hold_under_multi_paxos() {
