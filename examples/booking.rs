@@ -75,7 +75,7 @@ async fn events(shows: Shows, show: web::Path<String>, http: HttpRequest) -> Res
 }
 
 async fn list(shows: Shows, url: web::Query<BTreeMap<String, String>>) -> Result<impl Responder> {
-    let scan = shows.scan().after(url.get("after").map_or("", |key| key));
+    let scan = url.get("after").map_or_else(|| shows.scan(), |key| shows.scan().after(key));
     Ok(web::Json(scan.query(|show| show.seats()).await?.items))
 }
 

@@ -137,6 +137,16 @@ class Booking(Case):
         nodes[2].kill()
         self.assertEqual(list(itertools.islice(streams[1], 9))[-1]["event"], "problem")
 
+    def test_clusters_refuse_each_others_cursors(self):
+        first, second = (start(self.cluster(program="booking", groups=1))[0] for _ in range(2))
+        for node in first, second:
+            node.cli("call", "shows", "hold", "seat=1", "guest=ada", "time=1h", "--key=a")
+        path = "/v1/groups/shows/events"
+        own, other = (next(stream(node, path, "oldest"))["id"] for node in (first, second))
+        self.assertEqual(next(stream(first, path, own))["id"], own)
+        with self.assertRaisesRegex(AssertionError, "CX162"):
+            next(stream(first, path, other))
+
 
 class Locks(Case):
     def test_a_paused_holder_loses_its_lock(self):

@@ -15,9 +15,13 @@ use crate::base::error::{Code, Error, Result};
 /// The way to the handler of a sink. The server limits the messages in flight.
 pub(crate) type SinkSender = mpsc::UnboundedSender<(GroupId, Item, oneshot::Sender<Result>)>;
 
-/// Returns the id of a message or a dead letter, unique in the cluster.
+/// Returns the id of a message or a dead letter. Its time tells it from one of another cluster.
 pub(crate) fn item_id(group: GroupId, item: &Item) -> String {
-    format!("{:016x}-{}", group.0, item.revision())
+    format!(
+        "{:016x}-{}",
+        twox_hash::XxHash3_64::oneshot_with_seed(group.0, item.encoded()),
+        item.revision()
+    )
 }
 
 /// Sends a delivery, and returns up to which revision its receiver has the messages.

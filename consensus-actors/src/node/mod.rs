@@ -351,7 +351,10 @@ impl Shared {
             }
             (None, Some(_)) if self.groups.find(name).is_none() => self.group(name),
             (None, Some(_)) => {
-                let message = format!("{name:?} has a single state, so leave out the key");
+                let message = match self.group(name)?.kind.has_keys {
+                    true => format!("{name:?} is one group of a family; name the family"),
+                    false => format!("{name:?} has a single state, so leave out the key"),
+                };
                 Err(Error::new(Code::InvalidArgument, message))
             }
             (None, None) => self.group(name),

@@ -25,7 +25,7 @@ const CALL_TIME_LIMIT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Message<M> {
-    /// The id, which is unique in the cluster and the same in each repeat.
+    /// The id, which is unique, also among clusters, and the same in each repeat.
     pub id: String,
     /// The key of the sending state; empty outside of families.
     pub key: String,

@@ -272,6 +272,8 @@ pub enum Event {
     Answered { ticket: Ticket, is_query: bool, failure: Option<Failure> },
     /// An entry was refused because some replica could not apply it.
     Unreadable(String),
+    /// Messages wait because the node lacks the group or family of this name.
+    UnknownRecipient(String),
     /// A signed request is ignored.
     Ignored(Failure),
     /// Calls go to another leader.

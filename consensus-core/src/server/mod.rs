@@ -946,9 +946,7 @@ impl<C, R> Server<C, R> {
         };
         let times = [
             timers.drive(now.time, WallTime(stamp.0.saturating_sub(delay)), replica, propose),
-            outbox.deliver(now, config.group, replica, &mut |it| {
-                out.push(Effect::Deliver(Box::new(it)))
-            }),
+            outbox.deliver(now, config.group, replica, out),
             outbox.acknowledge(now.time, replica, propose),
         ];
         times.into_iter().flatten().min()

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Delivery, Now, Receiver};
+use super::{Delivery, Effect, Effects, Event, Now, Receiver};
 use crate::{
     base::time::Time,
     client::CallId,
@@ -26,6 +26,9 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 
 /// The longest pause for a group, which fails mostly while it has no leader.
 const GROUP_RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// The time before and between reports of an unknown recipient.
+const REPORT_EVERY: Duration = Duration::from_secs(10);
 
 /// The maximum number of deliveries in flight to one recipient.
 const IN_FLIGHT_MAX: usize = 64;
@@ -56,6 +59,8 @@ enum QueueId {
 struct Recipient {
     /// The messages from the first one on whose group the node does not know.
     unsorted: VecDeque<Item>,
+    /// When to report that they wait.
+    report_at: Option<Time>,
     queues: BTreeMap<QueueId, Queue>,
     /// The queues without a delivery in flight, each with the time for the next one.
     waiting: BTreeSet<(Time, QueueId)>,
@@ -76,12 +81,12 @@ impl Outbox {
     }
 
     /// Starts the deliveries that are due. Returns when to look again.
-    pub(super) fn deliver(
+    pub(super) fn deliver<C, R>(
         &mut self,
         now: Now<'_>,
         from: GroupId,
         replica: &AnyReplica,
-        send: &mut dyn FnMut(Delivery),
+        out: &mut Effects<C, R>,
     ) -> Option<Time> {
         let (table, mut wake_at) = (replica.effects().outbox(), Time::MAX);
         for message in table.after(self.seen) {
@@ -97,7 +102,13 @@ impl Outbox {
                 continue;
             }
             recipient.sort(now, name, replica);
-            if !recipient.unsorted.is_empty() {
+            if recipient.unsorted.is_empty() {
+                recipient.report_at = None;
+            } else {
+                if recipient.report_at.take_if(|at| *at <= now.time).is_some() {
+                    out.push(Effect::Note(Event::UnknownRecipient(name.clone())));
+                }
+                recipient.report_at.get_or_insert(now.time + REPORT_EVERY);
                 wake_at = wake_at.min(now.time + RETRY.0);
             }
             while recipient.in_flight.len() < IN_FLIGHT_MAX
@@ -108,7 +119,9 @@ impl Outbox {
                     break;
                 }
                 self.last_id += 1;
-                recipient.start(self.last_id, from, replica).into_iter().for_each(&mut *send);
+                if let Some(delivery) = recipient.start(self.last_id, from, replica) {
+                    out.push(Effect::Deliver(Box::new(delivery)));
+                }
             }
         }
         Some(wake_at).filter(|at| *at < Time::MAX)

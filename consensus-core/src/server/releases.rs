@@ -101,7 +101,10 @@ impl MemberReleases {
     ) -> Result<(), Refusal> {
         let membership = || now.node.membership();
         if replica.awaits_effects(command)
-            && let Some(node) = self.known.find_older(EFFECTS_FROM, membership().members())
+            && let Some(node) = self.known.find_older(
+                EFFECTS_FROM,
+                membership().members().filter(|it| self.known.of(*it).is_some()),
+            )
         {
             return Err(Refusal::UnknownCommand(format!(
                 "{node} runs a release without timers, events, messages and deletion; update all members"

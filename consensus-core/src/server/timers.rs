@@ -47,11 +47,9 @@ impl Timers {
         replica: &AnyReplica,
         propose: &mut dyn FnMut(EffectCommand) -> Option<CallId>,
     ) -> Option<Time> {
-        let first = replica
-            .effects()
-            .timers()
-            .first()
-            .filter(|_| self.firing.is_none() && !replica.effects().is_suspended())?;
+        let first = replica.effects().timers().first().filter(|_| {
+            self.firing.is_none() && !replica.effects().is_suspended() && !replica.is_outbox_full()
+        })?;
         let due = (now + first.time().since(wall).min(SLEEP_MAX))
             .max(self.not_before)
             .max(self.is_new_leader_until);

@@ -453,6 +453,7 @@ impl<P: LogProtocol> World<'_, P> {
             }
             Event::Started(_)
             | Event::Ignored(_)
+            | Event::UnknownRecipient(_)
             | Event::Rerouted
             | Event::ReleasesChanged
             | Event::CaughtUp(_)

@@ -12,7 +12,7 @@ use super::{
     call::print_error,
     http,
     options::{Output, Target, argument},
-    shown, warn,
+    shown,
 };
 use crate::base::error::{Code, Error, Result};
 
@@ -92,7 +92,14 @@ impl Stream {
             match line.split_once(": ") {
                 Some(("id", text)) => id = Some(text.to_owned()),
                 Some(("event", text)) => kind = text.to_owned(),
-                Some(("data", text)) if kind == "problem" => warn(format_args!("error: {text}")),
+                Some(("data", text)) if kind == "problem" => {
+                    let problem: Value = text.parse().unwrap_or_default();
+                    let code = print_error(&problem, self.target.output);
+                    let of_this_node = [Code::Stopping, Code::NoLeader, Code::Deadline, Code::Busy];
+                    if of_this_node.iter().all(|it| problem["code"] != it.as_str()) {
+                        return Ok(code);
+                    }
+                }
                 Some(("data", text)) => {
                     let Ok(data @ Value::Object(_)) = text.parse() else { break };
                     cursor = id.take();

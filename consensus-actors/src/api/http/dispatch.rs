@@ -94,11 +94,19 @@ impl Exchange {
         Ok(body)
     }
 
-    pub(super) fn end(self, mut response: HttpResponse) -> HttpResponse {
+    pub(super) fn end(mut self, mut response: HttpResponse) -> HttpResponse {
         if self.closes_connection {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         self.audit.inspect(|audit| audit.on_answer(response.status()));
+        // A shutdown does not wait for a subscriber that has stopped reading.
+        self.running.take_if(|_| {
+            response.body().size() == BodySize::Stream
+                && response
+                    .headers()
+                    .get("Content-Type")
+                    .is_some_and(|it| it == "text/event-stream")
+        });
         response.map_body(|_, body| {
             BoxBody::new(GuardedBody { body, _guard: (self.running, self.answering) })
         })

@@ -187,7 +187,11 @@ impl MessageBody for EventBody {
             && let Some(Poll::Ready(Some(next))) = this.stream.as_mut().map(|it| it.poll(cx))
         {
             if let Err(error) = next.and_then(|item| this.add(item)) {
-                let problem = json!({ "code": error.code().as_str(), "detail": error.message() });
+                let problem = json!({
+                    "code": error.code().as_str(),
+                    "detail": error.message(),
+                    "outcome": error.outcome(),
+                });
                 this.chunk += &format!("event: problem\ndata: {problem}\n\n");
                 this.stream = None;
             }

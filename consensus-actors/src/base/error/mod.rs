@@ -222,8 +222,7 @@ impl Error {
             ),
             Rejection::ReplyTooLarge => {
                 let message = format!(
-                    "the reply is larger than {REPLY_BYTES_MAX} bytes; request less data at a time \
-                     (a command was applied)"
+                    "the reply is larger than {REPLY_BYTES_MAX} bytes; request less data at a time"
                 );
                 return (Code::TooLarge, message);
             }

@@ -449,26 +449,53 @@ impl ReplicaHost {
     #[inline]
     fn finish(&mut self, call: CallId, caller: Caller, result: Result<Answered, CallError>) {
         self.spans.on_finish(call, result.as_ref().err());
+        let answer = match result {
+            Ok(_) => Answer::from_result(result, self.context.group, &self.context.name),
+            Err(_) => self.explain_failure(result),
+        };
+        caller.send(answer).ok();
+    }
+
+    /// Adds what this node knows about the cause.
+    #[cold]
+    fn explain_failure(&self, result: Result<Answered, CallError>) -> Result<Answer, Error> {
         let ReplicaContext { group, name, peer_table, .. } = &self.context;
         // This node may know no leader although there is one.
         let cause = || {
             peer_table.standing().refusal().map(str::to_owned).or_else(|| self.server.stop_reason())
         };
-        let answer = match lacks_leader(&result).then(cause).flatten() {
+        match lacks_leader(&result).then(cause).flatten() {
             Some(cause) => Err(Error::without_leader(name, &cause)),
             None if matches!(result, Err(CallError::Busy { .. }))
                 && self.replica().is_outbox_full() =>
             {
-                Err(Error::new(
-                    Code::Busy,
-                    format!(
-                        "the outbox of {name:?} is full; see `outbox list`, and mend the recipients"
-                    ),
-                ))
+                let message = format!(
+                    "the outbox of {name:?} is full; see `outbox list`, and mend the recipients"
+                );
+                Err(Error::new(Code::Busy, message))
             }
-            None => Answer::from_result(result, *group, name),
-        };
-        caller.send(answer).ok();
+            None => Answer::from_result(result, *group, name).map_err(|error| {
+                let is_late = matches!(error.code(), Code::NoLeader | Code::Deadline);
+                match is_late.then(|| self.member_awaited_for_effects()).flatten() {
+                    Some(member) => error.with_prefix(&format!(
+                        "commands with effects wait until {member} has started once, or is \
+                         removed, since its release is unknown: "
+                    )),
+                    None => error,
+                }
+            }),
+        }
+    }
+
+    fn member_awaited_for_effects(&self) -> Option<NodeId> {
+        let ReplicaContext { node, kind, group_status, .. } = &self.context;
+        if self.replica().knows_effects() || kind.state.effects.commands.is_empty() {
+            return None;
+        }
+        group_status
+            .membership()
+            .members()
+            .find(|it| it != node && self.server.releases().of(*it).is_none())
     }
 
     fn deliver(&self, sent: server::Delivery) {
@@ -572,6 +599,11 @@ impl ReplicaHost {
             }
             Event::Unreadable(reason) => tracing::warn!(
                 %node, %group, %reason, "refused a command that replicas could not apply"
+            ),
+            Event::UnknownRecipient(to) => tracing::warn!(
+                %group, ?to,
+                "messages wait for a recipient that this node lacks; host it, check whether its \
+                 `Target` needs a key, or use `outbox drop`"
             ),
             Event::Ignored(reason) => {
                 tracing::warn!(%group, ?reason, "a client's request is ignored")

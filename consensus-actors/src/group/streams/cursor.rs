@@ -20,19 +20,25 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Cursor {
-    /// The stream's first group.
-    first: GroupId,
+    /// The low bits of the id of the stream's first group.
+    first: u32,
+    /// Tells that group from its namesake in another cluster; 0 if it is not known.
+    origin: u32,
     /// The last revision that was read of each group.
     revisions: Vec<u64>,
 }
 
 impl Cursor {
-    pub(super) fn new(first: GroupId, revisions: Vec<u64>) -> Self {
-        Self { first, revisions }
+    pub(super) fn new(first: GroupId, origin: u32, revisions: Vec<u64>) -> Self {
+        Self { first: first.0 as u32, origin, revisions }
+    }
+
+    pub(super) fn has_other_origin(&self, origin: u32) -> bool {
+        self.origin != 0 && self.origin != origin
     }
 
     pub(super) fn starts(&self, first: GroupId, groups: usize) -> Result<Vec<Start>> {
-        match (self.first, self.revisions.len()) == (first, groups) {
+        match (self.first, self.revisions.len()) == (first.0 as u32, groups) {
             true => Ok(self.revisions.iter().copied().map(Start::After).collect()),
             false => Err(foreign_cursor()),
         }
@@ -51,15 +57,15 @@ pub(crate) async fn with_cursor<R, K>(query: Call<R, K>) -> Result<(Answer, Curs
         .wrapped::<(), Reads>(|it| EffectQuery::WithCursor(it).to_request())
         .encoded_answer()
         .await?;
-    let (revision, reply) = decode(&answer.reply)?;
+    let (origin, revision, reply) = decode(&answer.reply)?;
     let cursor =
-        Cursor::new(answer.token.ok_or_else(Error::without_token)?.group(), vec![revision]);
+        Cursor::new(answer.token.ok_or_else(Error::without_token)?.group(), origin, vec![revision]);
     Ok((Answer { reply, ..answer }, cursor))
 }
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}", self.first.0)?;
+        write!(f, "{:08x}{:08x}", self.origin, self.first)?;
         self.revisions.iter().try_for_each(|revision| write!(f, ".{revision}"))
     }
 }
@@ -70,7 +76,9 @@ impl FromStr for Cursor {
     fn from_str(text: &str) -> Result<Self> {
         let (first, revisions) = text.trim().split_once('.').ok_or_else(foreign_cursor)?;
         match (u64::from_str_radix(first, 16), revisions.split('.').map(str::parse).collect()) {
-            (Ok(first), Ok(revisions)) => Ok(Self::new(GroupId(first), revisions)),
+            (Ok(first), Ok(revisions)) => {
+                Ok(Self::new(GroupId(first), (first >> 32) as u32, revisions))
+            }
             _ => Err(foreign_cursor()),
         }
     }
@@ -103,6 +111,7 @@ mod tests {
         for _ in 0..1_000 {
             let cursor = Cursor::new(
                 GroupId(random.any()),
+                random.any() as u32,
                 (0..=random.below(5)).map(|_| random.any() >> random.below(64)).collect(),
             );
             let mut text = cursor.to_string();

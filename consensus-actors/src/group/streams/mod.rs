@@ -71,7 +71,11 @@ impl Plan {
             for (group, start) in self.groups.into_iter().zip(starts) {
                 opening.push(Reader::open(group, self.topic.clone(), start));
             }
-            let readers = join_all(opening.into_iter()).await.into_iter().collect::<Result<_>>()?;
+            let readers: Vec<Reader> =
+                join_all(opening.into_iter()).await.into_iter().collect::<Result<_>>()?;
+            if self.cursor.is_some_and(|it| it.has_other_origin(readers[0].origin)) {
+                return Err(cursor::foreign_cursor());
+            }
             Ok(Subscription { first, readers, turn: 0, has_failed: false })
         })
     }
@@ -95,7 +99,11 @@ pub(crate) struct Subscription {
 impl Subscription {
     /// Returns the place after the last item that was returned.
     pub(crate) fn cursor(&self) -> Cursor {
-        Cursor::new(self.first, self.readers.iter().map(Reader::place).collect())
+        Cursor::new(
+            self.first,
+            self.readers[0].origin,
+            self.readers.iter().map(Reader::place).collect(),
+        )
     }
 
     /// Returns the next item; `Ok(None)` is a notice of progress. The stream ends after an error.

@@ -34,6 +34,8 @@ type PageFuture = Pin<Box<dyn Future<Output = Result<EventPage>> + Send>>;
 pub(crate) struct Reader {
     group: Arc<dyn CallSink>,
     topic: Topic,
+    /// See [`EventPage::origin`].
+    pub(super) origin: u32,
     /// `None` in a remote client.
     follower: Option<Follower>,
     /// The place of the last item that was returned.
@@ -55,6 +57,7 @@ impl Reader {
             group,
             topic,
             follower,
+            origin: 0,
             after: 0,
             items: VecDeque::new(),
             upto: 0,
@@ -62,7 +65,7 @@ impl Reader {
             last_answer: None,
         };
         let page = reader.query(start).await?;
-        reader.after = page.after;
+        (reader.origin, reader.after) = (page.origin, page.after);
         reader.add(page);
         Ok(reader)
     }
@@ -87,7 +90,7 @@ impl Reader {
                 break;
             }
         }
-        Ok(EventPage { after, items, upto: reader.place(), has_more: false })
+        Ok(EventPage { origin: reader.origin, after, items, upto: reader.place(), has_more: false })
     }
 
     /// Returns the place up to which all items were returned.

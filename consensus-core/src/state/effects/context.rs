@@ -46,6 +46,7 @@ impl Collected {
         deletes
     }
 
+    #[track_caller]
     fn add(&mut self, kind: Kind, time: WallTime, name: &str, value: &[u8], period: u64) {
         assert!(
             name.len() <= NAME_BYTES_MAX,
@@ -62,6 +63,7 @@ impl Collected {
     }
 }
 
+#[track_caller]
 fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(64);
     write_command(&mut bytes, value).expect("a timer, event or message must be encodable");
@@ -87,6 +89,7 @@ impl<S: StateMachine> Cx<S> {
     }
 
     /// Runs `command` on this state once, at `at` or later. It replaces the timer of this name.
+    #[track_caller]
     pub fn schedule(
         &mut self,
         name: impl AsRef<str>,
@@ -98,6 +101,7 @@ impl<S: StateMachine> Cx<S> {
 
     /// Runs `command` after each `period`, which counts as at least a millisecond. Periods that were
     /// missed run it once. It replaces the timer of this name.
+    #[track_caller]
     pub fn schedule_every(
         &mut self,
         name: impl AsRef<str>,
@@ -110,11 +114,13 @@ impl<S: StateMachine> Cx<S> {
     }
 
     /// Removes this state's timer of this name, if it has one.
+    #[track_caller]
     pub fn cancel(&mut self, name: impl AsRef<str>) {
         self.collected.add(Kind::Cancel, self.time(), name.as_ref(), &[], 0);
     }
 
     /// Emits an event to the subscribers.
+    #[track_caller]
     pub fn emit(&mut self, event: impl Into<S::Event>)
     where
         S: Emits,
@@ -124,6 +130,7 @@ impl<S: StateMachine> Cx<S> {
 
     /// Sends a command to a [`Target`] exactly once, or a value to a [`Sink`] at least once. Messages
     /// from one state to one recipient keep their order. It needs `#[replica(outbox)]`.
+    #[track_caller]
     pub fn send<M>(&mut self, to: impl Recipient<M>, message: M) {
         const {
             assert!(
@@ -217,6 +224,7 @@ impl<T> Target<T> {
     ///
     /// # Panics
     /// If the key is longer than [`STATE_KEY_BYTES_MAX`].
+    #[track_caller]
     pub fn at(&self, key: impl fmt::Display) -> KeyTarget<T>
     where
         T: StateMachine,

@@ -156,7 +156,8 @@ impl Item {
         self.key().len() + self.value().len()
     }
 
-    pub(super) fn encoded(&self) -> &[u8] {
+    /// Returns the encoding.
+    pub fn encoded(&self) -> &[u8] {
         &self.0
     }
 

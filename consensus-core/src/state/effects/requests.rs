@@ -158,6 +158,8 @@ pub enum Start {
 /// All wanted events between two revisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventPage {
+    /// Tells the revisions from those of another cluster. 0 before the group has effects.
+    pub origin: u32,
     /// The revision before the page. If it is above the requested one, events were dropped. If it
     /// is below, the replica has not reached the requested one.
     pub after: u64,

@@ -39,6 +39,8 @@ pub struct Tables {
 pub(crate) struct Numbers {
     /// The last revision.
     pub(crate) counter: u64,
+    /// Tells these revisions from those of another cluster. 0 before the group has effects.
+    pub(crate) origin: u32,
     /// The revision up to which events are no longer retained.
     dropped: u64,
     pub(crate) is_suspended: bool,
@@ -223,7 +225,13 @@ impl Tables {
                 items.push(event.clone());
             }
         }
-        EventPage { after, items, upto, has_more: upto < self.counter() }
+        EventPage {
+            origin: self.numbers.origin,
+            after,
+            items,
+            upto,
+            has_more: upto < self.counter(),
+        }
     }
 }
 

@@ -44,6 +44,7 @@ impl Releases {
     ///
     /// # Errors
     /// The reason for the refusal, in words.
+    #[inline]
     pub fn accept<S: AnyState + ?Sized>(
         &self,
         replica: &Replica<S>,

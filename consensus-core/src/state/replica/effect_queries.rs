@@ -33,7 +33,9 @@ impl<S: AnyState + ?Sized> Replica<S> {
             EffectQuery::WithCursor(query) if GroupCommand::is_encoded_in(&query) => {
                 return Err(Rejection::Malformed);
             }
-            EffectQuery::WithCursor(query) => to_compact(&(tables.counter(), self.query(&query)?)),
+            EffectQuery::WithCursor(query) => {
+                to_compact(&(tables.numbers.origin, tables.counter(), self.query(&query)?))
+            }
             EffectQuery::Token(name) => {
                 let token = tables.numbers.tokens.get(&name).copied().unwrap_or(0);
                 to_compact(&(!tables.is_suspended()).then_some(token))

@@ -505,6 +505,7 @@ impl<S: AnyState + ?Sized> Replica<S> {
                 if !self.knows_effects() && to.framework >= EFFECTS_FROM {
                     // The group may come from a backup whose cluster has gone on to draw numbers.
                     self.effects.numbers.counter = self.applied.0;
+                    self.effects.numbers.origin = self.now.0 as u32;
                 }
                 if to.program > self.versions.program || self.fields.is_empty() {
                     self.fields = fields;

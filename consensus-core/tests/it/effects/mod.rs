@@ -384,6 +384,19 @@ fn full_tables_push_back() {
     assert_eq!(from.results.pop(), Some(Err(CallError::Busy { limit: OUTBOX })));
 }
 
+// Goal: timers cannot fill the outbox past its limit, and go on when it has room.
+#[test]
+fn timers_wait_for_room_in_the_outbox() {
+    let (mut from, mut to) = (Node::new(1), Node::new(9));
+    from.run("a", [Every(1, 100, vec![Tell("x".into(), vec![]); OUTBOX])]);
+    from.wait(2_000);
+    assert_eq!(from.tables().outbox().len(), OUTBOX);
+    let (counter, delivered) = (from.tables().counter(), from.deliver(&mut to));
+    from.step(delivered);
+    from.wait(500);
+    assert!(from.tables().counter() > counter);
+}
+
 // Goal: a member that replays the log calls no sink. The leader has one call for each sending key.
 #[test]
 pub(crate) fn only_the_leader_calls_sinks() {
