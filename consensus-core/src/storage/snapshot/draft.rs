@@ -23,6 +23,7 @@ use crate::{
     },
     contract::process::GroupId,
     state::{
+        effects::Tables,
         replica::{AnyReplica, AnyState, Replica, RestoreError, StateType},
         state_machine::StateMachine,
     },
@@ -127,8 +128,9 @@ impl<D: Disk> Draft<D> {
             (replica.borrow().state_type().replica(self.group), replica.borrow().now());
         empty.set_program(replica.borrow().program());
         let key_bytes = replica.borrow().saved_key_bytes() as u64;
+        let has_effects = replica.borrow().knows_effects();
         drop(replica);
-        self.finish_if_read_back(written, empty, at, key_bytes, bytes_max)
+        self.finish_if_read_back(written, empty, at, key_bytes, has_effects, bytes_max)
     }
 
     /// Writes a replica; returns the data that is needed to compare it later.
@@ -152,6 +154,7 @@ impl<D: Disk> Draft<D> {
         empty: Box<AnyReplica>,
         at: WallTime,
         key_bytes: u64,
+        has_effects: bool,
         bytes_max: fn() -> u64,
     ) -> Result<Manifest, SnapshotError> {
         let saved = written.and_then(|nils| {
@@ -166,7 +169,12 @@ impl<D: Disk> Draft<D> {
                     }
                     let read = match nils.first_error() {
                         Some(error) => Err(io::Error::other(error)),
-                        None => self.read_back_parts(&manifest, bytes_max, empty.state_type()),
+                        None => self.read_back_parts(
+                            &manifest,
+                            has_effects,
+                            bytes_max,
+                            empty.state_type(),
+                        ),
                     };
                     read.map_err(|error| unreadable(format_args!("{error} ({IN_PARTS})")))
                 }));
@@ -203,6 +211,7 @@ impl<D: Disk> Draft<D> {
     fn read_back_parts(
         &mut self,
         manifest: &Manifest,
+        has_effects: bool,
         bytes_max: u64,
         state: &StateType,
     ) -> io::Result<()> {
@@ -212,7 +221,11 @@ impl<D: Disk> Draft<D> {
         // The tables come first, after their length. They have no type of the user.
         let mut length = [0; 4];
         body.read_exact(&mut length)?;
-        let start = length.len() as u64 + skip(&mut body, u32::from_le_bytes(length).into())?;
+        let mut start = length.len() as u64 + skip(&mut body, u32::from_le_bytes(length).into())?;
+        if has_effects {
+            start += size_of::<u64>() as u64
+                + io::copy(&mut Tables::section(&mut body)?, &mut io::sink())?;
+        }
         let outline = Outline::read(&mut body, start)?;
         for range in outline.ranges() {
             let (mut part, mut left) = (Vec::new(), bytes_max);

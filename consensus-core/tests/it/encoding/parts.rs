@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consensus_core::{
     Cx, Interface, Members, StateMachine,
+    codec::Encode,
     divergence::StateDigest,
     journal::{Disk, MemoryDisk},
-    replica::Replica,
+    replica::{GroupCommand, Replica, Versions},
     snapshot::{CHUNK_BYTES_MAX, Cut, Draft, Reader},
 };
 use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
@@ -82,8 +83,11 @@ impl StateMachine for Large {
 }
 
 /// Takes a snapshot with parts of up to 1.5 MiB.
-fn save_in_parts(flaw: Flaw) -> Result<(), String> {
+fn save_in_parts(flaw: Flaw, to: Versions) -> Result<(), String> {
     let mut replica = Replica::<Large>::new(GROUP);
+    replica
+        .apply_outside_log(&Bytes::from(GroupCommand::Raise { to, fields: Vec::new() }.encoded()));
+    assert_eq!(replica.versions(), to);
     replica.apply_outside_log(&encoded(&flaw));
     let members: Members = (1..=3).map(id).collect();
     let cut = Cut { index: replica.applied(), term: 1, membership: members.into() };
@@ -96,10 +100,13 @@ fn save_in_parts(flaw: Flaw) -> Result<(), String> {
     Ok(())
 }
 
-// Goal: a state that is several times as large as a part gets its snapshot.
+// Goal: a state that is several times as large as a part gets its snapshot, with and without
+// the tables of later versions before it.
 #[test]
 fn large_state_is_read_back_in_parts() {
-    assert_eq!(save_in_parts(Flaw::None), Ok(()));
+    for versions in [Versions::FIRST, Versions::known(1)] {
+        assert_eq!(save_in_parts(Flaw::None, versions), Ok(()));
+    }
 }
 
 // Goal: a single value that cannot be read back is found, wherever it is. No part is too large.
@@ -108,7 +115,7 @@ fn each_flaw_is_found_in_some_part() {
     let labels = [0, 1, 2_345, 3_999, 4_000, 7_999].map(|at| (Flaw::NoLabel(at), "label"));
     let others = [(Flaw::SomeNone(5_000), "Some(None)"), (Flaw::LongLabel(9), "too large")];
     for (flaw, expected) in labels.into_iter().chain(others) {
-        let error = save_in_parts(flaw).expect_err("it has a flaw");
+        let error = save_in_parts(flaw, Versions::known(1)).expect_err("it has a flaw");
         assert!(error.contains(expected) && error.contains("memory limit"), "{error}");
     }
 }
