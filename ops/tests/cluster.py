@@ -53,7 +53,7 @@ def credentials(directory=None, ca="tls/ca.crt"):
 
 
 def request(address, path, body=None, *, method=None, tls=None, headers=None):
-    """Returns the status and the body of the answer."""
+    """Returns the status and the body of the answer. A stream of events, which never ends, is not read."""
     if tls:
         connection = http.client.HTTPSConnection(address, timeout=30, context=tls)
     else:
@@ -62,6 +62,8 @@ def request(address, path, body=None, *, method=None, tls=None, headers=None):
         sent = None if body is None else json.dumps(body)
         connection.request(method or ("POST" if sent else "GET"), path, sent, headers or {})
         response = connection.getresponse()
+        if response.getheader("Content-Type") == "text/event-stream":
+            return response.status, ""
         text = response.read().decode(errors="replace")
         is_json = "json" in response.getheader("Content-Type", "")
         return response.status, json.loads(text) if is_json else text

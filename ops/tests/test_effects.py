@@ -18,7 +18,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import TOOLS, Case, eventually, kill, start
+from cluster import TOOLS, Case, cli, eventually, kill, start
 
 MONEY, PRICE = 10**9, 1000
 BROWSER = """
@@ -146,6 +146,17 @@ class Booking(Case):
         self.assertEqual(next(stream(first, path, own))["id"], own)
         with self.assertRaisesRegex(AssertionError, "CX162"):
             next(stream(first, path, other))
+
+    def test_effects_wait_for_the_last_founder(self):
+        cli("keys", "generate", "keys")
+        for settings in {}, {"protocol": "pbft", "keys": os.path.abspath("keys")}:
+            *others, last = nodes = self.cluster(4, program="locks", groups=1, **settings)
+            node, path = start(others)[0], "/v1/groups/locks/keys/a/commands/acquire"
+            _, problem = node.request(path, {"lease": "1h"}, headers={"Consensus-Deadline": "1s"})
+            self.assertIn("wait until n4 has started once", problem["detail"])
+            last.start()
+            self.assertTrue(node.call("acquire", "locks/keys/b", lease="1h"))
+            kill(nodes)
 
 
 class Locks(Case):

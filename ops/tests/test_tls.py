@@ -98,7 +98,7 @@ class Tls(Case):
             for method in methods:
                 url = re.sub("{.*?}", "7", path)
                 found = [node.request(url, method=method.upper(), tls=it)[0] for it in (anonymous, reader, writer)]
-                reads = method == "get" and path != "/v1/config"
+                reads = method == "get" and not re.fullmatch("/v1/(config|groups/{group}/(timers|outbox|dead-letters))", path)
                 writes = bool(re.search("/commands/(?!reset)|/decisions/|/transactions$", path))
                 writes = writes or path.endswith(("/state", "/keys/{key}"))
                 expected = [path in ("/livez", "/readyz"), reads, reads or writes]
