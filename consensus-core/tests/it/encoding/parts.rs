@@ -15,7 +15,7 @@ use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    GROUP, encoded,
+    GROUP, apply, encoded,
     shapes::{Adjacent, Draw, Numbers, Texts},
 };
 use crate::node::id;
@@ -85,8 +85,10 @@ impl StateMachine for Large {
 /// Takes a snapshot with parts of up to 1.5 MiB.
 fn save_in_parts(flaw: Flaw, to: Versions) -> Result<(), String> {
     let mut replica = Replica::<Large>::new(GROUP);
-    replica
-        .apply_outside_log(&Bytes::from(GroupCommand::Raise { to, fields: Vec::new() }.encoded()));
+    if to != Versions::FIRST {
+        let raise = GroupCommand::Raise { to, fields: Vec::new() };
+        apply(&mut replica, raise.encoded()).expect("it knows these versions");
+    }
     assert_eq!(replica.versions(), to);
     replica.apply_outside_log(&encoded(&flaw));
     let members: Members = (1..=3).map(id).collect();
