@@ -39,7 +39,7 @@ impl Timers {
         self.is_new_leader_until = now + AFTER_ELECTION;
     }
 
-    /// Proposes what is due at the time `wall`. Returns when to look again.
+    /// Proposes to fire the timers that are due at the time `wall`. Returns when to look again.
     pub(super) fn drive(
         &mut self,
         now: Time,
