@@ -59,8 +59,8 @@ soak: build-tests
 SAMPLE = $$((0x$$(git rev-parse --short=7 HEAD || echo 0)))
 
 sample-tests:
-	PAUSED_SEED=$$(($(SAMPLE) % 2)) cargo nextest run $(EVERYTHING) --profile soak --no-tests pass \
-		--partition hash:$$(($(SAMPLE) / 2 % 10 + 1))/10
+	PAUSED_SEED=$$(($(SAMPLE) % 2)) cargo nextest run $(EVERYTHING) --profile soak \
+		--partition slice:$$(($(SAMPLE) / 2 % 10 + 1))/10
 
 format:
 	cargo fmt --all --check
