@@ -14,7 +14,10 @@ pub use crate::contract::record_mux as numbering;
 #[cfg(feature = "mutants")]
 pub use crate::protocols::mutants;
 #[doc(hidden)]
-pub use crate::{base::sorted, protocols::directory};
+pub use crate::{
+    base::sorted,
+    protocols::{directory, regions},
+};
 pub use crate::{
     base::{
         clocks, codec,

@@ -172,6 +172,13 @@ impl<W> Client<W> {
         self
     }
 
+    /// Sets or removes the replica of [`Self::reading_from`]. [`Self::route`] must follow.
+    pub(crate) fn set_local(&mut self, node: Option<NodeId>) {
+        if std::mem::replace(&mut self.routing.local, node) != node {
+            self.calls.keys_where(Call::is_query).into_iter().for_each(|id| self.make_ready(id));
+        }
+    }
+
     /// Returns whether no call is in flight. Then [`Client::tick`] has no effect.
     pub fn is_idle(&self) -> bool {
         self.calls.len() == 0 && self.batch.callers.is_empty()

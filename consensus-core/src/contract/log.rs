@@ -7,7 +7,9 @@ use bytes::Bytes;
 use crate::contract::process::Ticket;
 
 /// A position in a replicated log, from 1. Zero is the position before the first entry.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 pub struct Index(pub u64);
 
 impl Index {

@@ -12,6 +12,7 @@ pub mod multi_paxos;
 pub mod mutants;
 pub mod pbft;
 pub mod raft;
+pub mod regions;
 pub mod saga;
 pub(crate) mod sim_hooks;
 pub(crate) mod single_decree;

@@ -8,7 +8,7 @@ use std::{fmt, str::FromStr};
 use crate::{
     client,
     protocols::{
-        atomic_commit, directory, eventual, multi_paxos, pbft, raft, saga,
+        atomic_commit, directory, eventual, multi_paxos, pbft, raft, regions, saga,
         single_decree::{fast_paxos, paxos},
     },
     state::{replica, transaction},
@@ -102,6 +102,9 @@ known_bugs! {
     /// Of the directory.
     #[doc(hidden)]
     Directory(directory::Mutant), test;
+    /// Of regions.
+    #[doc(hidden)]
+    Regions(regions::Mutant), test;
 }
 
 impl Bug {

@@ -21,7 +21,7 @@ use crate::{
         divergence::{Report, Verdict},
         effects::Item,
         releases::Release,
-        replica::{AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Reply},
+        replica::{AnyReplica, ClockReading, KEY_LIFETIME, KEYS_MAX, Reply, Versions},
         transaction::{Action, Heuristic},
     },
     storage::snapshot::{Cut, SnapshotId},
@@ -107,6 +107,17 @@ pub trait NodeView {
     fn peer_clocks(&self) -> Vec<(NodeId, ClockReading, Time)>;
     /// Returns the group's members, as the protocol has them.
     fn membership(&self) -> Membership;
+    /// Returns the members, and as learners all nodes to which a replica may move. They all must
+    /// know a version or a command before the group uses it.
+    fn possible_members(&self) -> Membership {
+        self.membership()
+    }
+
+    /// Returns whether the group is a region, and all nodes know regions.
+    fn is_region(&self) -> bool {
+        false
+    }
+
     /// Returns whether a peer can be reached.
     fn is_present(&self, peer: NodeId) -> bool;
     /// Returns whether a backup holds back new commands.
@@ -176,10 +187,38 @@ pub enum Input<C, R> {
     /// The result of [`Effect::Deliver`]: the receiver has the messages up to this revision. It is 0
     /// after a failure.
     Delivered { id: u64, upto: u64 },
+    /// The group has had no entry for long, so memory for many calls can be freed.
+    Idle,
     /// Queries are watched, so the replica must note which keys change.
     Watched,
+    /// Calls go to other nodes, as this one has no current replica. `None` ends that.
+    Forward(Option<Box<Route>>),
+    /// The node has started a replica of a region, or has deleted it. The calls of this node go on.
+    /// No result of an earlier effect may follow, except for the responses of peers.
+    Replace(Option<Box<NewReplica>>),
     /// The node shuts down, so another one must lead.
     Resign,
+}
+
+/// What a node without a current replica knows of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The leader.
+    pub leader: Option<NodeId>,
+    /// A member that is up, for queries while there is no leader.
+    pub reachable: Option<NodeId>,
+    /// The versions that the group uses, and its lifetime of idempotency keys, once they are known.
+    pub rules: Option<(Versions, Duration)>,
+}
+
+/// A replica that has started.
+pub struct NewReplica {
+    /// Its first state.
+    pub state: Box<AnyReplica>,
+    /// See [`Config::is_restoring`].
+    pub is_restoring: bool,
+    /// See [`Config::divergence`].
+    pub divergence: Option<String>,
 }
 
 /// An action for the host.

@@ -12,6 +12,8 @@ mod admission;
 mod backlog;
 mod decoded;
 mod digests;
+mod effects;
+mod forwarding;
 mod interface;
 mod locks;
 mod outbox;
@@ -41,8 +43,8 @@ use self::{
 pub use self::{
     admission::COMMAND_BYTES_MAX,
     interface::{
-        Config, Delivery, Effect, Event, Input, NodeView, Now, ProtocolInput, ProtocolOutput,
-        Receiver, Refusal, TransactionStatus,
+        Config, Delivery, Effect, Event, Input, NewReplica, NodeView, Now, ProtocolInput,
+        ProtocolOutput, Receiver, Refusal, Route, TransactionStatus,
     },
 };
 use crate::{
@@ -67,8 +69,8 @@ use crate::{
         effects::EffectCommand,
         releases::{Duty, NotAdmitted, Release, Releases},
         replica::{
-            AnyReplica, Commands, Envelope, GroupCommand, Mutant, Rejection, Reply, StopReason,
-            VoterClocks,
+            AnyReplica, Commands, Envelope, EnvelopeRef, GroupCommand, Mutant, Rejection, Reply,
+            StopReason, VoterClocks,
         },
         transaction,
     },
@@ -84,6 +86,9 @@ pub struct Server<C, R> {
     state: State,
     /// The calls of this node. The server's own calls have no caller.
     client: Client<Option<C>>,
+    /// The leader, as the protocol on this node knows it.
+    protocol_leader: Option<NodeId>,
+    forwarding: Option<forwarding::Forwarding>,
     tickets: Tickets<R>,
     signed_replies: pbft::Replies,
     backlog: Backlog,
@@ -104,6 +109,8 @@ pub struct Server<C, R> {
 /// Whether the replica has its state.
 enum State {
     Present,
+    /// This node has no replica of the region.
+    Absent,
     /// A worker has it. The replica applies no entry, proposes none, and answers no query.
     Lent,
     /// A snapshot is being read.
@@ -129,6 +136,8 @@ impl<C, R> Server<C, R> {
         let mut server = Self {
             state: if config.is_restoring { State::Restoring } else { State::Present },
             client: client.numbering_from(config.first_attempt),
+            protocol_leader: None,
+            forwarding: None,
             tickets: Tickets::new(),
             signed_replies: pbft::Replies::default(),
             backlog: Backlog::default(),
@@ -191,7 +200,14 @@ impl<C, R> Server<C, R> {
             Input::Delivered { id, upto } => {
                 self.outbox.on_delivered(now.time, id, upto, &self.replica)
             }
+            Input::Idle => {
+                self.replica.forget_changes();
+                self.unsent.client.shrink_to_fit();
+            }
             Input::Watched => self.replica.note_changed_keys(),
+            Input::Forward(route) => self.on_forward(now, route, out),
+            Input::Replace(new) => self.on_replace(now, new, out),
+            Input::Resign if !self.has_replica() => out.push(Effect::Note(Event::Resigned(true))),
             Input::Resign => {
                 let ticket = self.tickets.issue(Requester::Shutdown, None);
                 out.push(Effect::Protocol(ProtocolInput::Resign(ticket)));
@@ -259,7 +275,7 @@ impl<C, R> Server<C, R> {
     pub fn needs_ticks(&self) -> bool {
         !self.client.is_idle()
             || self.releases.has_review()
-            || !self.reads.has_caught_up() && self.client.leader().is_some()
+            || !self.reads.has_caught_up() && self.protocol_leader.is_some()
             || self.locks.needs_ticks(&self.replica)
             || self.admission.has_paused()
     }
@@ -343,19 +359,19 @@ impl<C, R> Server<C, R> {
         let mut limit = deadline.unwrap_or(self.config.deadline);
         if let Ask::Keyed { .. } = ask {
             // A later attempt would not find the key of the first one.
-            limit = limit.min(self.replica.key_lifetime());
+            limit = limit.min(self.rules().key_lifetime());
         }
         let (stamp, deadline) = (self.stamp(now, out), now.time + limit);
         // Replicas would end a batch at a locked command.
         let batches = may_batch
-            && self.replica.knows_batches()
+            && self.rules().knows_batches()
             && self.trusts_peers()
             && !self.replica.has_locks();
         let started = match ask {
             Ask::Command(command) if batches => {
                 self.client.call_in_batch(command, Some(caller), stamp, deadline)
             }
-            Ask::Keyed { key, command } if batches && self.replica.knows_keys_in_batches() => {
+            Ask::Keyed { key, command } if batches && self.rules().knows_keys_in_batches() => {
                 self.client.call_in_batch_once(key, command, Some(caller), stamp, deadline)
             }
             ask => self
@@ -385,7 +401,7 @@ impl<C, R> Server<C, R> {
         {
             return Err(Refusal::NotDeletable);
         }
-        self.releases.check_call(now, &self.replica, command)?;
+        self.releases.check_call(now, self.rules(), command)?;
         if self.is_stopped()
             && !GroupCommand::is_encoded_in(command)
             && self.releases.are_all_stopped(now)
@@ -466,6 +482,14 @@ impl<C, R> Server<C, R> {
         if Admission::is_too_large(&request) {
             return self.reply(now, ticket, Err(Rejection::Malformed), out);
         }
+        if !self.has_replica() {
+            return self.refuse(
+                now,
+                [ticket],
+                &SubmitError::NotLeader { leader: self.leader() },
+                out,
+            );
+        }
         match request {
             Request::Propose(command) => self.admit(now, Submission { ticket, command }, out),
             Request::Query { level, .. } => self.unsent.reads.push(Read { ticket, level }),
@@ -520,8 +544,15 @@ impl<C, R> Server<C, R> {
         if self.config.is_first_release {
             return Ok(None);
         }
+        // A new region is raised at once. Until then, keys would follow the rules of the first release.
+        if !self.replica.knows_effects()
+            && now.node.is_region()
+            && EnvelopeRef::command(entry).is_some_and(|it| !GroupCommand::is_encoded_in(&it))
+        {
+            return Err(Failure::Refused(SubmitError::NotLeader { leader: None }));
+        }
         self.admission.check(&self.replica, entry).map_err(Failure::Refused)?;
-        let membership = || now.node.membership();
+        let membership = || now.node.possible_members();
         let admitted =
             self.releases().admit_commands(&self.replica, self.config.node, membership, entry);
         let commands = admitted.map_err(|refused| match refused {
@@ -554,7 +585,7 @@ impl<C, R> Server<C, R> {
             self.stamp(now, out);
         }
         self.report_behind(out);
-        if self.releases.set_versions(self.replica.versions()) {
+        if self.releases.set_versions(self.rules().versions()) {
             out.push(Effect::Note(Event::ReleasesChanged));
         }
         if self.releases.take_review(now.time) {
@@ -612,7 +643,7 @@ impl<C, R> Server<C, R> {
             }
             ClientEffect::Request { to, attempt, call, request } => {
                 if let Request::Propose(entry) = &request {
-                    if !self.releases.may_send(to, &self.replica, entry) {
+                    if !self.releases.may_send(to, self.rules(), entry) {
                         // It is sent again later, when another node may lead.
                         return;
                     }
@@ -772,6 +803,8 @@ impl<C, R> Server<C, R> {
     }
 
     fn on_route(&mut self, now: Now<'_>, leader: Option<NodeId>, out: &mut Effects<C, R>) {
+        self.protocol_leader = leader;
+        let leader = self.chosen_leader();
         out.push(Effect::Note(Event::Rerouted));
         self.stamps.expire();
         self.releases.review_soon();
@@ -914,44 +947,6 @@ impl<C, R> Server<C, R> {
         }
     }
 
-    /// Fires timers and sends messages, if this node leads.
-    #[inline]
-    fn drive_effects(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        let tables = self.replica.effects();
-        let has_work = !tables.timers().is_empty() || !tables.outbox().is_empty();
-        self.wake_at = if has_work { self.start_effects(now, out) } else { None };
-    }
-
-    fn start_effects(&mut self, now: Now<'_>, out: &mut Effects<C, R>) -> Option<Time> {
-        let leads =
-            self.leads() && self.reads.has_caught_up() || self.has_bug(Mutant::FollowerCallsSink);
-        if !leads || self.is_stopped() || !matches!(self.state, State::Present) {
-            return None;
-        }
-        if now.node.is_paused() {
-            return Some(now.time);
-        }
-        let (stamp, mut delay) = (self.stamp(now, out), 0);
-        if !self.trusts_peers() {
-            // Each replica fires timers, so that none can suppress them. They do so one after another.
-            let rank =
-                now.node.membership().members().take_while(|it| *it != self.config.node).count();
-            delay = rank as u64 * self.config.heartbeat.as_millis() as u64;
-        }
-        let Self { client, config, replica, timers, outbox, .. } = self;
-        let propose = &mut |command: EffectCommand| {
-            client
-                .call(Ask::Command(command.to_request()), None, stamp, now.time + config.deadline)
-                .ok()
-        };
-        let times = [
-            timers.drive(now.time, WallTime(stamp.0.saturating_sub(delay)), replica, propose),
-            outbox.deliver(now, config.group, replica, out),
-            outbox.acknowledge(now.time, replica, propose),
-        ];
-        times.into_iter().flatten().min()
-    }
-
     fn resume_paused(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
         if self.is_lent() {
             self.refer_to_leader(now, out);
@@ -1005,7 +1000,7 @@ impl<C, R> Server<C, R> {
 
     #[inline]
     fn check_caught_up(&mut self, now: Now<'_>, out: &mut Effects<C, R>) {
-        let own = if self.client.leader().is_none() {
+        let own = if self.protocol_leader.is_none() {
             self.set_caught_up(false, out);
             None
         } else if self.reads.is_own_due(now.time, self.config.timeouts.retry_after) {

@@ -83,7 +83,7 @@ impl MemberReleases {
     /// Returns what the leader must do. If there is something, it is reviewed again later.
     pub(super) fn duty(&mut self, now: Now<'_>, replica: &AnyReplica) -> Option<Duty> {
         let is_present = |peer| now.node.is_present(peer);
-        let duty = self.known.duty(replica, (self.node, &now.node.membership()), is_present);
+        let duty = self.known.duty(replica, (self.node, &now.node.possible_members()), is_present);
         // A member with another key lifetime may go down, which no input reports.
         if duty.is_some() || replica.key_lifetime() != self.key_lifetime {
             self.review_at = Some(now.time + RETRY);
@@ -99,7 +99,7 @@ impl MemberReleases {
         replica: &AnyReplica,
         command: &bytes::Bytes,
     ) -> Result<(), Refusal> {
-        let membership = || now.node.membership();
+        let membership = || now.node.possible_members();
         if replica.awaits_effects(command)
             && let Some(node) = self.known.find_older(
                 EFFECTS_FROM,

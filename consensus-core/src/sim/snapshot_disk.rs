@@ -85,6 +85,7 @@ impl SnapshotDisk {
                 | Bug::Saga(_)
                 | Bug::Transaction(_)
                 | Bug::Directory(_)
+                | Bug::Regions(_)
                 | Bug::PaxosCommit(_)
                 | Bug::ThreePhaseCommit(_)
                 | Bug::Pbft(_)

@@ -102,6 +102,10 @@ impl<S: StateMachine> StateMachine for Keyed<S> {
         )
     }
 
+    fn state_count(&self) -> usize {
+        self.states.len()
+    }
+
     fn has_state(&self, key: &str) -> bool {
         self.states.contains_key(key)
     }

@@ -232,6 +232,12 @@ pub trait StateMachine: Clone + Default + Serialize + DeserializeOwned + Send + 
         Box::new(std::iter::empty())
     }
 
+    /// Returns the number of states of a family.
+    #[doc(hidden)]
+    fn state_count(&self) -> usize {
+        1
+    }
+
     /// Returns whether a family has stored a state under this key.
     #[doc(hidden)]
     fn has_state(&self, key: &str) -> bool {

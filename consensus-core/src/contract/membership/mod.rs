@@ -99,6 +99,14 @@ impl Membership {
         self
     }
 
+    /// Returns the same membership, with those of `nodes` as learners that are no members.
+    #[must_use]
+    pub fn with_learners(self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+        let mut parts = self.parts().clone();
+        parts.learners.extend(nodes.into_iter().filter(|node| !self.is_member(*node)));
+        Self::of(parts)
+    }
+
     /// Returns the same membership, in which the ids `removed` can never be used.
     #[must_use]
     pub fn with_retired(self, removed: impl IntoIterator<Item = NodeId>) -> Self {

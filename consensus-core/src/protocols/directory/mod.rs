@@ -1,7 +1,7 @@
 //! The directory: the state of a small Raft group that every node of a cluster runs.
 //!
-//! It stores the members of the cluster, the first members of each group, and the acceptors of
-//! decisions and Paxos Commit. So nothing depends on the nodes that founded the cluster.
+//! It stores the members of the cluster, the first members of each group, the map of regions, and
+//! the acceptors of decisions and Paxos Commit. So nothing depends on the cluster's founders.
 //!
 //! * `founding.rs`: how the nodes agree on the first members of the directory itself.
 //! * `members.rs`: how the members follow those of the groups.
@@ -31,6 +31,7 @@ pub use mutant::Mutant;
 use serde::{Deserialize, Serialize};
 pub use votes::{CommitVote, DecisionVote, Rank, Votes, Voting, pick_values};
 
+use super::regions::{self, RegionMap};
 use crate::{
     base::{bug_switch::Bugs, interface::Interface},
     contract::{
@@ -63,6 +64,8 @@ pub struct Directory {
     unenrolled: BTreeSet<NodeId>,
     groups: BTreeMap<GroupId, Origin>,
     acceptors: Acceptors,
+    #[serde(default, skip_serializing_if = "crate::state::fields::is_default")]
+    regions: RegionMap,
     #[serde(skip)]
     bugs: Bugs<Mutant>,
 }
@@ -93,6 +96,8 @@ pub enum Command {
     Report(ReportPart),
     /// Replaces the set of acceptors with this number, although too few of them are left.
     AcceptLoss(u64),
+    /// Changes the map of regions. All members must know regions.
+    Regions(Vec<regions::Command>),
 }
 
 impl Directory {
@@ -116,6 +121,11 @@ impl Directory {
     /// Returns the acceptors of decisions and Paxos Commit.
     pub fn acceptors(&self) -> &Acceptors {
         &self.acceptors
+    }
+
+    /// Returns the map of regions.
+    pub fn regions(&self) -> &RegionMap {
+        &self.regions
     }
 
     /// Returns whether a node has yet to enroll.
@@ -167,6 +177,14 @@ impl Directory {
             Command::Report(part) => {
                 self.acceptors.on_report(part, self.members.voters(), self.bugs);
             }
+            // Until then it is unknown which groups exist.
+            Command::Regions(_) if !self.is_complete() => {}
+            Command::Regions(commands) => {
+                for command in commands {
+                    self.regions
+                        .execute(command, &self.members, &|it| self.groups.contains_key(&it));
+                }
+            }
             Command::AcceptLoss(set) => {
                 if set == self.acceptors.number() && self.lacks_acceptors() {
                     self.acceptors.replace(self.members.voters(), self.bugs);
@@ -197,6 +215,9 @@ impl Directory {
             return;
         }
         for (group, has_witnesses) in groups {
+            if self.regions.regions.contains_key(&group) {
+                continue;
+            }
             if self.bugs.has(Mutant::OriginReplaced) {
                 self.groups.remove(&group);
             }

@@ -37,6 +37,7 @@ mod duties;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -73,9 +74,9 @@ const KEY_LIFETIME_NAME: &str = "#key lifetime";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
     versions: Versions,
-    /// The arguments of each command.
-    commands: BTreeMap<String, BTreeSet<String>>,
-    fields: Vec<String>,
+    /// The arguments of each command. The regions of a family share them.
+    commands: Arc<BTreeMap<String, BTreeSet<String>>>,
+    fields: Arc<[String]>,
     /// Whether the node's replica has stopped at an entry or a snapshot that its program cannot
     /// read.
     is_stopped: bool,
@@ -89,7 +90,8 @@ impl Release {
         Self::of_type(StateType::of::<S>(), program)
     }
 
-    pub(crate) fn of_type(state: &StateType, program: Program) -> Self {
+    /// Returns the same as [`Self::of`], for any type.
+    pub fn of_type(state: &StateType, program: Program) -> Self {
         let known = state.interface.commands.iter().filter(|command| program.knows(command.name));
         let commands = known.map(|command| {
             let arguments = command.arguments.iter().map(|argument| argument.name.to_owned());
@@ -97,8 +99,8 @@ impl Release {
         });
         Self {
             versions: Versions::known(program.version()),
-            commands: commands.collect(),
-            fields: fields(state, program),
+            commands: Arc::new(commands.collect()),
+            fields: fields(state, program).into(),
             is_stopped: false,
             key_lifetime: KEY_LIFETIME,
         }
@@ -116,15 +118,15 @@ impl Release {
     pub fn assumed(state: &StateType, knows: impl Fn(&str) -> bool) -> Self {
         let mut release = Self::of_type(state, state.program);
         release.versions = Versions::FIRST;
-        release.fields.clear();
-        release.commands.retain(|command, _| knows(command));
+        release.fields = Arc::default();
+        Arc::make_mut(&mut release.commands).retain(|command, _| knows(command));
         release
     }
 
     /// Removes the arguments `lacks` of a command, which the node's program does not know.
     #[must_use]
     pub fn without_arguments(mut self, command: &str, lacks: &[&str]) -> Self {
-        if let Some(arguments) = self.commands.get_mut(command) {
+        if let Some(arguments) = Arc::make_mut(&mut self.commands).get_mut(command) {
             arguments.retain(|argument| !lacks.contains(&&**argument));
         }
         self
@@ -211,7 +213,11 @@ impl Releases {
 
     /// Notes the release of another node.
     pub fn hear(&mut self, node: NodeId, release: Release) {
+        let is_agreed = self.disputed.is_empty() && release.commands == self.own.commands;
         self.others.insert(node, release);
+        if is_agreed {
+            return;
+        }
         self.disputed =
             self.own.commands.keys().filter(|it| self.is_disputed(it)).cloned().collect();
     }
@@ -285,7 +291,10 @@ impl Releases {
         let trusted = self.others.values().filter(|_| self.faulty_max == 0);
         let releases = std::iter::once(&self.own).chain(trusted);
         let fields = releases.filter(|it| it.versions.program == program).map(|it| &it.fields);
-        Some(GroupCommand::Raise { to, fields: fields.max().cloned().unwrap_or_default() })
+        Some(GroupCommand::Raise {
+            to,
+            fields: fields.max().map(|it| it.to_vec()).unwrap_or_default(),
+        })
     }
 
     /// Returns the versions that another member knows; `None` if they are unknown.
@@ -392,7 +401,7 @@ fn take_name(input: &mut Bytes) -> Result<String, DecodeError> {
 impl Encode for Release {
     fn encode(&self, out: &mut Vec<u8>) {
         let Self { versions, commands, fields, is_stopped, key_lifetime } = self;
-        let mut commands = commands.clone();
+        let mut commands = BTreeMap::clone(commands);
         if *key_lifetime != KEY_LIFETIME {
             commands.insert(
                 KEY_LIFETIME_NAME.to_owned(),
@@ -427,6 +436,6 @@ impl Decode for Release {
             .remove(KEY_LIFETIME_NAME)
             .and_then(|it: BTreeSet<String>| it.first()?.parse().ok())
             .map_or(KEY_LIFETIME, Duration::from_millis);
-        Ok(Self { versions, commands, fields, is_stopped, key_lifetime })
+        Ok(Self { versions, commands: Arc::new(commands), fields, is_stopped, key_lifetime })
     }
 }

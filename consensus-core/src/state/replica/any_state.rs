@@ -149,6 +149,9 @@ pub trait AnyState: Any + Send {
     /// Returns the keys of a family from `first` on.
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_>;
 
+    /// Returns the number of keys of a family.
+    fn key_count(&self) -> usize;
+
     /// Returns how many idempotency keys the state itself stores.
     fn own_keys(&self, now: WallTime) -> usize;
     /// Returns whether the first command adds such a key.
@@ -241,6 +244,10 @@ impl<S: StateMachine> AnyState for S {
 
     fn keys_from(&self, first: &str) -> Box<dyn Iterator<Item = &str> + '_> {
         self.state_keys(first)
+    }
+
+    fn key_count(&self) -> usize {
+        self.state_count()
     }
 
     fn own_keys(&self, now: WallTime) -> usize {

@@ -23,6 +23,11 @@ impl<S: AnyState + ?Sized> Replica<S> {
         self.notes_parts = true;
     }
 
+    /// Frees the table of changes. Earlier reads then count as outdated.
+    pub(crate) fn forget_changes(&mut self) {
+        self.transactions.forget_changes();
+    }
+
     pub(super) fn answer_effect_query(&self, query: EffectQuery) -> Reply {
         let tables = &self.effects;
         Ok(match query {

@@ -31,6 +31,7 @@ mod reading;
 mod reply;
 mod saved;
 mod sessions;
+mod size;
 mod stopped;
 mod transactions;
 mod typed;
@@ -62,6 +63,7 @@ pub(crate) use reply::{copy_reply, encode_reply};
 pub use saved::{RestoreError, SaveError};
 pub(crate) use saved::{put_reply, take_reply};
 pub use sessions::{SESSION_LIFETIME, SESSION_WINDOW, SESSIONS_MAX};
+pub use size::Size;
 pub use stopped::{StopReason, Stopped};
 pub use transactions::TRANSACTIONS_FROM;
 pub use voter_clocks::{ClockReading, SETTLED, VoterClocks};
@@ -181,6 +183,14 @@ impl Replica<()> {
 }
 
 impl AnyReplica {
+    /// Returns an empty replica of the same group, which checks calls as one with these values does.
+    pub(crate) fn without_data(&self, versions: Versions, key_lifetime: Duration) -> Box<Self> {
+        let mut empty = self.state_type.replica(self.group);
+        (empty.program, empty.bugs, empty.key_lifetime) = (self.program, self.bugs, key_lifetime);
+        empty.set_versions(versions);
+        empty
+    }
+
     /// Returns a copy.
     pub fn copy(&self) -> Box<Self> {
         self.machine.copy(None).into_replica(self.copy_without_state())

@@ -12,7 +12,9 @@ use crate::{
 };
 
 /// The versions that all replicas of a group use. They change at an entry of the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 #[non_exhaustive]
 pub struct Versions {
     /// The version of this framework. It determines which encodings of entries and snapshots, and

@@ -96,7 +96,7 @@ pub(crate) struct ChangeTable {
     /// The last change of which the part is unknown, or which changed the whole state.
     whole: Index,
     /// The last change of any part.
-    last: Index,
+    pub(super) last: Index,
     slots: Vec<Index>,
 }
 

@@ -129,6 +129,10 @@ impl TransactionTable {
         self.changes.is_unchanged(parts, since)
     }
 
+    pub(crate) fn forget_changes(&mut self) {
+        self.changes = ChangeTable::new(self.changes.last);
+    }
+
     /// Removes the effects of the entry that was just applied.
     pub(crate) fn take_effects(&mut self) -> Collected {
         std::mem::take(&mut self.effects)

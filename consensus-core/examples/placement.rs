@@ -1,0 +1,77 @@
+//! How long the placement driver plans for 10,000 regions on 50 nodes, of which one is dead.
+//!
+//! ```console
+//! $ cargo run --release -p consensus-core --example placement
+//! ```
+#![expect(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    clippy::print_stdout,
+    reason = "it measures, and says what"
+)]
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use consensus_core::{
+    Members, Membership, NodeId, Time,
+    regions::{Command, Driver, HostedFamily, Led, Limits, NodeRecord, RegionMap, Report, Reports},
+    replica::Versions,
+};
+
+fn main() {
+    let members = Membership::from((1..=50).filter_map(NodeId::new).collect::<Members>());
+    let (mut map, mut reports, versions) =
+        (RegionMap::default(), Reports::new(), Versions::known(1));
+    let family =
+        HostedFamily { layout: String::new(), replicas: 3, versions, release: Default::default() };
+    let report = Arc::new(Report {
+        capacity: u64::MAX,
+        families: [("f".into(), family)].into(),
+        ..Report::default()
+    });
+    for node in members.members() {
+        let record = NodeRecord {
+            zone: (node.number() % 3).to_string(),
+            families: [("f".into(), false)].into(),
+        };
+        let regions = (0..10_000).map(|it| format!("f.{it}")).collect();
+        map.execute(Command::Register(node, record), &members, &|_| false);
+        map.execute(
+            Command::AddFamily { by: node, family: "f".into(), regions, replicas: 3 },
+            &members,
+            &|_| false,
+        );
+        reports.insert(node, Arc::clone(&report));
+    }
+    reports.pop_first();
+    for (group, region) in &map.regions {
+        let leader = region.wanted().find(|it| reports.contains_key(&it.node));
+        let led = Led {
+            term: 1,
+            voters: Vec::new(),
+            versions,
+            key_lifetime: Duration::ZERO,
+            size: Default::default(),
+            obstacle: None,
+        };
+        if let Some(report) = leader.and_then(|it| reports.get_mut(&it.node)) {
+            Arc::make_mut(report).led.insert(*group, led);
+        }
+    }
+    let mut driver = Driver::new(Limits {
+        dead_after: Duration::from_secs(5),
+        copies_max: 2,
+        copy_rate: 32 << 20,
+    });
+    let rounds = (0..20).map(|second| {
+        let began = Instant::now();
+        let actions =
+            driver.plan(Time::ZERO + Duration::from_secs(second), &map, &members, &reports);
+        (began.elapsed(), actions.len())
+    });
+    let (took, actions) = rounds.max().unwrap_or_default();
+    println!("the slowest of 20 rounds takes {took:.1?}, and plans {actions} actions");
+}

@@ -1,0 +1,332 @@
+//! The part of the directory that says which nodes have the replicas of each region.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Mutant, ReplicaId, replica_id::GENERATION_MAX};
+use crate::{
+    base::{bug_switch::Bugs, sorted::SortedMap},
+    contract::{
+        membership::{Membership, voters::NodeId},
+        process::GroupId,
+    },
+};
+
+/// The regions of all sharded families, and the nodes that can hold them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegionMap {
+    /// The nodes that have registered.
+    pub nodes: SortedMap<NodeId, NodeRecord>,
+    /// The nodes that give up their replicas.
+    pub draining: Vec<NodeId>,
+    /// The regions.
+    pub regions: SortedMap<GroupId, Region>,
+    /// Whether an operator has stopped the driver.
+    pub is_paused: bool,
+    #[serde(skip)]
+    pub(crate) bugs: Bugs<Mutant>,
+}
+
+/// What the map keeps of a node, also while it is down.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRecord {
+    /// Its zone.
+    pub zone: String,
+    /// The families that it will never again host unsharded, each with whether it has their data
+    /// from a backup.
+    pub families: SortedMap<String, bool>,
+}
+
+/// A group of a sharded family.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Region {
+    /// The name of the group.
+    pub name: String,
+    /// The name of the family.
+    pub family: String,
+    /// The replicas that have founded the group; empty if it is older than the region.
+    pub first: Vec<ReplicaId>,
+    /// The replicas that must run, with those that a move adds or removes.
+    pub replicas: Vec<ReplicaId>,
+    /// It grows with each change.
+    pub generation: u32,
+    /// The change that is under way.
+    pub moving: Option<Move>,
+}
+
+/// A change of a region's replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// The node that loses its replica.
+    pub from: Option<NodeId>,
+    /// The node that gets one.
+    pub to: Option<NodeId>,
+    /// The reason.
+    pub reason: Reason,
+}
+
+/// Why a replica moves, in the order of urgency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    /// A node is dead, or the region has too few or too many replicas.
+    Repair,
+    /// A node gives up its replicas.
+    Drain,
+    /// The region can be in more zones.
+    Zones,
+    /// The nodes have uneven numbers of bytes.
+    Balance,
+    /// An operator has asked for it.
+    Manual,
+    /// The opposite move could not end.
+    Cancel,
+}
+
+/// A command of the map. It has no effect unless it fits the present state.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    /// Stores the record of a node.
+    Register(NodeId, NodeRecord),
+    /// Adds the regions of a family that all members have registered.
+    AddFamily {
+        /// The node that asks.
+        by: NodeId,
+        /// The name of the family.
+        family: String,
+        /// The names of its groups.
+        regions: Vec<String>,
+        /// The number of replicas of a new group.
+        replicas: usize,
+    },
+    /// Begins a move, if the region has this generation.
+    Move(GroupId, u32, Move),
+    /// Turns a move back, if the region has this generation.
+    Cancel(GroupId, u32),
+    /// Reports a membership that a region has committed.
+    Committed {
+        /// The region.
+        group: GroupId,
+        /// Its voters.
+        voters: Vec<ReplicaId>,
+        /// Members that it has removed for good.
+        removed: Vec<ReplicaId>,
+    },
+    /// Begins or ends the drain of a node.
+    Drain(NodeId, bool),
+    /// Stops or continues the driver.
+    Pause(bool),
+}
+
+impl Region {
+    /// Returns the replica on a node.
+    pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {
+        self.replicas.iter().copied().find(|it| it.node == node)
+    }
+
+    /// Returns the replicas that the region has after its move.
+    pub fn wanted(&self) -> impl Iterator<Item = ReplicaId> + Clone {
+        let leaving = self.moving.and_then(|it| it.from);
+        self.replicas.iter().copied().filter(move |it| Some(it.node) != leaving)
+    }
+
+    fn on_committed(&mut self, voters: &[ReplicaId], removed: &[ReplicaId]) {
+        let before = (self.replicas.len(), self.moving);
+        // The region has finished a move that the map has cancelled, or the other way round.
+        let is_overtaken = self.wanted().any(|it| removed.contains(&it));
+        self.replicas.retain(|it| !removed.contains(it));
+        if is_overtaken
+            || self.wanted().count() == self.replicas.len()
+                && self.replicas.iter().all(|it| voters.contains(it))
+        {
+            self.moving = None;
+        }
+        self.generation += u32::from(before != (self.replicas.len(), self.moving));
+    }
+}
+
+impl RegionMap {
+    /// Puts a known bug back, for tests that must find it.
+    #[cfg(feature = "mutants")]
+    #[must_use]
+    pub fn with_mutant(self, mutant: Mutant) -> Self {
+        Self { bugs: Bugs::only(mutant), ..self }
+    }
+
+    /// Returns whether the map has the regions of a family.
+    pub fn has_family(&self, family: &str) -> bool {
+        self.regions.values().any(|it| it.family == family)
+    }
+
+    /// Returns whether a node has registered a family, and then whether it has data from a backup.
+    pub fn registration(&self, node: NodeId, family: &str) -> Option<bool> {
+        self.nodes.get(&node)?.families.get(family).copied()
+    }
+
+    /// Returns whether [`Command::AddFamily`] of a node would have an effect.
+    pub fn may_add_family(&self, by: NodeId, family: &str, members: &Membership) -> bool {
+        let own = self.registration(by, family);
+        members.members().all(|it| (Some(false)..=own).contains(&self.registration(it, family)))
+            && !self.has_family(family)
+    }
+
+    /// Checks that a move can begin. `members` are those of the cluster.
+    ///
+    /// # Errors
+    /// The reason, in words.
+    pub fn check_move(
+        &self,
+        region: &Region,
+        change: Move,
+        members: &Membership,
+    ) -> Result<(), String> {
+        let name = &region.name;
+        Err(match (change.from, change.to) {
+            _ if region.moving.is_some() => {
+                format!("{name} is being moved; wait until that has ended")
+            }
+            _ if region.generation >= GENERATION_MAX => {
+                format!("{name} was moved too often; restore a backup")
+            }
+            (Some(from), _) if region.replica_on(from).is_none() => {
+                format!("{from} has no replica of {name}; see `regions show`")
+            }
+            (_, Some(to)) if region.replica_on(to).is_some() => {
+                format!("{to} has a replica of {name} already; choose another node")
+            }
+            (_, Some(to)) if !members.is_voter(to) => {
+                format!("{to} is not a voter of the cluster; `add` or `promote` it first")
+            }
+            (_, Some(to)) if self.draining.contains(&to) => {
+                format!("{to} is being drained; choose another node")
+            }
+            (_, Some(to)) if self.registration(to, &region.family).is_none() => {
+                format!("{to} does not host {}; start the same program there", region.family)
+            }
+            (_, None) if region.replicas.len() < 2 => format!("{name} needs its last replica"),
+            _ => return Ok(()),
+        })
+    }
+
+    /// Applies a command. `exists` tells whether a group was founded on all nodes.
+    pub fn execute(
+        &mut self,
+        command: Command,
+        members: &Membership,
+        exists: &dyn Fn(GroupId) -> bool,
+    ) {
+        match command {
+            Command::Register(node, record) => drop(self.nodes.insert(node, record)),
+            Command::AddFamily { by, family, regions, replicas } => {
+                if self.may_add_family(by, &family, members) {
+                    self.on_add_family(&family, regions, replicas, members, exists);
+                }
+            }
+            Command::Move(group, generation, change) => {
+                self.on_move(group, generation, change, members)
+            }
+            Command::Cancel(group, generation) => {
+                if let Some(region) =
+                    self.regions.get_mut(&group).filter(|it| it.generation == generation)
+                    && let Some(Move { from, to, .. }) = region.moving
+                {
+                    region.moving = Some(Move { from: to, to: from, reason: Reason::Cancel });
+                    region.generation += 1;
+                }
+            }
+            Command::Committed { group, voters, removed } => {
+                if let Some(region) = self.regions.get_mut(&group) {
+                    region.on_committed(&voters, &removed);
+                }
+            }
+            Command::Drain(node, is_on) => {
+                self.draining.retain(|it| *it != node);
+                self.draining.extend(is_on.then_some(node));
+            }
+            Command::Pause(is_on) => self.is_paused = is_on,
+        }
+        self.nodes.retain(|node, _| !members.is_retired(*node));
+        self.draining.retain(|node| members.is_member(*node));
+    }
+
+    fn on_add_family(
+        &mut self,
+        family: &str,
+        names: Vec<String>,
+        count: usize,
+        members: &Membership,
+        exists: &dyn Fn(GroupId) -> bool,
+    ) {
+        let rank = |node| {
+            (
+                self.registration(node, family),
+                members.is_voter(node),
+                !self.draining.contains(&node),
+            )
+        };
+        let best = members.members().map(rank).max();
+        let mut loads: SortedMap<_, _> =
+            members.members().filter(|it| Some(rank(*it)) == best).map(|it| (it, 0)).collect();
+        for replica in self.regions.values().flat_map(Region::wanted) {
+            loads.get_mut(&replica.node).into_iter().for_each(|load| *load += 1);
+        }
+        for name in names {
+            let group = GroupId::named(&name);
+            let mut region =
+                Region { name, family: family.to_owned(), generation: 1, ..Region::default() };
+            if exists(group) {
+                region.replicas =
+                    members.members().map(|node| ReplicaId { node, generation: 0 }).collect();
+            } else {
+                region.first = self.first_replicas(group, count, &mut loads);
+                region.replicas.clone_from(&region.first);
+            }
+            self.regions.insert(group, region);
+        }
+    }
+
+    /// Chooses nodes in different zones, with few replicas. Ties are broken differently for each
+    /// group, so that the work of a failed node is spread over all others.
+    fn first_replicas(
+        &self,
+        group: GroupId,
+        count: usize,
+        loads: &mut SortedMap<NodeId, usize>,
+    ) -> Vec<ReplicaId> {
+        let zone = |node: NodeId| self.nodes.get(&node).map(|it| &it.zone);
+        let mut chosen: Vec<ReplicaId> = Vec::new();
+        for _ in 0..count.max(1) {
+            let free =
+                loads.iter_mut().filter(|(node, _)| chosen.iter().all(|it| it.node != **node));
+            let Some((node, load)) = free.min_by_key(|(node, load)| {
+                let in_zone = chosen.iter().filter(|it| zone(it.node) == zone(**node)).count();
+                (
+                    in_zone,
+                    **load,
+                    twox_hash::XxHash3_64::oneshot_with_seed(group.0, &node.number().to_le_bytes()),
+                )
+            }) else {
+                break;
+            };
+            *load += 1;
+            chosen.push(ReplicaId { node: *node, generation: 1 });
+        }
+        chosen
+    }
+
+    fn on_move(&mut self, group: GroupId, generation: u32, change: Move, members: &Membership) {
+        let fits = self.regions.get(&group).is_some_and(|region| {
+            (region.generation == generation || self.bugs.has(Mutant::OldPlanAccepted))
+                && self.check_move(region, change, members).is_ok()
+        });
+        let Some(region) = self.regions.get_mut(&group).filter(|_| fits) else { return };
+        region.generation += 1;
+        let generation =
+            if self.bugs.has(Mutant::GenerationReused) { 1 } else { region.generation };
+        region.replicas.extend(change.to.map(|node| ReplicaId { node, generation }));
+        region.moving = Some(change);
+        if self.bugs.has(Mutant::DroppedBeforeRemoval) {
+            region.replicas = region.wanted().collect();
+        }
+    }
+}

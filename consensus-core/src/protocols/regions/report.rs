@@ -1,0 +1,109 @@
+//! What each node tells all others about its regions. Reports are never stored.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::ReplicaId;
+pub use crate::state::replica::Size;
+use crate::{
+    base::sorted::SortedMap,
+    contract::{
+        membership::{Membership, voters::NodeId},
+        process::GroupId,
+    },
+    state::replica::Versions,
+};
+
+/// The latest report of each node that is up.
+pub type Reports = SortedMap<NodeId, Arc<Report>>;
+
+/// The report of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// How many bytes of replicas it may hold; 0 while it stops, or its disk is full.
+    pub capacity: u64,
+    /// A hash of its release.
+    pub release: u64,
+    /// Its sharded families.
+    pub families: SortedMap<String, HostedFamily>,
+    /// The regions and other groups that it leads.
+    pub led: SortedMap<GroupId, Led>,
+    /// The groups that it should not lead, because it lacks entries.
+    pub behind: Vec<GroupId>,
+    /// The groups in which its setting `priority` chooses the leader.
+    pub prioritized: Vec<GroupId>,
+    /// Whether the leaders of groups that are no regions must stay where they are.
+    pub keeps_leaders: bool,
+    /// Its replicas that have the state, and do not vote yet.
+    pub ready: Vec<(GroupId, ReplicaId)>,
+}
+
+/// A sharded family, as a node hosts it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostedFamily {
+    /// The settings on which all nodes must agree, as text.
+    pub layout: String,
+    /// The setting for the number of replicas. The highest one counts.
+    pub replicas: usize,
+    /// The versions that the node knows.
+    pub versions: Versions,
+    /// Its encoded release.
+    pub release: Bytes,
+}
+
+/// A group, as its leader sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Led {
+    /// The leader's term.
+    pub term: u64,
+    /// The members that can lead. In a region they are [`ReplicaId`]s.
+    pub voters: Vec<NodeId>,
+    /// The versions that the group uses.
+    pub versions: Versions,
+    /// How long it keeps idempotency keys.
+    pub key_lifetime: Duration,
+    /// Its size.
+    pub size: Size,
+    /// Why its move does not go on.
+    pub obstacle: Option<String>,
+}
+
+impl Report {
+    /// Returns whether two reports differ in more than the sizes of groups.
+    pub fn differs_beyond_sizes(&self, other: &Self) -> bool {
+        let is_same = |(a, b): (&Led, &Led)| {
+            (a.term, &a.voters, a.versions) == (b.term, &b.voters, b.versions)
+        };
+        (self.capacity, &self.families, &self.behind, &self.ready)
+            != (other.capacity, &other.families, &other.behind, &other.ready)
+            || self.led.keys().ne(other.led.keys())
+            || !self.led.values().zip(other.led.values()).all(is_same)
+    }
+}
+
+impl ReplicaId {
+    /// Returns whether this replica, with its `members` and `term`, handles the calls of its node. A
+    /// new one may lack the state for long, and a removed one may never learn of its removal.
+    pub fn serves(self, members: &Membership, term: u64, leader: Option<&Led>) -> bool {
+        members.is_voter(self.member())
+            && leader.is_none_or(|it| it.term < term || it.voters.contains(&self.member()))
+    }
+}
+
+/// Returns the leader with the highest term of each group.
+pub fn leaders(reports: &Reports) -> SortedMap<GroupId, (NodeId, &Led)> {
+    let mut all = Vec::from_iter(
+        reports
+            .iter()
+            .flat_map(|(node, it)| it.led.iter().map(|(group, led)| (*group, (*node, led)))),
+    );
+    all.sort_unstable_by_key(|(group, (node, led))| (*group, led.term, *node));
+    let mut leaders = SortedMap::new();
+    for (group, leader) in all {
+        leaders.insert(group, leader);
+    }
+    leaders
+}

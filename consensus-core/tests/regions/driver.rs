@@ -1,0 +1,357 @@
+//! The driver on a model in which each move takes one second.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    panic::catch_unwind,
+    sync::Arc,
+    time::Duration,
+};
+
+use consensus_core::{
+    GroupId, Members, Membership, NodeId, Time,
+    regions::{
+        Action, Command, Driver, HostedFamily, Led, Limits, Move, Mutant, NodeRecord, Reason,
+        RegionMap, Report, Reports, Size,
+    },
+    replica::Versions,
+    sim::Random,
+};
+
+use crate::id;
+
+const MIB: u64 = 1 << 20;
+const LIMITS: Limits =
+    Limits { dead_after: Duration::from_secs(20), copies_max: 2, copy_rate: 32 * MIB };
+
+struct Model {
+    now: Time,
+    driver: Driver,
+    map: RegionMap,
+    /// The reports of all members, without the groups that they lead.
+    nodes: BTreeMap<NodeId, Report>,
+    down: BTreeSet<NodeId>,
+    bytes: BTreeMap<GroupId, u64>,
+    leaders: BTreeMap<GroupId, NodeId>,
+    moves: Vec<(GroupId, Move)>,
+    transfers: usize,
+}
+
+pub(crate) fn empty_report() -> Report {
+    let family = HostedFamily {
+        layout: String::new(),
+        replicas: 3,
+        versions: Versions::known(1),
+        release: Default::default(),
+    };
+    Report { capacity: u64::MAX, families: [("f".into(), family)].into(), ..Report::default() }
+}
+
+pub(crate) fn register(node: NodeId, zone: u64) -> Command {
+    Command::Register(
+        node,
+        NodeRecord { zone: zone.to_string(), families: [("f".into(), false)].into() },
+    )
+}
+
+impl Model {
+    /// Founds a node in each of `zones`.
+    fn new(zones: impl IntoIterator<Item = u64>, regions: usize, bug: Option<Mutant>) -> Self {
+        let mut model = Self {
+            now: Time::ZERO,
+            driver: Driver::new(LIMITS),
+            map: bug.into_iter().fold(RegionMap::default(), RegionMap::with_mutant),
+            nodes: BTreeMap::new(),
+            down: BTreeSet::new(),
+            bytes: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+            moves: Vec::new(),
+            transfers: 0,
+        };
+        zones.into_iter().for_each(|zone| _ = model.add(zone));
+        let regions = (0..regions).map(|it| format!("f.{it}")).collect();
+        model.execute(Command::AddFamily { by: id(1), family: "f".into(), regions, replicas: 3 });
+        model.bytes = model.map.regions.keys().map(|it| (*it, MIB)).collect();
+        model
+    }
+
+    fn add(&mut self, zone: u64) -> NodeId {
+        let node = id(self.nodes.len() as u64 + 1);
+        self.nodes.insert(node, empty_report());
+        self.execute(register(node, zone));
+        node
+    }
+
+    fn members(&self) -> Membership {
+        self.nodes.keys().copied().collect::<Members>().into()
+    }
+
+    fn execute(&mut self, command: Command) {
+        self.map.execute(command, &self.members(), &|_| false);
+    }
+
+    fn reports(&mut self) -> Reports {
+        for (group, region) in &self.map.regions {
+            let up = Vec::from_iter(
+                region.wanted().map(|it| it.node).filter(|it| !self.down.contains(it)),
+            );
+            if up.len() * 2 <= region.wanted().count() {
+                self.leaders.remove(group);
+            } else if self.leaders.get(group).is_none_or(|it| !up.contains(it)) {
+                self.leaders.insert(*group, up[0]);
+            }
+        }
+        let mut reports = self.nodes.clone();
+        for (group, leader) in &self.leaders {
+            let size =
+                Size { bytes: self.bytes.get(group).copied().unwrap_or(0), ..Size::default() };
+            let voters = self.nodes.keys().copied().take(9).collect();
+            let led = Led {
+                term: 1,
+                voters,
+                versions: Versions::known(1),
+                key_lifetime: Duration::ZERO,
+                size,
+                obstacle: None,
+            };
+            reports.get_mut(leader).unwrap().led.insert(*group, led);
+        }
+        reports
+            .into_iter()
+            .filter(|(it, _)| !self.down.contains(it))
+            .map(|(node, it)| (node, Arc::new(it)))
+            .collect()
+    }
+
+    /// Ends the running moves, and runs a round. Returns whether that has planned anything.
+    fn step(&mut self) -> bool {
+        let ending = self.map.regions.iter().filter(|(_, it)| {
+            it.moving.is_some_and(|it| it.to.is_none_or(|to| !self.down.contains(&to)))
+        });
+        for command in Vec::from_iter(ending.map(|(group, region)| {
+            let (voters, removed) =
+                region.replicas.iter().partition(|it| region.wanted().any(|wanted| wanted == **it));
+            Command::Committed { group: *group, voters, removed }
+        })) {
+            self.execute(command);
+        }
+        self.now = self.now + Duration::from_secs(1);
+        let (reports, mut copies) = (self.reports(), BTreeMap::<NodeId, usize>::new());
+        let actions = self.driver.plan(self.now, &self.map, &self.members(), &reports);
+        for action in actions.clone() {
+            if let Action::Send(Command::Move(group, _, change)) = action {
+                self.moves.push((group, change));
+                change
+                    .to
+                    .into_iter()
+                    .flat_map(|to| [to, self.leaders[&group]])
+                    .for_each(|it| *copies.entry(it).or_default() += 1);
+            }
+            match action {
+                Action::Send(command) => self.execute(command),
+                Action::Transfer(group, to) => {
+                    self.transfers += 1;
+                    self.leaders.insert(group, to);
+                }
+            }
+        }
+        assert!(copies.values().all(|it| *it <= LIMITS.copies_max), "a node has too many copies");
+        !actions.is_empty()
+    }
+
+    fn settle(&mut self) {
+        let rests = (0..2_000).any(|_| (0..32).all(|_| !self.step()));
+        assert!(rests, "the driver does not come to rest");
+    }
+
+    fn bytes_on(&self, node: NodeId) -> u64 {
+        self.map
+            .regions
+            .iter()
+            .filter(|(_, it)| it.replica_on(node).is_some())
+            .map(|(it, _)| self.bytes[it])
+            .sum()
+    }
+
+    fn leaders_on(&self, node: NodeId) -> usize {
+        self.leaders.values().filter(|it| **it == node).count()
+    }
+
+    fn fewest_zones(&self) -> usize {
+        let zones = self.map.regions.values().map(|it| {
+            BTreeSet::from_iter(it.wanted().map(|it| &self.map.nodes[&it.node].zone)).len()
+        });
+        zones.min().unwrap()
+    }
+
+    fn assert_even(&self) {
+        let up = Vec::from_iter(self.nodes.keys().filter(|it| !self.down.contains(it)));
+        for node in &up {
+            assert!(
+                self.bytes_on(**node) * up.len() as u64 * 4
+                    <= self.bytes.values().sum::<u64>() * 3 * 5,
+                "{node} holds too much"
+            );
+            assert!(
+                self.leaders_on(**node) * up.len() * 4 <= self.leaders.len() * 5,
+                "{node} leads too much"
+            );
+        }
+    }
+}
+
+/// Checks that a scenario passes, and fails with the bug.
+fn pins(bug: Mutant, scenario: fn(Option<Mutant>)) {
+    scenario(None);
+    assert!(catch_unwind(|| scenario(Some(bug))).is_err(), "{bug:?} is not found");
+}
+
+#[test]
+fn fifty_nodes_share_ten_thousand_regions() {
+    // Goal: a new node gets little more than its share, and a dead one is made up for.
+    let (mut model, mut random) =
+        (Model::new((1..50).map(|it| it % 5), 10_000, None), Random::new(1, 0));
+    model.bytes.values_mut().for_each(|it| *it = 8 * MIB + random.below(24 * MIB));
+    model.settle();
+    model.moves.clear();
+    model.add(0);
+    model.settle();
+    model.assert_even();
+    let moved: u64 = model.moves.iter().map(|(it, _)| model.bytes[it]).sum();
+    let share = model.bytes.values().sum::<u64>() * 3 / 50;
+    assert!((share * 9 / 10..=share * 12 / 10).contains(&moved), "{moved} for {share}");
+    model.down.insert(id(7));
+    model.settle();
+    model.assert_even();
+    assert_eq!((model.bytes_on(id(7)), model.fewest_zones()), (0, 3));
+}
+
+#[test]
+fn three_nodes_grow_to_nine() {
+    // Goal: bytes and leaders become even, with and without zones. No new node is flooded.
+    for zones in [3, 9] {
+        let mut model = Model::new(0..3, 64, None);
+        (3..9).for_each(|it| _ = model.add(it % zones));
+        model.settle();
+        model.assert_even();
+        assert!(model.moves.len() <= 128 * 12 / 10);
+    }
+}
+
+#[test]
+fn the_driver_comes_to_rest() {
+    // Goal: one small region among empty ones does not move back and forth, and neither do regions
+    // of random sizes in random zones.
+    pins(Mutant::NoMargin, |bug| {
+        for seed in 0..200 {
+            let mut random = Random::new(seed, 0);
+            let mut model =
+                Model::new((0..3).map(|_| random.below(4)), 1 + seed as usize % 20, bug);
+            model.bytes.values_mut().for_each(|it| *it = random.below(seed * MIB));
+            *model.bytes.values_mut().next().unwrap() += 2 * MIB;
+            (0..=seed % 5).for_each(|_| _ = model.add(random.below(4)));
+            model.settle();
+        }
+    });
+}
+
+#[test]
+fn balancing_keeps_the_zones() {
+    // Goal: the single nodes of two zones keep all regions, although the third zone has room.
+    pins(Mutant::ZonesIgnored, |bug| {
+        let mut model = Model::new(0..3, 30, bug);
+        let new = [model.add(2), model.add(2)];
+        for _ in 0..60 {
+            model.step();
+            assert_eq!(model.fewest_zones(), 3);
+        }
+        assert!(new.iter().all(|it| model.bytes_on(*it) >= 9 * MIB));
+    });
+}
+
+#[test]
+fn a_full_node_gets_nothing() {
+    // Goal: neither balancing nor a repair goes beyond the capacity.
+    pins(Mutant::CapacityIgnored, |bug| {
+        let mut model = Model::new(0..3, 30, bug);
+        let small = model.add(3);
+        model.nodes.get_mut(&small).unwrap().capacity = 5 * MIB;
+        model.settle();
+        model.down.insert(id(1));
+        model.settle();
+        assert_eq!(model.bytes_on(small), 5 * MIB);
+    });
+}
+
+#[test]
+fn an_outdated_plan_is_ignored() {
+    // Goal: two drivers each remove the fourth replica, and choose different ones. Three stay.
+    pins(Mutant::OldPlanAccepted, |bug| {
+        let mut model = Model::new(0..3, 1, bug);
+        let (group, to) = (GroupId::named("f.0"), Some(model.add(3)));
+        model.execute(Command::Pause(true));
+        for (generation, from, to) in
+            [(1, None, to), (3, Some(id(1)), None), (3, Some(id(2)), None)]
+        {
+            model.execute(Command::Move(
+                group,
+                generation,
+                Move { from, to, reason: Reason::Repair },
+            ));
+            model.step();
+        }
+        assert_eq!(model.map.regions[&group].replicas.len(), 3);
+    });
+}
+
+#[test]
+fn a_drain_goes_first_and_ends_although_zones_suffer() {
+    // Goal: the only node of a zone is drained while another node joins.
+    let mut model = Model::new([0, 1, 2, 2], 40, None);
+    model.execute(Command::Drain(id(1), true));
+    model.add(2);
+    model.settle();
+    assert!(model.moves[..40].iter().all(|(_, it)| it.reason == Reason::Drain));
+    assert_eq!((model.bytes_on(id(1)), model.fewest_zones()), (0, 2));
+    model.execute(Command::Drain(id(1), false));
+    model.settle();
+    assert_eq!(model.fewest_zones(), 3);
+}
+
+#[test]
+fn a_rolling_update_moves_nothing() {
+    // Goal: nodes are down for less than `dead_after`, and come back with another release.
+    let mut model = Model::new(0..5, 40, None);
+    model.nodes.get_mut(&id(1)).unwrap().release = 1;
+    for node in [2, 3, 4].map(id) {
+        model.down.insert(node);
+        (0..15).for_each(|_| _ = model.step());
+        model.down.clear();
+        model.nodes.get_mut(&node).unwrap().release = 1;
+        model.settle();
+    }
+    assert_eq!((model.moves.len(), model.transfers), (0, 0));
+}
+
+#[test]
+fn copies_keep_to_their_rate() {
+    // Goal: regions of 128 MiB reach a node once in four seconds. A move to a lost node is undone.
+    let mut model = Model::new(0..3, 40, None);
+    model.bytes.values_mut().for_each(|it| *it = 128 * MIB);
+    let new = model.add(3);
+    (0..39).for_each(|_| _ = model.step());
+    assert_eq!(model.moves.len(), 10);
+    model.down.insert(new);
+    (0..13).for_each(|_| _ = model.step());
+    assert_eq!(model.bytes_on(new), 9 * 128 * MIB);
+}
+
+#[test]
+fn other_groups_get_even_leaders_unless_they_have_priorities() {
+    // Goal: one of five nodes leads 15 groups that are no regions.
+    let mut model = Model::new(0..5, 0, None);
+    model.leaders = (0..15).map(|it| (GroupId(it), id(1))).collect();
+    model.nodes.get_mut(&id(2)).unwrap().prioritized = vec![GroupId(14)];
+    model.settle();
+    assert_eq!([1, 2, 3, 4, 5].map(|it| model.leaders_on(id(it))), [3; 5]);
+    assert_eq!(model.leaders[&GroupId(14)], id(1));
+}

@@ -1,0 +1,46 @@
+//! Random runs of the [`World`]. `REGION_SEEDS=0..10000` runs other seeds than those of CI.
+
+use std::panic::catch_unwind;
+
+use consensus_core::{LogProtocol, multi_paxos::MultiPaxos, raft::Raft, regions::Mutant};
+
+use crate::world::World;
+
+fn run<P: LogProtocol>() {
+    let seeds = std::env::var("REGION_SEEDS").unwrap_or_else(|_| "0..60".into());
+    let (first, end) = seeds.split_once("..").unwrap();
+    let (seeds, mut deleted, mut answered) =
+        (first.parse::<u64>().unwrap()..end.parse().unwrap(), 0, 0);
+    for seed in seeds.clone() {
+        let world = catch_unwind(|| World::<P>::run(seed, None))
+            .unwrap_or_else(|_| panic!("seed {seed} fails"));
+        (deleted, answered) = (deleted + world.deleted.len(), answered + world.history.answered);
+    }
+    assert!(
+        deleted >= 3 * seeds.clone().count() && answered >= 50 * seeds.count(),
+        "{deleted} moves, {answered} answers"
+    );
+}
+
+#[test]
+fn regions_move_under_raft() {
+    // Goal: the invariants hold under all faults, and the cluster then comes to rest.
+    run::<Raft>();
+}
+
+#[test]
+fn regions_move_under_multi_paxos() {
+    // Goal: the same for the other protocol.
+    run::<MultiPaxos>();
+}
+
+#[test]
+fn known_bugs_are_found() {
+    // Goal: some seed fails with each bug.
+    for bug in Mutant::ALL.iter().filter(|it| it.test() == "known_bugs_are_found") {
+        assert!(
+            (0..300).any(|seed| catch_unwind(|| World::<Raft>::run(seed, Some(*bug))).is_err()),
+            "{bug:?} is not found"
+        );
+    }
+}
