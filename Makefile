@@ -1,7 +1,7 @@
 # CONTRIBUTING.md says when to run which target. Only `make fix` changes source files.
 
 .PHONY: check verify fix build-tests test test-docs test-ops soak sample-tests format deny \
-	verify-ops verify-simulations verify-lints lint doc packages bench bench-http bench-peers
+	verify-ops verify-simulations verify-lints lint doc packages bench bench-http bench-regions bench-peers
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
@@ -53,6 +53,7 @@ soak: build-tests
 	EFFECT_SEEDS=10000 cargo nextest run $(EVERYTHING) effects::random
 	KILL_SECONDS=600 ops/tests/run test_effects
 	DIRECTORY_SEEDS=10000 cargo nextest run $(EVERYTHING) directory::
+	REGION_SEEDS=0..10000 cargo test $(EVERYTHING) --test regions
 	SEEDS=0..200 ops/tests/run test_operators
 
 # CI runs a sample of `soak`. The hash of the commit chooses which.
@@ -93,6 +94,12 @@ bench-http:
 	cargo build --release -p examples --example kv --example bare_http --example booking
 	comparison/http $(TARGET)/release/examples --data $(TARGET)
 	comparison/http $(TARGET)/release/examples --data $(TARGET) --watch
+
+# Measures sharded families. Needs wrk.
+bench-regions:
+	cargo run --release -p consensus-core --example placement
+	cargo build --release -p examples --example pages
+	comparison/regions $(TARGET)/release/examples --data $(TARGET)
 
 # Compares this framework with other libraries. It takes about 25 minutes on an idle machine.
 # For a shorter run: `make bench-peers ARGS="--modes mem --clients 64 --rounds 3"`.

@@ -129,3 +129,24 @@ groups:
         annotations:
           summary: "{{ $labels.group }} has refused messages"
           runbook: docs/effects.md#operating
+      - alert: RegionsLackReplicas
+        expr: max by (job, group) (consensus_regions_under_replicated) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} regions of {{ $labels.group }} lack replicas"
+          runbook: docs/sharding.md#operating
+      - alert: RegionsFillNode
+        expr: consensus_region_bytes / (consensus_region_capacity_bytes > 0) > 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has little room for regions: add a node"
+          runbook: docs/sharding.md#operating
+      - alert: PlacementPaused
+        expr: max by (job) (consensus_placement_paused) == 1
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "no region is repaired until regions resume"
+          runbook: docs/sharding.md#operating

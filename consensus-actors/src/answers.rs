@@ -57,7 +57,10 @@ pub(crate) struct NodeStatus {
     pub(crate) suspected: SortedMap<u64, Option<f64>>,
     pub(crate) disk_full: bool,
     pub(crate) tls: Option<TlsStatus>,
+    /// The groups that are no regions.
     pub(crate) groups: Vec<GroupState>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) families: Vec<FamilyStatus>,
     pub(crate) participants: Vec<ParticipantStatus>,
     pub(crate) directory: Option<DirectoryStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -174,6 +177,8 @@ pub(crate) struct Evidence {
 pub(crate) struct Diagnoses {
     pub(crate) nodes: Vec<NodeStatus>,
     pub(crate) unfit_to_join: SortedMap<u64, String>,
+    /// The map, without its regions.
+    pub(crate) placement: RegionList,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -181,6 +186,8 @@ pub(crate) struct Diagnoses {
 pub(crate) struct Diagnosis {
     pub(crate) members: Members,
     pub(crate) groups: SortedMap<String, Probe>,
+    /// The regions that the node leads, or whose replicas there have a fault.
+    pub(crate) regions: Vec<GroupState>,
     pub(crate) peers: Vec<Peer>,
     pub(crate) unready: Option<String>,
     pub(crate) refused_callers: Vec<String>,
@@ -273,6 +280,73 @@ pub(crate) struct Peer {
     pub(crate) id: u64,
     pub(crate) clock_offset_ms: Option<i64>,
     pub(crate) is_older: bool,
+}
+
+/// `GET /v1/regions`.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RegionList {
+    pub(crate) paused: bool,
+    pub(crate) families: Vec<FamilyStatus>,
+    pub(crate) nodes: Vec<RegionNode>,
+    pub(crate) regions: Vec<RegionRow>,
+}
+
+/// A sharded family. The counts are numbers of regions.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FamilyStatus {
+    pub(crate) name: String,
+    /// The flags on which all nodes must agree.
+    pub(crate) layout: String,
+    /// Whether the directory has its regions.
+    pub(crate) is_placed: bool,
+    /// The nodes that do not host it with this layout.
+    pub(crate) awaited_nodes: Vec<u64>,
+    pub(crate) regions: usize,
+    pub(crate) leaderless: usize,
+    pub(crate) under_replicated: usize,
+    /// Those that the loss of one zone would stop.
+    pub(crate) in_one_zone: usize,
+    pub(crate) moving: usize,
+    pub(crate) replicas_here: usize,
+    pub(crate) leaders_here: usize,
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RegionNode {
+    pub(crate) id: u64,
+    pub(crate) zone: Option<String>,
+    pub(crate) up: bool,
+    pub(crate) draining: bool,
+    pub(crate) replicas: usize,
+    pub(crate) leaders: usize,
+    pub(crate) bytes: u64,
+    pub(crate) capacity: u64,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RegionRow {
+    pub(crate) name: String,
+    pub(crate) family: String,
+    pub(crate) leader: Option<u64>,
+    pub(crate) nodes: Vec<u64>,
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+    pub(crate) moving: Option<RegionMove>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RegionMove {
+    pub(crate) from: Option<u64>,
+    pub(crate) to: Option<u64>,
+    pub(crate) reason: String,
+    pub(crate) obstacle: Option<String>,
 }
 
 /// `GET /v1/members`.

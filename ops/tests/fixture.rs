@@ -36,6 +36,7 @@ async fn main(node: Node) -> consensus_actors::Result {
     }
     if env::var_os("POST").is_some() {
         node.host::<Post>("post").await?;
+        node.family::<Tag>("tags").groups(2).sharding(consensus_actors::Sharding::Hash).await?;
     }
     let sagas = node.sagas("orders").register::<Purchase>().await?;
     std::thread::spawn(move || {
@@ -246,5 +247,19 @@ impl Post {
     #[command]
     fn lag(&mut self, cx: &mut Cx<Self>) {
         cx.schedule("late", WallTime(0), post::Lag {});
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize, Replicated)]
+#[replica(keyed = String)]
+struct Tag {
+    uses: u64,
+}
+
+#[replicated]
+impl Tag {
+    #[command]
+    fn count(&mut self) {
+        self.uses += 1;
     }
 }

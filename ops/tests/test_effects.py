@@ -87,7 +87,14 @@ class Booking(Case):
                         seen[seat].append(status)
 
     def test_each_hold_is_released_or_paid_once(self):
-        self.nodes = nodes = start(self.cluster(program="booking", groups=2, snapshot_every=500, digest_every="2s"))
+        self.book_under_kills(3)
+
+    def test_each_hold_is_released_or_paid_once_in_regions(self):
+        self.book_under_kills(5, sharding="hash", regions_dead_after="500ms")
+
+    def book_under_kills(self, count, **settings):
+        settings |= dict(program="booking", groups=2, snapshot_every=500, digest_every="2s")
+        self.nodes = nodes = start(self.cluster(count, **settings))
         self.is_over, self.has_ended, seen = threading.Event(), threading.Event(), collections.defaultdict(list)
         self.addCleanup(self.has_ended.set)
         threading.Thread(target=self.subscribe, args=[seen], daemon=True).start()

@@ -34,7 +34,7 @@ class Monitoring(Case):
     def test_each_alert_sees_its_fault(self):
         cli("tls", "init")
         cli("tls", "token", "tls", "prometheus", "--role=read")
-        first, second, third = nodes = self.cluster(digest_every="500ms", idempotency_keys_max=5000)
+        first, second, third = nodes = self.cluster(digest_every="500ms", idempotency_keys_max=5000, regions_capacity="1KiB")
         third.env["SKEW"] = "1"
         for node in nodes:
             node.secure()
@@ -56,6 +56,11 @@ class Monitoring(Case):
             if node:
                 self.assertIn(finding, node.cli("doctor", code=1))
             untested.remove(alert)
+
+        first.cli("regions", "pause")
+        first.call("count", "tags/keys/" + "k" * 1000)
+        expect("PlacementPaused", first, "regions resume")
+        expect("RegionsFillNode", first, "90 % of its capacity")
 
         for command in "send", "send", "lag":
             first.call(command, "post")
@@ -96,6 +101,7 @@ class Monitoring(Case):
         third.kill()
         expect("NodeDown", third, "no node answers")
         expect("PeerUnreachable", first, "replace 3")
+        expect("RegionsLackReplicas", first, "regions of tags")
 
         # Only one node hosts this group. Its id sorts last, so it is the transaction's home.
         first.kill()

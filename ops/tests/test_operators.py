@@ -23,7 +23,7 @@ LOGS = ["diary", "bank.1-of-2", "bank.2-of-2", "trips", "carts", "notes", "relay
 QUORUM = {"Consensus-Write": "quorum", "Consensus-Read": "quorum"}
 FEW_VOTERS = "with fewer than three voters, one failure stops the cluster"
 ACTIONS_OF_A_SEED = 6
-# Seed 1 uses PBFT. Seed 2 recovers twice in a row, restores, and then replaces a node.
+# Seed 1 uses PBFT. Seed 2 has a sharded family. It recovers twice in a row, restores, and then replaces a node.
 SEEDS_OF_CI = "1..3"
 
 
@@ -97,6 +97,8 @@ class Scene:
         self.is_writing, self.is_over = threading.Event(), False
         self.callers = [Caller(self, kind) for kind in ("write", "pay", "put", "trip", "decide", "pass")]
         self.later_groups, self.reminded = [], None
+        self.sharded = [[], [], ["bank"], ["bank", "relays"]][seed % 4]
+        self.logs = [it for it in LOGS if it.split(".")[0] not in self.sharded]
         self.may_be_taken, self.taken, self.notes, self.version = [], set(), {}, 1
         cli("keys", "generate", "keys")
         self.found("pbft" if seed % 4 == 1 else "raft")
@@ -106,10 +108,14 @@ class Scene:
 
     def node(self, number):
         node = self.case.node(number, "mixed", protocol=self.protocol, version_max=self.version)
-        node.env["LATER_GROUPS"] = " ".join(self.later_groups)
+        self.configure(node)
         if self.protocol == "pbft":
             node.settings["keys"] = Path("keys").resolve()
         return node
+
+    def configure(self, node):
+        node.env["LATER_GROUPS"] = " ".join(self.later_groups)
+        node.env |= {f"CONSENSUS_GROUP__{it.upper()}__SHARDING": "hash" for it in self.sharded}
 
     def found(self, protocol, seed=None):
         self.protocol = protocol
@@ -126,11 +132,11 @@ class Scene:
             self.reminded = None
 
     def await_groups(self, node):
-        eventually(lambda: len(node.get("/v1/status")["groups"]) == len(LOGS) + 2 * len(self.later_groups))
+        eventually(lambda: len(node.get("/v1/status")["groups"]) == len(self.logs) + 2 * len(self.later_groups))
 
     def start(self, nodes):
         for node in nodes:
-            node.env["LATER_GROUPS"] = " ".join(self.later_groups)
+            self.configure(node)
         start(nodes)
         for node in nodes:
             self.await_groups(node)
@@ -223,7 +229,8 @@ class Scene:
 
         def is_true():
             found[:] = json.loads(node.cli("doctor", "--output=json", code=None))["findings"]
-            return {it["problem"] for it in found} == expected
+            is_down = any("cannot be reached" in it for it in faults)
+            return {it["problem"] for it in found if not (is_down and "lack replicas" in it["problem"])} == expected
 
         try:
             eventually(is_true, seconds=15)
@@ -308,8 +315,11 @@ class Scene:
         self.case.assertEqual(answered(self.any().request, path, {"name": group}, headers=QUORUM)[0], 200)
 
     def snapshot(self, node=None):
-        for group in LOGS + self.later_groups:
+        for group in self.logs + self.later_groups:
             (node or self.any()).cli("snapshot", "save", group)
+        for region in self.any().get("/v1/regions")["regions"]:
+            path = f"/v1/groups/{region['name']}/snapshots"
+            eventually(lambda path=path: 200 in [it.request(path, method="POST")[0] for it in self.nodes])
 
     def restore(self):
         """Only calls that were acknowledged after the backup began may be lost."""
@@ -320,7 +330,7 @@ class Scene:
         for caller, replies in zip(self.callers, kept, strict=True):
             caller.replies = replies
         self.may_be_taken.clear()
-        self.found(self.actions.choice(["raft", "raft", "multi_paxos", "pbft"]), seed)
+        self.found(self.actions.choice(["raft", "raft", "multi_paxos", "raft" if self.sharded else "pbft"]), seed)
 
     def recover(self):
         """The disks of a majority lose nothing under Raft. Neither does one that has all entries."""
@@ -333,6 +343,8 @@ class Scene:
             eventually(lambda: len({self.progress(node) for node in self.nodes}) == 1)
             if self.protocol == "multi_paxos":
                 self.snapshot(left[0])
+        if self.sharded and len(self.nodes) > 3:
+            left = self.nodes
         self.stop(self.nodes)
         seed, keys = f"seed-{next(self.ids)}", ["--keys=keys"] if self.protocol == "pbft" else []
         cli("recover", *(node.data for node in left), "--into", seed, "--confirm=test", *keys)
@@ -341,6 +353,12 @@ class Scene:
     def progress(self, node):
         groups = node.get("/v1/status")["groups"]
         return tuple(it["eventual"]["digest"] if it.get("eventual") else it["applied"] for it in groups)
+
+    def drain(self):
+        node = self.any()
+        self.any().cli("drain", node.id)
+        self.check(node)
+        self.any().cli("drain", node.id, "--cancel")
 
     def update(self):
         """Raises the version of the program, one node at a time."""
@@ -387,6 +405,7 @@ class Scene:
         actions += [self.update] * (self.version == 1)
         if self.protocol != "pbft":
             actions += [self.add] * (len(self.nodes) < 5) * 2 + [self.remove, self.replace] * (len(self.nodes) > 1)
+        actions += [self.drain] * (bool(self.sharded) and len(self.nodes) > 3) * 3
         return self.actions.choice(actions)
 
     def plan(self, seed):

@@ -12,3 +12,4 @@ pub(crate) mod postgres;
 pub(crate) mod runtime;
 pub(crate) mod suggest;
 pub(crate) mod sync;
+pub(crate) mod workers;

@@ -2,6 +2,7 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
+use super::sharding::Sharding;
 use crate::{
     base::duration::IntoDuration,
     config::{
@@ -281,6 +282,18 @@ impl Choice for HeuristicDecision {
             Self::Wait => "wait",
             Self::Commit => "commit",
             Self::Abort => "abort",
+        }
+    }
+}
+
+impl Choice for Sharding {
+    const NOUN: &'static str = "sharding";
+    const ALL: &'static [Self] = &[Self::Fixed, Self::Hash];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Fixed => "fixed",
+            Self::Hash => "hash",
         }
     }
 }

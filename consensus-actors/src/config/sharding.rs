@@ -1,5 +1,17 @@
 //! Which group of a family has a key, and the names of these groups.
 
+/// Where the groups of a family have their replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Sharding {
+    /// Every node has every group.
+    #[default]
+    Fixed,
+    /// Each group is a region, with a few replicas somewhere in the cluster. Keys are spread over
+    /// the regions by their hashes.
+    Hash,
+}
+
 /// Returns the number of the group that has a key. It must never change.
 pub(crate) fn group_of(key: &str, groups: usize) -> usize {
     let hash = twox_hash::XxHash3_64::oneshot(key.as_bytes());

@@ -7,6 +7,7 @@ use consensus_core::journal;
 use super::{
     key::{Key, Setting},
     kind::{Address, Addresses, Choice, Peers, Size, Typed, Value},
+    sharding::Sharding,
 };
 use crate::{
     base::suggest::{did_you_mean, listed},
@@ -108,6 +109,34 @@ settings! {
     /// The number of groups of a family, up to 1024. The keys of the family are spread over them.
     /// All nodes must use the same number. It cannot be changed after the family was founded.
     GROUPS: u64 = Key::group("groups").default("4").check(above_zero);
+
+    /// Where a family has its replicas: fixed (on all nodes) or hash (in regions, which are spread
+    /// over the nodes). Once all nodes have hash, the family cannot go back.
+    SHARDING: Sharding = Key::group("sharding").default("fixed").check(choice::<Sharding>);
+
+    /// The name of the nodes that may fail together with this one, such as a rack. The replicas of
+    /// a region are kept in different zones. Default: the node is a zone of its own.
+    ZONE: String = Key::node("zone").check(zone);
+
+    /// The number of replicas of each region, from 1 to 9. The highest value on any node counts.
+    REGIONS_REPLICAS: u64 = Key::group("regions.replicas").default("3").check(replicas);
+
+    /// After how long the replicas of a silent node are made anew on other nodes.
+    REGIONS_DEAD_AFTER: Duration = Key::node("regions.dead_after").default("5m").check(above_zero);
+
+    /// The encoded size of regions beyond which no replica moves to this node. Default: half of the
+    /// memory that the process can use when it starts.
+    REGIONS_CAPACITY: Size = Key::node("regions.capacity").check(above_zero);
+
+    /// How many replicas a node sends or receives at once.
+    REGIONS_COPIES_MAX: u64 = Key::node("regions.copies_max").default("2").check(above_zero);
+
+    /// How many bytes of replicas a node sends or receives in a second, on average.
+    REGIONS_COPY_RATE: Size = Key::node("regions.copy_rate").default("32MiB").check(above_zero);
+
+    /// Whether the leaders of groups that are no regions are spread over the nodes too. Default:
+    /// true if the node has a sharded family.
+    BALANCE_LEADERS: bool = Key::node("balance_leaders");
 
     /// What the group does if a transaction stays in doubt because its home group cannot be
     /// reached: wait, commit or abort. If the home has decided otherwise, the transaction takes
@@ -371,6 +400,20 @@ fn key_lifetime(value: &Value) -> Result<(), String> {
             Ok(())
         }
         _ => Err("it must be from 1s to 365d, in whole milliseconds".to_owned()),
+    }
+}
+
+fn replicas(value: &Value) -> Result<(), String> {
+    match value {
+        Value::Count(1..=9) => Ok(()),
+        _ => Err("it must be from 1 to 9".to_owned()),
+    }
+}
+
+fn zone(value: &Value) -> Result<(), String> {
+    match value {
+        Value::Text(name) if name.len() > 255 => Err("it may have 255 bytes at most".to_owned()),
+        _ => not_empty(value),
     }
 }
 

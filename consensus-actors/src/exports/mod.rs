@@ -31,6 +31,7 @@ pub use crate::{
         constants::COMMAND_BYTES_MAX,
         placement::Placement,
         protocols::Protocol,
+        sharding::Sharding,
     },
     group::{
         calls::call::{

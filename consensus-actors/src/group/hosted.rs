@@ -19,7 +19,10 @@ use consensus_core::{
 use serde_json::Value;
 use tokio::sync::{broadcast, oneshot};
 
-use super::named_call::{NamedCall, find_operation};
+use super::{
+    named_call::{NamedCall, find_operation},
+    region::{NO_ROLE, ShardedFamily, node_of},
+};
 use crate::{
     answers::{EffectReport, KeyReport},
     base::{
@@ -124,6 +127,8 @@ pub(crate) struct Group {
     pub(crate) log: Log,
     pub(crate) eventual: Option<Arc<Inbox>>,
     pub(crate) identity: Identity,
+    /// The family, if the group is a region.
+    pub(crate) family: Option<Arc<ShardedFamily>>,
 }
 
 /// Sends a call, and returns its reply as JSON.
@@ -140,6 +145,16 @@ fn answer_as(call: Call<Bytes>, deadline: Option<Duration>, may_batch: bool) -> 
 }
 
 impl Group {
+    /// Returns whether the placement driver chooses the members.
+    pub(crate) fn is_placed(&self) -> bool {
+        self.family.as_ref().is_some_and(|it| it.is_placed())
+    }
+
+    /// Returns false for a region of which this node is no member.
+    pub(crate) fn has_replica(&self) -> bool {
+        self.log.status.read().0.role != NO_ROLE
+    }
+
     /// Returns the receiver of calls to the state.
     pub(crate) fn sink(&self) -> Arc<dyn CallSink> {
         match &self.eventual {
@@ -319,10 +334,14 @@ impl Group {
     }
 
     /// Returns up to which index the log of each follower is known to match, if this node leads.
-    pub(crate) fn followers(&self) -> oneshot::Receiver<Vec<(NodeId, Index)>> {
+    pub(crate) async fn followers(&self) -> Vec<(NodeId, Index)> {
         let (answer, answered) = oneshot::channel();
-        self.log.protocol.request_follower_progress(answer);
-        answered
+        if self.family.is_none() {
+            self.log.protocol.request_follower_progress(answer);
+            return answered.await.unwrap_or_default();
+        }
+        self.log.replica().run(|it| it.request_follower_progress(answer));
+        answered.await.into_iter().flatten().map(|(it, index)| (node_of(it), index)).collect()
     }
 
     /// Takes a snapshot of the state that this node has applied, and returns which snapshot it is.

@@ -22,6 +22,7 @@ pub(crate) mod named_call;
 mod output_queue;
 pub(crate) mod pbft;
 pub(crate) mod raft;
+pub(crate) mod region;
 pub(crate) mod registry;
 pub(crate) mod replica;
 pub(crate) mod role;

@@ -11,7 +11,11 @@ use consensus_core::{
     sorted::{SortedMap, SortedSet},
 };
 
-use super::{delivery::SinkSender, hosted::Group};
+use super::{
+    delivery::SinkSender,
+    hosted::Group,
+    replica::{Mail, ReplicaHandle},
+};
 use crate::{
     base::{
         clock::TickReceiver,
@@ -53,6 +57,10 @@ pub(crate) struct Running {
     /// The receiver of the entries of transactions.
     pub(crate) sink: Option<Arc<dyn CallSink>>,
     pub(crate) ticks: Arc<dyn TickReceiver>,
+    /// The id of the records and snapshots.
+    pub(crate) storage: GroupId,
+    pub(crate) replica: Option<ReplicaHandle>,
+    /// Ends the other actors.
     pub(crate) end_actors: Box<dyn FnOnce() + Send>,
 }
 
@@ -77,10 +85,12 @@ impl Groups {
         Err(Error::new(Code::GroupExists, message))
     }
 
-    /// Adds actors, which get ticks from now on, and opens their snapshots.
+    /// Adds actors, which get ticks from now on, and opens their snapshots. In a region, the former
+    /// roles end.
     pub(crate) fn start(&self, id: GroupId, running: Running, snapshots: Option<Open>) {
         snapshots.into_iter().for_each(|open| self.archive.do_send(open));
-        lock(&self.tables).running.insert(id, running);
+        let former = lock(&self.tables).running.insert(id, running);
+        former.into_iter().for_each(|it| (it.end_actors)());
     }
 
     /// Delivers the peers' items for an id to `receiver` from now on.
@@ -110,9 +120,10 @@ impl Groups {
         drop(tables);
         for (id, running) in ended {
             self.detector.dispatch().remove(id);
-            self.records.unregister(id);
-            self.archive.do_send(Close(id));
+            self.records.unregister(running.storage);
+            self.archive.do_send(Close(running.storage));
             (running.end_actors)();
+            running.replica.inspect(|it| it.post(Mail::Stop));
         }
     }
 
@@ -130,6 +141,26 @@ impl Groups {
     /// Returns the program's groups by name.
     pub(crate) fn all(&self) -> SortedMap<String, Arc<Group>> {
         lock(&self.tables).by_name.clone()
+    }
+
+    /// Returns the groups that are no regions.
+    pub(crate) fn unsharded(&self) -> SortedMap<String, Arc<Group>> {
+        self.those(|it| it.family.is_none())
+    }
+
+    /// Returns the groups whose members are those of the cluster.
+    pub(crate) fn on_all_nodes(&self) -> SortedMap<String, Arc<Group>> {
+        self.those(|it| !it.is_placed() && it.has_replica())
+    }
+
+    fn those(&self, is_wanted: fn(&Group) -> bool) -> SortedMap<String, Arc<Group>> {
+        let tables = lock(&self.tables);
+        tables
+            .by_name
+            .iter()
+            .filter(|(_, it)| is_wanted(it))
+            .map(|(name, it)| (name.clone(), Arc::clone(it)))
+            .collect()
     }
 
     /// Returns the name of a group that runs.

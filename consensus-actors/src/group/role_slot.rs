@@ -91,7 +91,7 @@ impl<P: Seated> RoleSlot<P> {
     }
 
     /// Records whether ticks can be omitted.
-    pub(super) fn set_at_rest(&self, rests: bool) {
+    pub(crate) fn set_at_rest(&self, rests: bool) {
         self.is_at_rest.store(rests, Ordering::Relaxed);
     }
 

@@ -26,7 +26,7 @@ use crate::{
         role_slot::{InputSink, RoleSlot},
         threads::start_on,
     },
-    net::transport::{Arena, send_all},
+    net::transport::Arena,
     storage::journal::{Durability, Records},
 };
 
@@ -119,7 +119,7 @@ where
             slots: self.slots.clone(),
             numbering: Mutex::new(recovered.numbering),
         });
-        records.register(channels.group, Arc::clone(&part_records) as _);
+        records.register(channels.storage, Arc::clone(&part_records) as _);
         let statuses = vec![Status::default(); recovered.parts.len()];
         let publisher = Arc::new(Mutex::new((statuses, publisher)));
         for (part, RecoveredPart { process, durable }) in recovered.data.into_iter().enumerate() {
@@ -238,7 +238,7 @@ where
         let numbered =
             numbered.map(|(token, record)| (numbering.assign(part, *token), record.clone()));
         let numbered: Vec<_> = numbered.collect();
-        self.part_records.records.append(self.channels.group, &numbered, awaited)?;
+        self.part_records.records.append(self.channels.storage, &numbered, awaited)?;
         numbering.settle_last(count);
         last
     }
@@ -250,7 +250,7 @@ where
             let received = own.into_iter().map(|(_, message)| Input::Receive { from, message });
             self.parts.send(received);
         }
-        send_all(&self.channels.links, &mut self.arena, self.channels.group, others);
+        self.channels.send(&mut self.arena, others);
     }
 
     fn deliver(&mut self, outputs: Vec<ProtocolOutput>) {
@@ -264,7 +264,7 @@ where
     fn compact(&mut self, before: Token) {
         let mut numbering = lock(&self.part_records.numbering);
         if let Some(before) = numbering.give_up(self.part, before) {
-            self.part_records.records.compact(self.channels.group, before);
+            self.part_records.records.compact(self.channels.storage, before);
         }
     }
 

@@ -35,6 +35,7 @@ pub(crate) struct GroupStatus {
     /// The time from which it needs a tick for its timers or messages.
     wake_at: Mutex<Option<Time>>,
     pub(crate) feed: Feed,
+    pub(crate) is_region: bool,
     singletons: Mutex<consensus_core::sorted::SortedSet<String>>,
     /// Whether the replica has everything that was committed while it had no leader.
     caught_up: AtomicBool,
@@ -108,6 +109,7 @@ impl GroupStatus {
             byzantine: Mutex::default(),
             wake_at: Mutex::default(),
             feed: Feed::default(),
+            is_region: false,
             singletons: Mutex::default(),
             comparison: Mutex::default(),
             first_members: OnceLock::new(),
@@ -153,6 +155,12 @@ impl GroupStatus {
             .is_none_or(|(_, old)| old != verdict)
     }
 
+    /// Forgets what was known of a replica that is deleted.
+    pub(crate) fn clear_replica(&self) {
+        lock(&self.snapshots).clear();
+        *lock(&self.comparison) = None;
+    }
+
     pub(crate) fn comparison(&self) -> Option<(Index, Verdict)> {
         lock(&self.comparison).clone()
     }
@@ -195,6 +203,11 @@ impl GroupStatus {
         lock(&self.snapshots).clone()
     }
 
+    /// Returns the length of the latest snapshot.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        lock(&self.snapshots).last().map_or(0, |it| it.length)
+    }
+
     pub(crate) fn set_release(&self, release: ReleaseStatus) {
         *lock(&self.release) = release;
     }
@@ -206,6 +219,10 @@ impl GroupStatus {
     /// Returns the versions that the group uses.
     pub(crate) fn versions(&self) -> Versions {
         lock(&self.release).versions
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        lock(&self.release).stopped.is_some()
     }
 
     pub(crate) fn set_calls(&self, any: bool) {
@@ -274,7 +291,7 @@ impl SnapshotListener for GroupStatus {
             return false;
         }
         let ReleaseStatus { versions, members, .. } = &*lock(&self.release);
-        match members.get(&node) {
+        match members.get(&if self.is_region { super::region::node_of(node) } else { node }) {
             Some(Some(known)) => versions.and(*known) == *versions,
             Some(None) | None => true,
         }

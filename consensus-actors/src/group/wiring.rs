@@ -5,9 +5,9 @@ use std::{any::Any, sync::Arc, vec::Drain};
 
 use actix::Addr;
 use consensus_core::{
-    GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Status, Token,
+    Address, GroupId, Index, Input, LogProtocol, Membership, NodeId, Process, Status, Token,
     client::{Attempted, Response},
-    codec::{Decode, DecodeError},
+    codec::{Decode, DecodeError, Encode, take_u64},
     msgpack::read_value,
     releases::Release,
     server::{self, ProtocolInput, ProtocolOutput},
@@ -15,6 +15,7 @@ use consensus_core::{
 };
 use tokio::sync::oneshot;
 
+use super::region::{RegionReplica, name_nodes};
 use crate::{
     base::clock::{NodeClock, TickReceiver},
     group::{
@@ -50,6 +51,10 @@ impl<C: InputSink<Process: HostedLog>> ProtocolHandle for C {
         InputSink::request_follower_progress(self, answer);
     }
 
+    fn set_presence(&self, peer: NodeId, present: bool) {
+        self.send([C::Process::presence(peer, present)]);
+    }
+
     fn take_snapshot(&self) {
         self.send([C::Process::take_snapshot()]);
     }
@@ -79,18 +84,35 @@ impl<P: HostedLog> Durability for RoleSlot<P> {
 #[derive(Clone)]
 pub(crate) struct Channels {
     pub(crate) group: GroupId,
+    /// The id of the records and snapshots.
+    pub(crate) storage: GroupId,
+    pub(crate) region: Option<Arc<RegionReplica>>,
     pub(crate) archive: Addr<Archive>,
     pub(crate) links: Links,
     pub(crate) replica: ReplicaHandle,
 }
 
 impl Channels {
-    pub(crate) fn deliver(&self, outputs: Vec<ProtocolOutput>) {
+    pub(crate) fn send(
+        &self,
+        arena: &mut Arena,
+        messages: impl IntoIterator<Item = (Address, impl Encode + 'static)>,
+    ) {
+        match &self.region {
+            Some(region) => region.send(&self.links, self.group, messages),
+            None => send_all(&self.links, arena, self.group, messages),
+        }
+    }
+
+    pub(crate) fn deliver(&self, mut outputs: Vec<ProtocolOutput>) {
+        if self.region.is_some() {
+            outputs.iter_mut().for_each(name_nodes);
+        }
         self.replica.post(Mail::Outputs(outputs));
     }
 
     pub(crate) fn order(&self, order: Order) {
-        self.archive.do_send(SnapshotJob(self.group, order));
+        self.archive.do_send(SnapshotJob(self.storage, order));
     }
 }
 
@@ -101,6 +123,7 @@ pub(crate) struct StatusPublisher {
     pub(crate) peer_table: PeerTable,
     /// The membership that the peer table knows.
     pub(crate) membership: Option<Membership>,
+    pub(crate) region: Option<Arc<RegionReplica>>,
 }
 
 impl StatusPublisher {
@@ -109,7 +132,14 @@ impl StatusPublisher {
             self.peer_table.update_membership(self.group, &status.membership);
             self.membership = Some(status.membership.clone());
         }
-        self.group_status.set_status(status);
+        match &self.region {
+            Some(region) => {
+                _ = region.while_running(|| {
+                    region.on_status(status).map(|it| self.group_status.set_status(it))
+                })
+            }
+            None => self.group_status.set_status(status),
+        }
     }
 }
 
@@ -123,11 +153,11 @@ pub(crate) struct GroupEffectSink {
 
 impl<P: Hosted> EffectSink<P> for GroupEffectSink {
     fn persist(&mut self, records: &[(Token, P::Record)], awaited: bool) -> Option<Token> {
-        self.records.append(self.channels.group, records, awaited)
+        self.records.append(self.channels.storage, records, awaited)
     }
 
-    fn send(&mut self, messages: Drain<'_, (consensus_core::Address, P::Message)>) {
-        send_all(&self.channels.links, &mut self.arena, self.channels.group, messages);
+    fn send(&mut self, messages: Drain<'_, (Address, P::Message)>) {
+        self.channels.send(&mut self.arena, messages);
     }
 
     fn deliver(&mut self, outputs: Vec<ProtocolOutput>) {
@@ -139,7 +169,7 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
     }
 
     fn compact(&mut self, before: Token) {
-        self.records.compact(self.channels.group, before);
+        self.records.compact(self.channels.storage, before);
     }
 
     fn publish(&mut self, status: Status) {
@@ -150,6 +180,7 @@ impl<P: Hosted> EffectSink<P> for GroupEffectSink {
 /// Delivers messages from peers and ticks to a group.
 pub(crate) struct GroupInput<C> {
     pub(crate) slot: Arc<C>,
+    pub(crate) region: Option<Arc<RegionReplica>>,
     pub(crate) clock: NodeClock,
     pub(crate) replica: ReplicaHandle,
     pub(crate) group_status: Arc<GroupStatus>,
@@ -158,9 +189,15 @@ pub(crate) struct GroupInput<C> {
 impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
     fn deliver(&self, from: NodeId, items: Vec<Item>) -> Result<(), DecodeError> {
         let (mut inputs, mut requests, mut responses) = (Vec::new(), Vec::new(), Vec::new());
-        for item in items {
+        for mut item in items {
             match item.kind {
-                Kind::Message => {
+                Kind::Message | Kind::ReplicaMessage => {
+                    let sender = match &self.region {
+                        Some(region) => region.sender(from, item.kind, &mut item.bytes)?,
+                        None => (item.kind == Kind::Message && !self.group_status.is_region)
+                            .then_some(from),
+                    };
+                    let Some(from) = sender else { continue };
                     let message = <C::Process as Process>::Message::decode_all(item.bytes)?;
                     inputs.push(Input::Receive { from, message });
                 }
@@ -181,6 +218,10 @@ impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
                     self.replica.input(server::Input::PeerDigest(from, report));
                 }
                 Kind::Trace => self.replica.run(move |it| it.on_trace_context(&item.bytes)),
+                Kind::Watch | Kind::Applied => {
+                    let index = Index(take_u64(&mut item.bytes)?);
+                    self.replica.run(move |it| it.on_change_notice(from, item.kind, index));
+                }
                 Kind::ClusterInfo | Kind::Report | Kind::Fragment => {
                     return Err(DecodeError::Invalid("item of a peer"));
                 }
@@ -208,7 +249,10 @@ impl<C: InputSink<Process: HostedLog>> GroupReceiver for GroupInput<C> {
     }
 
     fn set_presence(&self, peer: NodeId, present: bool) {
-        self.slot.send([C::Process::presence(peer, present)]);
+        match &self.region {
+            Some(region) => region.set_presence(peer, present),
+            None => self.slot.set_presence(peer, present),
+        }
         if present {
             self.replica.run(move |it| it.on_peer_reachable(peer));
         }

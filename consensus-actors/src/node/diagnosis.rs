@@ -20,6 +20,9 @@ use crate::{
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const PEER_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// The maximum number of regions in a diagnosis, which must fit into a frame.
+const REGIONS_MAX: usize = 2_000;
+
 /// Returns the diagnoses of this node and of all peers that answer, this node's first.
 pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<NodeStatus> {
     let peers = node.ask_peers::<String>(&Question::Diagnosis, PEER_TIMEOUT);
@@ -34,7 +37,16 @@ pub(crate) async fn of_cluster(node: &Arc<Shared>) -> Vec<NodeStatus> {
 
 /// Returns the status of a node, with its view of the members and of what can commit.
 pub(super) async fn of_node(node: &Shared) -> NodeStatus {
-    let (groups, health) = (node.groups.all(), node.identity.reports.health());
+    let (mut groups, health) = (node.groups.unsharded(), node.identity.reports.health());
+    let mut regions = Vec::new();
+    for (name, group) in node.groups.all().into_iter().filter(|(_, it)| it.family.is_some()) {
+        let it = super::status::describe_status(node.id, &name, &group);
+        let has_fault = it.stopped.is_some() || it.disk_stalls;
+        if regions.len() < REGIONS_MAX && (has_fault || it.leader == Some(node.id.number())) {
+            regions.push(it);
+            groups.insert(name, group);
+        }
+    }
     let probes = groups.iter().map(|(name, group)| probe(node, name, group, &health));
     let probes = runtime::join_all(probes).await.into_iter().collect();
     let (detector, features) = (&node.identity.failure_detector, &node.identity.features);
@@ -48,6 +60,7 @@ pub(super) async fn of_node(node: &Shared) -> NodeStatus {
     status.diagnosis = Some(Diagnosis {
         members: describe_members(node).await,
         groups: probes,
+        regions,
         peers,
         unready: node.unready_reason(None),
         refused_callers: node.identity.peer_table.refused_callers(),
@@ -75,6 +88,7 @@ fn probe(
     let obstacle = node.obstacle(&name, group, health);
     // A leader of the first release does not know the query.
     let can_read = is_served
+        && group.family.is_none()
         && obstacle.is_none()
         && group.log.status.versions().framework >= TRANSACTIONS_FROM;
     let read = can_read.then(|| timeout(PROBE_TIMEOUT, group.read_index()));

@@ -18,6 +18,7 @@ use crate::{
         abort::AbortOnPanic,
         clock::{Clock, NodeClock},
         error::{Code, Error, Result},
+        workers::Workers,
     },
     config::{
         Layers, Setting, Settings, Typed,
@@ -34,6 +35,7 @@ use crate::{
     group::{
         eventual::inbox::Inbox,
         hosted::{Group, HostedType, Log},
+        region::ShardedFamily,
         registry::Groups,
         threads::GroupThreads,
         write_pause::WritePause,
@@ -44,10 +46,7 @@ use crate::{
     },
     node::backup::seed::Seed,
     replicated::{Replicated, client::Client},
-    storage::{
-        journal::Records,
-        snapshots::{Archive, Workers},
-    },
+    storage::{journal::Records, snapshots::Archive},
     telemetry::recorder::Metrics,
     transactions::{TransactionServices, atomic_commit::RoleRequests},
 };
@@ -68,12 +67,16 @@ pub(crate) struct HostingPlan {
     layers: Result<Layers>,
     /// The arbiter that the state runs on, if it is set in code.
     arbiter: Option<ArbiterHandle>,
+    pub(super) family: Option<Arc<ShardedFamily>>,
 }
 
 impl<S: Replicated> Hosting<S> {
     pub(super) fn new(shared: super::SharedHandle, name: String) -> Self {
         let (kind, layers) = (HostedType::of::<S>(), Ok(Layers::default()));
-        Self { plan: HostingPlan { shared, name, kind, layers, arbiter: None }, state: PhantomData }
+        Self {
+            plan: HostingPlan { shared, name, kind, layers, arbiter: None, family: None },
+            state: PhantomData,
+        }
     }
 
     /// Sets the deadline of calls that have none of their own. Overrides flags, environment and
@@ -158,11 +161,16 @@ impl HostingPlan {
         Ok(layers)
     }
 
-    /// Returns the protocol that the group would get.
-    pub(crate) fn chosen_protocol(&self) -> Result<Protocol> {
+    /// Returns the settings with those that the group would add.
+    pub(super) fn settings(&self) -> Result<Settings> {
         let mut settings = self.shared.settings();
         settings.add(&self.name, self.all_layers()?)?;
-        Ok(settings.group(&self.name).get(&PROTOCOL))
+        Ok(settings)
+    }
+
+    /// Returns the protocol that the group would get.
+    pub(crate) fn chosen_protocol(&self) -> Result<Protocol> {
+        Ok(self.settings()?.group(&self.name).get(&PROTOCOL))
     }
 
     /// The future is boxed here, so that a program does not compile it again.
@@ -170,7 +178,7 @@ impl HostingPlan {
     pub(crate) fn host(self) -> Pin<Box<dyn Future<Output = Result<Arc<Group>>> + Send>> {
         Box::pin(async move {
             let layers = self.all_layers();
-            let Self { shared, name, kind, arbiter, .. } = self;
+            let Self { shared, name, kind, arbiter, family, .. } = self;
             if name.is_empty()
                 || !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
             {
@@ -182,11 +190,11 @@ impl HostingPlan {
             }
             let layers = layers?;
             let host = Host {
-                new: NewGroup { name: name.clone(), kind, arbiter },
+                new: NewGroup { arbiter, family: family.clone(), ..NewGroup::new(&name, kind) },
                 layers: layers.clone(),
             };
             let stopped = || Error::stopping(consensus_core::Outcome::NotApplied);
-            let Started { protocol, log, eventual } =
+            let Started { protocol, log, eventual, thread } =
                 shared.actor.send(host).await.map_err(|_| stopped())??;
             shared.configure(&name, layers)?;
             let (eventual, seeded) = eventual.unzip();
@@ -200,7 +208,9 @@ impl HostingPlan {
                 log,
                 eventual,
                 identity: shared.identity.clone(),
+                family,
             });
+            shared.add_region(&group, thread).await?;
             shared.groups.publish(Arc::clone(&group));
             Ok(group)
         })
@@ -229,6 +239,7 @@ pub(crate) struct NodeActor {
     pub(super) records: Records,
     pub(super) archive: Addr<Archive>,
     pub(super) workers: Workers,
+    pub(super) standby_workers: Workers,
     pub(super) clock: Addr<Clock>,
     pub(super) time: NodeClock,
     pub(super) draw: Draw,
@@ -258,6 +269,8 @@ struct Host {
 pub(super) struct Started {
     pub(super) protocol: Protocol,
     pub(super) log: Log,
+    /// The thread for the roles of a region.
+    pub(super) thread: Option<ArbiterHandle>,
     /// The data of an eventual group. The receiver is ready when it has what a restored cluster
     /// begins with.
     pub(super) eventual: Option<(Arc<Inbox>, oneshot::Receiver<()>)>,
@@ -314,26 +327,25 @@ impl Handler<Host> for NodeActor {
         let (name, group) = (new.name.clone(), GroupId::named(&new.name));
         self.groups.check_free(&name)?;
         self.settings.add(&name, layers)?;
-        let mut config = self.log_config(&name, group)?;
+        if new.family.is_some() {
+            return self.start_region(new);
+        }
+        let mut config = self.log_config(
+            &name,
+            self.settings.id,
+            self.first_members(group).unwrap_or_default(),
+        )?;
         let invalid =
             |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
         config.byzantine = self.byzantine_config(new.kind, &name, group).map_err(invalid)?;
-        let settings = self.settings.group(&name);
-        let (placement, protocol) = (settings.get(&PLACEMENT), settings.get(&PROTOCOL));
+        let protocol = self.settings.group(&name).get(&PROTOCOL);
         let machine = protocol.machine_of(new.kind.name, new.kind.merge).map_err(invalid)?;
         protocol.check_effects(new.kind.state.effects).map_err(invalid)?;
         self.check_eventual_data(&name, group, protocol)?;
         if let Some(machine) = machine {
             return self.start_eventual(machine, config, new);
         }
-        with_protocol!(protocol, P => self.begin_at_seed::<P>(&mut config)).map_err(invalid)?;
-        let log = match placement.parts() {
-            parts @ [_, ..] if protocol == Protocol::MultiPaxos => {
-                self.start_on_several_slots(config, parts, new)?
-            }
-            _ => with_protocol!(protocol, P => self.start_on_one_slot::<P>(config, new))?,
-        };
-        Ok(Started { protocol, log, eventual: None })
+        Ok(Started { protocol, log: self.start_log(config, new)?, eventual: None, thread: None })
     }
 }
 
@@ -349,6 +361,21 @@ impl Handler<Shutdown> for NodeActor {
 }
 
 impl NodeActor {
+    /// Starts a replica and the roles of its protocol.
+    pub(super) fn start_log(&mut self, mut config: LogConfig, new: NewGroup) -> Result<Log> {
+        let settings = self.settings.group(&new.name);
+        let (placement, protocol) = (settings.get(&PLACEMENT), settings.get(&PROTOCOL));
+        with_protocol!(protocol, P => self.begin_at_seed::<P>(&mut config, &new)).map_err(
+            |reason| Error::new(Code::Config, format!("group {:?}: {reason}", new.name)),
+        )?;
+        match placement.parts() {
+            parts @ [_, ..] if protocol == Protocol::MultiPaxos => {
+                self.start_on_several_slots(config, parts, new)
+            }
+            _ => with_protocol!(protocol, P => self.start_on_one_slot::<P>(config, new)),
+        }
+    }
+
     /// Returns the membership with which this node starts a group; `None` if it must wait for it.
     pub(super) fn first_members(&self, group: GroupId) -> Option<Membership> {
         match &self.directory {
@@ -358,9 +385,13 @@ impl NodeActor {
     }
 
     /// Returns the configuration of this node's part of a group.
-    fn log_config(&mut self, name: &str, group: GroupId) -> Result<LogConfig> {
-        let mut config =
-            LogConfig::new(self.settings.id, group, self.first_members(group).unwrap_or_default());
+    pub(super) fn log_config(
+        &mut self,
+        name: &str,
+        member: NodeId,
+        first: Membership,
+    ) -> Result<LogConfig> {
+        let mut config = LogConfig::new(member, GroupId::named(name), first);
         config.reads_from = self.draw()? >> 1;
         let settings = self.settings.group(name);
         config.election_timeout = settings.get(&ELECTION_TIMEOUT);
@@ -418,6 +449,7 @@ impl NodeActor {
     pub(super) fn begin_at_seed<P: LogProtocol>(
         &mut self,
         config: &mut LogConfig,
+        new: &NewGroup,
     ) -> Result<(), String> {
         let Some(seed) = &self.seed else { return Ok(()) };
         if P::BYZANTINE
@@ -429,11 +461,11 @@ impl NodeActor {
                  above {old} on all nodes and clients"
             ));
         }
-        if seed.groups.contains(&config.group) {
+        if self.seed_of(new).is_some() {
             config.restored_index = Index(seed.first_index);
             seed.prepend_records::<P>(
                 config.membership.clone(),
-                self.recovered.records.entry(config.group).or_default(),
+                self.recovered.records.entry(new.storage()).or_default(),
             );
         }
         Ok(())

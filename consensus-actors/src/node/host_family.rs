@@ -6,7 +6,7 @@ use consensus_core::Keyed;
 
 use crate::{
     base::error::{Code, Error, Result},
-    config::sharding::group_name,
+    config::sharding::{Sharding, group_name},
     group::hosted::Group,
     node::{Hosting, HostingPlan, Node},
     replicated::{KeyedState, client::Client, family::Family},
@@ -22,6 +22,7 @@ pub struct HostingFamily<S: KeyedState> {
     node: Node,
     name: String,
     groups: Option<u64>,
+    sharding: Option<Sharding>,
     configure: Option<Configure<S>>,
     state: PhantomData<fn() -> S>,
 }
@@ -59,6 +60,7 @@ impl Node {
             node: self.clone(),
             name: name.into(),
             groups: None,
+            sharding: None,
             configure: None,
             state: PhantomData,
         }
@@ -74,6 +76,12 @@ impl<S: KeyedState> HostingFamily<S> {
     /// Sets the number of groups. Overrides flags, environment and file.
     pub fn groups(mut self, groups: u64) -> Self {
         self.groups = Some(groups);
+        self
+    }
+
+    /// Sets where the groups have their replicas. Overrides flags, environment and file.
+    pub fn sharding(mut self, sharding: Sharding) -> Self {
+        self.sharding = Some(sharding);
         self
     }
 
@@ -98,13 +106,13 @@ impl<S: KeyedState> IntoFuture for HostingFamily<S> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { node, name, groups, configure, .. } = self;
+        let Self { node, name, groups, sharding, configure, .. } = self;
         let host = node.clone();
         let plan = move |name: String| match &configure {
             Some(configure) => configure(host.host(name)).plan,
             None => host.host::<Keyed<S>>(name).plan,
         };
-        let hosted = host_family(node, name, groups, Box::new(plan));
+        let hosted = host_family(node, name, groups, sharding, Box::new(plan));
         Box::pin(async {
             Ok(Family::of_groups(hosted.await?.iter().map(|it| Client::of_group(it)).collect()))
         })
@@ -119,6 +127,7 @@ fn host_family(
     node: Node,
     name: String,
     groups: Option<u64>,
+    sharding: Option<Sharding>,
     plan: Box<dyn Fn(String) -> HostingPlan + Send>,
 ) -> HostedGroups {
     Box::pin(async move {
@@ -126,11 +135,16 @@ fn host_family(
         let protocol = whole.chosen_protocol()?;
         let unfit = |reason| Error::new(Code::Config, format!("family {name:?}: {reason}"));
         protocol.machine_of(whole.kind.name, whole.kind.merge).map_err(unfit)?;
+        let sharding = node.shared.sharding_of(&name, sharding, &whole)?;
         let count = node.shared.found_family(&name, groups, protocol).await?;
+        let family = node.shared.sharded_family(&name, sharding, count, &whole)?;
         let mut hosted = Vec::with_capacity(count);
         for number in 0..count.max(1) {
-            hosted.push(plan(group_name(&name, number, count)).host().await?);
+            let mut group = plan(group_name(&name, number, count));
+            group.family.clone_from(&family);
+            hosted.push(group.host().await?);
         }
+        family.into_iter().try_for_each(|it| node.shared.add_sharded_family(it))?;
         node.shared.groups.add_family(&name, count);
         Ok(hosted)
     })

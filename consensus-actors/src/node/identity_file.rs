@@ -25,6 +25,9 @@ const SEEDED: u32 = 4;
 /// founders, and vote as acceptors that are sealed.
 const WITH_DIRECTORY: u32 = 5;
 
+/// The format once the node has a sharded family. Earlier releases would start deleted replicas.
+const WITH_REGIONS: u32 = 6;
+
 /// The content of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IdentityFile {
@@ -112,12 +115,20 @@ impl IdentityFile {
         self.format = self.format.max(NOT_FOR_FIRST_RELEASE);
     }
 
+    pub(super) fn set_has_regions(&mut self) {
+        self.format = WITH_REGIONS;
+    }
+
+    pub(super) fn has_regions(&self) -> bool {
+        self.format >= WITH_REGIONS
+    }
+
     pub(super) fn set_seed(&mut self, id: u64) {
         (self.format, self.seed) = (self.format.max(SEEDED), Some(id));
     }
 
     pub(super) fn add_first_members(&mut self, group: GroupId, members: Membership) {
-        self.format = WITH_DIRECTORY;
+        self.format = self.format.max(WITH_DIRECTORY);
         self.first_members.push((group, members));
     }
 
@@ -166,11 +177,11 @@ impl IdentityFile {
         }
         let Format { format } = serde_json::from_slice(&bytes).map_err(|e| damaged(&e))?;
         let identity_file = match format {
-            FORMAT..=WITH_DIRECTORY => serde_json::from_slice(&bytes),
+            FORMAT..=WITH_REGIONS => serde_json::from_slice(&bytes),
             _ => {
                 let message = format!(
                     "the data directory {} is of format {format}, and this build reads formats \
-                     {FORMAT} to {WITH_DIRECTORY}; use the release that wrote it",
+                     {FORMAT} to {WITH_REGIONS}; use the release that wrote it",
                     directory.display()
                 );
                 return Err(Error::new(Code::Disk, message));

@@ -6,8 +6,7 @@
 //! * one for all its actors except the journal, and more for groups if `threads` says so;
 //! * one for the journal, since it blocks on the disk;
 //! * one that prepares the journal's next file, now and then;
-//! * one for the parts of snapshots, and one for each snapshot that is being encoded, written or
-//!   read back;
+//! * one for the parts of snapshots, and a pool that encodes, writes and reads them;
 //! * one for each replica that is configured to have its own;
 //! * one for HTTP, and one for signals.
 //!
@@ -76,12 +75,12 @@ use super::{
 };
 use crate::{
     base::{
-        abort::AbortOnPanic,
         clock,
         clock::{Clock, NodeClock, NodeTimeSource, TimeSource},
         descriptors,
         error::{Code, Error, Result},
         sync::lock,
+        workers::Workers,
     },
     config::{
         Settings,
@@ -102,7 +101,7 @@ use crate::{
         durable_file::create_durably,
         group_files::{read_names, snapshot_directory},
         journal::{FileDisk, JournalActor, Records, end_process},
-        snapshots::{Archive, SnapshotDisk, SnapshotDisks, Workers},
+        snapshots::{Archive, SnapshotDisk, SnapshotDisks},
     },
     telemetry::recorder::Metrics,
     transactions::{Coordinator, PeerRequests, TransactionServices, peer_requests_address},
@@ -141,7 +140,7 @@ pub(crate) fn launch_at(
     let keys = settings.find(&KEYS).map(|keys| Keys::of_node(&keys, settings.id)).transpose()?;
     let seed = Seed::open(&settings.data)?.map(Arc::new);
     let directory = DataDirectory::open(&settings, seed.as_deref())?;
-    std::fs::remove_dir_all(settings.data.join(super::save_backup::SCRATCH)).ok();
+    std::fs::remove_dir_all(settings.data.join(super::backup::copies::SCRATCH)).ok();
     let identity_file = directory.identity_file();
     let (journal, recovered) = open_journal(&directory, &settings)?;
     if let Some(cut) = &recovered.cut {
@@ -162,10 +161,7 @@ pub(crate) fn launch_at(
         (directory.identity_store(), earlier_groups(&settings, &recovered));
     let was_member = !identity_file.founders.is_empty() || !earlier_groups.is_empty();
     let identity = build_identity(directory, &settings, reports, keys, was_member);
-    let seeded = seed.iter().flat_map(|seed| &seed.groups);
-    let with_data = recovered.records.keys().chain(seeded).copied().collect();
-    let directory = LocalDirectory::new(identity.clone(), store, with_data);
-    let directory = identity.auth.is_none().then(|| Arc::new(directory));
+    let directory = LocalDirectory::open(&identity, store, &settings, &recovered, seed.as_deref())?;
 
     let (started, start) = std::sync::mpsc::channel();
     let (stop, stopped) = oneshot::channel();
@@ -177,7 +173,7 @@ pub(crate) fn launch_at(
             let disk_thread = Arbiter::new();
             let records = journal.launch(&disk_thread);
             let archive_thread = Arbiter::new();
-            let workers: Workers = Arc::new(run_on_new_thread);
+            let workers: Workers = crate::base::workers::pool();
             let archive = Archive::new(snapshots, Arc::clone(&workers)).launch(&archive_thread);
             let deps = NodeDeps {
                 data: Some(settings.data.clone()),
@@ -295,25 +291,6 @@ fn snapshot_disks(data: PathBuf) -> SnapshotDisks {
     })
 }
 
-/// Runs a long job on a thread of its own. Ends the process if the thread cannot be started.
-pub(crate) fn run_on_new_thread(job: Box<dyn FnOnce() + Send>) {
-    let spawn = |stack_bytes: usize| {
-        let (sender, job) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
-        let thread = std::thread::Builder::new().name("consensus-snapshot".to_owned());
-        let spawned = thread.stack_size(stack_bytes).spawn(move || {
-            let _guard = AbortOnPanic("snapshot");
-            job.recv().map(|job| job()).ok();
-        });
-        spawned.map(|_| sender)
-    };
-    let spawned =
-        crate::base::runtime::with_state_stack(spawn).map(|sender| drop(sender.send(job)));
-    if let Err(error) = spawned {
-        tracing::error!(%error, "cannot start a thread for a snapshot");
-        std::process::abort();
-    }
-}
-
 /// The ports that the node has bound.
 struct Ports {
     peer: Option<TcpListener>,
@@ -378,6 +355,12 @@ pub(crate) fn assemble(
         recovered,
         records: records.clone(),
         archive,
+        // Only a node with files lends its state, and so lets one worker wait for another.
+        standby_workers: if deps.data.is_some() {
+            crate::base::workers::pool()
+        } else {
+            Arc::clone(&workers)
+        },
         workers,
         clock,
         failure_detector: identity.failure_detector.clone(),
@@ -403,6 +386,7 @@ pub(crate) fn assemble(
     actor.start_first_acceptors()?;
     actor.start_three_phase_commit()?;
     actor.start_directory()?;
+    actor.prepare_regions();
     let first_number = getrandom::u64().map_err(io::Error::other)? >> 1;
     let backup_peers = serve_peer_requests(&actor, &identity, first_number);
     let shared = Arc::new(Shared {
@@ -526,6 +510,7 @@ async fn run(
     tasks.push(crate::base::runtime::spawn(Arc::clone(&shared.security).watch()));
     tasks.push(crate::base::runtime::spawn(shared.metrics.clone().run_upkeep()));
     if let Some(directory) = shared.directory.clone() {
+        tasks.extend(super::regions::spawn_tasks(&shared, &directory));
         tasks.push(crate::base::runtime::spawn(directory::run(Arc::clone(&shared), directory)));
     }
     shared.identity.reports.watch_journal(records.clone());

@@ -17,15 +17,15 @@ use crate::{
 /// Returns the members with their groups, and the state of this node's contact with each.
 pub(crate) async fn describe_members(node: &Shared) -> Members {
     let hosted: Vec<(String, Arc<Group>)> = {
-        let groups = node.groups.all();
+        let groups = node.groups.on_all_nodes();
         groups.iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect()
     };
     let mut groups = Vec::with_capacity(hosted.len());
     for (name, group) in hosted {
         let status = group.status().1;
         let is_led_here = status.role == "leader";
-        let followers = if is_led_here { group.followers().await } else { Ok(Vec::new()) };
-        let followers = followers.unwrap_or_default().into_iter().collect();
+        let followers = if is_led_here { group.followers().await } else { Vec::new() };
+        let followers = followers.into_iter().collect();
         groups.push(GroupView { name, status, followers });
     }
     if groups.iter().all(|group| group.status.membership.is_empty()) {

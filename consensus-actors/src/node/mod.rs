@@ -25,9 +25,11 @@ mod missing_journal;
 
 mod node_requests;
 mod open_journal;
+mod open_transactions;
 mod peer_disk_file;
 mod peer_questions;
 mod readiness;
+pub(crate) mod regions;
 pub(crate) mod security;
 mod seeding;
 mod shutdown;
@@ -373,7 +375,11 @@ impl Shared {
     pub(crate) fn group(&self, name: &str) -> Result<Arc<Group>> {
         self.groups.find(name).ok_or_else(|| {
             let groups = self.groups.all();
-            let names = groups.keys().map(String::as_str);
+            let names = groups
+                .iter()
+                .map(|(name, it)| it.family.as_ref().map_or(name, |it| &it.name).as_str());
+            let names = std::collections::BTreeSet::from_iter(names);
+            let names = names.iter().copied();
             let known = crate::base::suggest::listed(names.clone());
             let meant = crate::base::suggest::did_you_mean(name, names);
             let node = self.id.number();

@@ -28,6 +28,10 @@ pub(crate) enum Question {
     Decide { name: Name, value: Option<Bytes> },
     /// Answered with a text of JSON.
     Diagnosis,
+    /// A request of a backup, with the number of its attempt. Only for nodes with regions.
+    Copies(u64, super::backup::copies::CopyRequest),
+    /// Answered with the unfinished transactions of the regions that the peer leads, or with one.
+    Transactions(Option<String>),
 }
 
 /// Returns the id under which the questions are sent. No group has this name.
@@ -64,6 +68,12 @@ impl Shared {
             Question::Origins(groups) => reply_to.send(&self.origins(&groups)),
             Question::Decide { name, value } => {
                 reply_to.send(&self.decide_for_peer(name, value).await);
+            }
+            Question::Copies(attempt, request) => {
+                reply_to.send(&self.serve_copies(attempt, request).await)
+            }
+            Question::Transactions(only) => {
+                reply_to.send(&self.transactions_for_peer(only.as_deref()).await)
             }
             Question::Diagnosis => {
                 let text =

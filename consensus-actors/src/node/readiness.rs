@@ -39,12 +39,16 @@ impl Shared {
             Standing::Removed => return Some(REMOVED.to_owned()),
             Standing::Refused(it) | Standing::Copy(it) | Standing::OldDisk(it) => return Some(it),
         }
+        if let Some(reason) = self.unready_region(only) {
+            return Some(reason);
+        }
+        groups.retain(|_, it| !it.is_placed() && it.has_replica());
         // A new group begins when enough nodes are updated, so it must not hold up the update.
         groups.retain(|name, group| only.is_some() || !self.is_pending(name, group));
         // A witness never gets the data of an eventual group.
         let is_witness = |group: &Group| group.status().1.membership.is_witness(self.id);
         groups.retain(|_, it| only.is_some() || !(it.is_eventual() && is_witness(it)));
-        if groups.is_empty() && !self.hears_majority() {
+        if groups.is_empty() && !self.has_placed_family() && !self.hears_majority() {
             return Some("fewer than a majority of the nodes can be reached".to_owned());
         }
         let names = |test: &dyn Fn(&Group) -> bool| {

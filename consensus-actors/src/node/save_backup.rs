@@ -6,37 +6,24 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     io::{self, Write},
-    path::PathBuf,
-    sync::{Arc, mpsc},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use bytes::Bytes;
-use consensus_core::{
-    GroupId, Index, Outcome, decisions::Name, snapshot, sorted::SortedMap, transaction::WaitsFor,
-};
+use consensus_core::{GroupId, Index, Outcome, decisions::Name, sorted::SortedMap};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Shared, launch::run_on_new_thread, read_families};
+use super::{Shared, backup::copies::PendingState, read_families};
 use crate::{
     base::error::{Code, Error, Result},
-    group::{
-        eventual::seed_commands,
-        hosted::Group,
-        replica::{Memory, StateCopy},
-        write_pause::INTERVAL_FACTOR,
-    },
+    group::{hosted::Group, replica::Memory, write_pause::INTERVAL_FACTOR},
     node::backup::{
         format::{Header, Part, Writer},
         peers::BackupPeers,
     },
-    storage::journal::FileDisk,
 };
-
-/// The directory in which states are encoded and read back before they are sent.
-pub(super) const SCRATCH: &str = "backup.tmp";
 
 /// A transaction that is in doubt for so long will not end within a pause.
 const IN_DOUBT_MAX: Duration = Duration::from_secs(5);
@@ -49,18 +36,6 @@ const DECISIONS_AT_ONCE: usize = 256;
 
 /// The backup of an eventual group needs up to this many times the size of its records in memory.
 const RECORD_COPIES: usize = 2;
-
-/// Returns a state as a snapshot in a directory of its own. It blocks until that is written.
-type PendingState = Box<dyn FnOnce() -> io::Result<(Scratch, snapshot::Manifest)> + Send>;
-
-/// A directory that is removed when this is dropped.
-struct Scratch(PathBuf);
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        fs::remove_dir_all(&self.0).ok();
-    }
-}
 
 type Groups = SortedMap<String, Arc<Group>>;
 
@@ -105,10 +80,12 @@ impl Shared {
         groups.iter().try_for_each(|(name, group)| self.check_group(name, group))?;
         pull_eventual_data(&groups).await?;
         check_room_for_records(&groups).await?;
-        let (data, mut states) = (self.settings().data, Vec::new());
-        for (name, index, state) in self.find_cut(&groups, pause_max).await? {
-            let number = getrandom::u64().map_err(Error::application)?;
-            states.push((name, index, prepare(state, data.join(SCRATCH).join(number.to_string()))));
+        let states = self.find_cut(&groups, pause_max).await?;
+        let mut sharded = BTreeMap::<_, Vec<_>>::new();
+        for (name, group) in &groups {
+            if let Some(family) = group.family.as_ref().filter(|it| it.is_placed()) {
+                sharded.entry(family.name.clone()).or_default().push(name.clone());
+            }
         }
         let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
 
@@ -133,7 +110,8 @@ impl Shared {
             time,
             groups: states.len(),
             index_max: states.iter().map(|(_, index, _)| index.0).max().unwrap_or_default(),
-            families: read_families(&data)?,
+            families: read_families(&self.settings().data)?,
+            sharded,
             key_epoch: self.identity.auth.as_ref().map(|auth| auth.keys.keyring.epoch()),
             warnings,
         };
@@ -141,7 +119,7 @@ impl Shared {
     }
 
     fn check_group(&self, name: &str, group: &Group) -> Result {
-        if group.log.status.release().stopped.is_some()
+        if group.log.status.is_stopped() && !group.is_placed()
             || group.status().1.membership.is_witness(self.id)
         {
             return Err(refusal(format!(
@@ -155,10 +133,10 @@ impl Shared {
     }
 
     async fn find_cut(
-        &self,
+        self: &Arc<Self>,
         groups: &Groups,
         pause_max: Duration,
-    ) -> Result<Vec<(String, Index, StateCopy)>> {
+    ) -> Result<Vec<(String, Index, PendingState)>> {
         // Nodes that have just paused refuse to do so again. By the second attempt all accept.
         for delay in [Duration::ZERO, pause_max * INTERVAL_FACTOR] {
             sleep(delay).await;
@@ -169,7 +147,8 @@ impl Shared {
             loop {
                 let after = read_indexes(groups).await?;
                 if before == after
-                    && let Some(states) = copy_states(groups, &after).await
+                    && let Some(states) =
+                        self.copy_everywhere(groups.values().zip(after.iter().copied())).await
                 {
                     return Ok(states);
                 }
@@ -256,59 +235,15 @@ async fn check_room_for_records(groups: &Groups) -> Result {
     Ok(())
 }
 
-/// A lent state is written at once, so that its group does not wait for the caller of the backup.
-/// A copy is written when its turn comes, so that the disk needs room for only one.
-fn prepare(StateCopy { is_lent, save }: StateCopy, directory: PathBuf) -> PendingState {
-    let write = move || {
-        let scratch = Scratch(directory);
-        fs::create_dir_all(&scratch.0)?;
-        let manifest = save(&mut FileDisk::new(scratch.0.clone())).map_err(io::Error::other)?;
-        Ok((scratch, manifest))
-    };
-    if !is_lent {
-        return Box::new(write);
-    }
-    let (sender, written) = mpsc::channel();
-    run_on_new_thread(Box::new(move || drop(sender.send(write()))));
-    Box::new(move || written.recv().map_err(io::Error::other)?)
-}
-
-/// Returns `None` if a transaction is in doubt, or a group has gone on.
-async fn copy_states(
-    groups: &Groups,
-    indexes: &[Index],
-) -> Option<Vec<(String, Index, StateCopy)>> {
-    for group in groups.values() {
-        let unfinished = group.transactions().await.ok()?.unfinished;
-        if unfinished.iter().any(|it| matches!(it.waits_for, WaitsFor::Decision { .. })) {
-            return None;
-        }
-    }
-    let mut states = Vec::new();
-    for ((name, group), index) in groups.iter().zip(indexes) {
-        let additions = match group.eventual() {
-            Some(data) => seed_commands(&data.records().await?),
-            None => Vec::new(),
-        };
-        states.push((
-            name.clone(),
-            *index,
-            group.log.replica().copy_at(*index, additions).await.ok()?,
-        ));
-    }
-    Some(states)
-}
-
 impl Backup {
     /// Encodes the backup. It blocks, and needs the stack of a snapshot's thread.
     pub(crate) fn write(self, out: impl Write) -> io::Result<()> {
-        let mut out = Writer::new(out)?;
+        let mut out = Writer::new(out);
         out.put(&Part::Header(self.header))?;
         for (name, Index(index), save) in self.states {
-            let written = save().and_then(|(scratch, manifest)| {
-                let disk = FileDisk::new(scratch.0.clone());
-                out.put(&Part::Group { name: name.clone(), index, bytes: manifest.length })?;
-                out.put_state(snapshot::Reader::new(disk, manifest))
+            let written = save().and_then(|(bytes, state)| {
+                out.put(&Part::Group { name: name.clone(), index, bytes })?;
+                out.put_state(state)
             });
             if let Err(error) = written {
                 out.put(&Part::Failed(format!("the node cannot save {name:?}: {error}")))?;

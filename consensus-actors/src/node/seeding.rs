@@ -10,7 +10,7 @@ use consensus_core::{
 
 use crate::{
     node::backup::seed::Seed,
-    storage::{durable_file::create_durably, group_files::snapshot_directory, journal::FileDisk},
+    storage::{durable_file::create_durably, journal::FileDisk},
 };
 
 /// Provides the state at which a group's log begins, if that is the seed's.
@@ -20,17 +20,16 @@ use crate::{
 pub(super) fn first_state(
     state: &'static StateType,
     seed: &Seed,
-    data: &Path,
+    directory: &Path,
     group: GroupId,
     cut: Option<&Cut>,
 ) -> io::Result<Option<Box<AnyReplica>>> {
     let provide = || match cut {
         None => seed.build(state, group).map(Some),
         Some(cut) if cut.index.0 == seed.first_index => {
-            let directory = snapshot_directory(data, group);
-            create_durably(&directory)?;
-            let (store, _) =
-                Store::open(FileDisk::new(directory), group).map_err(io::Error::other)?;
+            create_durably(directory)?;
+            let (store, _) = Store::open(FileDisk::new(directory.to_owned()), group)
+                .map_err(io::Error::other)?;
             if store.manifests().all(|it| it.cut != *cut) {
                 let replica = seed.build(state, group)?;
                 let draft = Draft::begin(store.into_disk(), group, cut.clone(), CHUNK_BYTES_MAX);

@@ -63,18 +63,17 @@ impl NodeActor {
         &mut self,
         machine: Machine,
         mut config: LogConfig,
-        NewGroup { name, kind, arbiter }: NewGroup,
+        NewGroup { name, kind, arbiter, .. }: NewGroup,
     ) -> Result<Started> {
         let id = config.group;
         let invalid =
             |reason: String| Error::new(Code::Config, format!("group {name:?}: {reason}"));
-        self.begin_at_seed::<Raft>(&mut config).map_err(invalid)?;
+        self.begin_at_seed::<Raft>(&mut config, &NewGroup::new(&name, kind)).map_err(invalid)?;
         let seed_index = config.restored_index;
         Raft::configure(&config).map_err(|error| invalid(error.to_string()))?;
         let recovered = self.recover_data(machine, &name, id)?;
         let (inbox, log_slot) = self.start_data(recovered, &name, id, kind.has_keys, arbiter);
-        let new =
-            NewGroup { name: name.clone(), kind: HostedType::of::<Metadata>(), arbiter: None };
+        let new = NewGroup::new(&name, HostedType::of::<Metadata>());
         let log =
             self.start_on_one_slot::<Raft>(config, new).inspect_err(|_| self.groups.stop(&name))?;
         log_slot.set(Arc::clone(&log.inbox) as _).ok();
@@ -85,7 +84,12 @@ impl NodeActor {
             seed_index,
             has_seed,
         ));
-        Ok(Started { protocol: Protocol::Eventual, log, eventual: Some((inbox, seeded)) })
+        Ok(Started {
+            thread: None,
+            protocol: Protocol::Eventual,
+            log,
+            eventual: Some((inbox, seeded)),
+        })
     }
 
     /// Starts the replica of the data. Also returns the place for the client of its log.
@@ -133,7 +137,18 @@ impl NodeActor {
         self.groups.connect(data, Arc::clone(&inbox) as _);
         let end_actors = Box::new(move || actor.do_send(Stop));
         let ticks = Arc::clone(&inbox) as _;
-        self.groups.start(data, Running { name: name.into(), sink: None, ticks, end_actors }, None);
+        self.groups.start(
+            data,
+            Running {
+                name: name.into(),
+                sink: None,
+                ticks,
+                storage: data,
+                replica: None,
+                end_actors,
+            },
+            None,
+        );
         (inbox, log)
     }
 

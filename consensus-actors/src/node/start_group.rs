@@ -6,11 +6,11 @@ use std::sync::Arc;
 use actix::{Arbiter, ArbiterHandle};
 use consensus_core::{
     GroupId, LogConfig, LogProtocol, Membership, RecoverError, Token, client::Attempt,
-    codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, replica::AnyReplica, server,
-    snapshot::Cut,
+    codec::Decode, multi_paxos::MultiPaxos, pbft::Signer, regions::ReplicaId, replica::AnyReplica,
+    server, snapshot::Cut,
 };
 
-use super::{directory::WaitingInput, host::NodeActor, seeding};
+use super::{directory::WaitingInput, host::NodeActor, regions::HostedRegion, seeding};
 use crate::{
     base::error::{Code, Error, Result},
     config::{
@@ -26,8 +26,9 @@ use crate::{
     group::{
         calls::pending_call::HostedGroupInfo,
         hosted::{HostedType, Log},
+        region::{RegionReplica, ShardedFamily},
         registry::Running,
-        replica::{ByzantineContext, Inbox, Mail, ProtocolHandle, ReplicaContext, ReplicaHost},
+        replica::{ByzantineContext, Inbox, ProtocolHandle, ReplicaContext, ReplicaHost},
         role::{Hosted, HostedLog, Labels, RoleContext},
         role_slot::{InputSink, RoleSlot},
         split_roles::{RecoveredParts, SplitRoles},
@@ -46,6 +47,21 @@ pub(super) struct NewGroup {
     pub(super) kind: &'static HostedType,
     /// The arbiter that the state runs on, if it is set in code.
     pub(super) arbiter: Option<ArbiterHandle>,
+    pub(super) family: Option<Arc<ShardedFamily>>,
+    /// Set if the group is a hosted region, which now gets this replica.
+    pub(super) region: Option<(Arc<HostedRegion>, ReplicaId)>,
+}
+
+impl NewGroup {
+    pub(super) fn new(name: &str, kind: &'static HostedType) -> Self {
+        Self { name: name.to_owned(), kind, arbiter: None, family: None, region: None }
+    }
+
+    /// Returns the id of the records and snapshots.
+    pub(super) fn storage(&self) -> GroupId {
+        let group = GroupId::named(&self.name);
+        self.region.as_ref().map_or(group, |(_, id)| id.storage(group))
+    }
 }
 
 /// Returns the highest version of the program that the group may be raised to.
@@ -158,7 +174,7 @@ impl NodeActor {
         log_config: LogConfig,
         new: NewGroup,
     ) -> Result<Log> {
-        let (name, group) = (new.name.clone(), log_config.group);
+        let (name, group) = (new.name.clone(), new.storage());
         let config = configure::<P>(&log_config, &name)?;
         self.check_protocol::<P>(&name, group)?;
         let signer = P::signer(&config);
@@ -194,14 +210,14 @@ impl NodeActor {
         parts: &'static [Part],
         new: NewGroup,
     ) -> Result<Log> {
-        let (name, group) = (new.name.clone(), log_config.group);
+        let (name, group) = (new.name.clone(), new.storage());
         let config = configure::<MultiPaxos>(&log_config, &name)?;
         self.check_protocol::<MultiPaxos>(&name, group)?;
         let records = self.read_records::<MultiPaxos>(&name, group)?;
         let rebuilt = RecoveredParts::recover(&config, parts, &self.time, records);
         let rebuilt = rebuilt.map_err(|error| damaged_journal_error(&name, error))?;
         self.recovered.records.remove(&group);
-        let slots = Arc::new(SplitRoles::new(self.settings.id, parts));
+        let slots = Arc::new(SplitRoles::new(log_config.id, parts));
         let cut = rebuilt.processes().find_map(LogProtocol::snapshot);
         let (records, clock) = (self.records.clone(), self.time.clone());
         self.connect(
@@ -225,26 +241,38 @@ impl NodeActor {
     }
 
     /// Prepares the files of a group. Returns its first state, if the host must provide it.
-    fn prepare_files(
-        &self,
-        kind: &HostedType,
-        name: &str,
-        group: GroupId,
-        cut: Option<&Cut>,
-    ) -> Result<Option<Box<AnyReplica>>> {
+    fn prepare_files(&self, new: &NewGroup, cut: Option<&Cut>) -> Result<Option<Box<AnyReplica>>> {
+        let NewGroup { name, kind, .. } = new;
+        let group = GroupId::named(name);
         let Some(data) = &self.data else { return Ok(None) };
         // A node must start on a full disk, and the name is only for `recover` to show.
         group_files::add_name(data, name).ok();
-        let Some(seed) = self.seed.as_ref().filter(|seed| seed.groups.contains(&group)) else {
+        let Some(seed) = self.seed_of(new) else {
             return Ok(None);
         };
-        seeding::first_state(kind.state, seed, data, group, cut).map_err(|error| {
+        seeding::first_state(
+            kind.state,
+            seed,
+            &group_files::snapshot_directory(data, new.storage()),
+            group,
+            cut,
+        )
+        .map_err(|error| {
             let file = seed.file_of(group);
             Error::new(
                 Code::Backup,
                 format!("{name:?} cannot be restored from {}: {error}", file.display()),
             )
         })
+    }
+
+    /// Returns the seed, if the replica begins with its state.
+    pub(super) fn seed_of(&self, new: &NewGroup) -> Option<&Arc<super::Seed>> {
+        let is_founder =
+            new.region.as_ref().map_or_else(|| new.family.is_none(), |(_, id)| id.generation <= 1);
+        self.seed
+            .as_ref()
+            .filter(|seed| is_founder && seed.groups.contains(&GroupId::named(&new.name)))
     }
 
     fn server_config(&mut self, new: &NewGroup, signer: Option<&Signer>) -> Result<server::Config> {
@@ -273,7 +301,7 @@ impl NodeActor {
     }
 
     /// Starts the actor of a group's replica. Also returns the thread for the roles.
-    fn start_replica(
+    pub(super) fn start_replica(
         &mut self,
         new: NewGroup,
         protocol: Arc<dyn ProtocolHandle>,
@@ -282,14 +310,15 @@ impl NodeActor {
     ) -> Result<(Log, Option<ArbiterHandle>)> {
         let mut config = self.server_config(&new, signer.as_ref())?;
         config.is_restoring = cut.is_some();
+        let state =
+            self.prepare_files(&new, cut)?.unwrap_or_else(|| new.kind.state.replica(config.group));
         let (name, kind, group, deadline) =
             (Arc::<str>::from(new.name), new.kind, config.group, config.deadline);
-        let state = self
-            .prepare_files(kind, &name, group, cut)?
-            .unwrap_or_else(|| kind.state.replica(group));
+
         let thread = self.place(&name, group);
-        let (settings, status) =
-            (self.settings.group(&name), Arc::new(GroupStatus::new(self.time.clone())));
+        let mut status = GroupStatus::new(self.time.clone());
+        status.is_region = new.family.is_some();
+        let (settings, status) = (self.settings.group(&name), Arc::new(status));
         let own =
             new.arbiter.or_else(|| settings.get(&OWN_THREAD).then(|| Arbiter::new().handle()));
         let services = Arc::clone(&self.transactions);
@@ -310,7 +339,9 @@ impl NodeActor {
             group_status: Arc::clone(&status),
             archive: self.archive.clone(),
             workers: Arc::clone(&self.workers),
-            has_standby: settings.get(&SNAPSHOT_STANDBY),
+            standby_workers: settings
+                .get(&SNAPSHOT_STANDBY)
+                .then(|| Arc::clone(&self.standby_workers)),
             recover: Box::new(move |action| {
                 if crate::base::runtime::is_running() {
                     crate::base::runtime::spawn(carry_out(Arc::clone(&services), group, action));
@@ -319,7 +350,9 @@ impl NodeActor {
             is_apart: own.is_some(),
             data: self.data.clone(),
             write_pause: Arc::clone(&self.write_pause),
-            metrics: self.metrics.of_group(&name),
+            metrics: self.metrics.of_group(new.family.as_ref().map_or(&name, |it| &it.name)),
+            family: new.family,
+            storage: group,
             byzantine: signer.map(|signer| self.byzantine_context(signer, &status)),
         };
         let arbiter = own.or_else(|| thread.clone());
@@ -354,7 +387,8 @@ impl NodeActor {
         start: StartRoles,
     ) {
         let (group, status) = (GroupId::named(name), Arc::clone(status));
-        let first = self.first_members(group);
+        let first =
+            if status.is_region { Some(Membership::default()) } else { self.first_members(group) };
         if first.is_none()
             || !self.earlier_groups.is_empty() && !self.earlier_groups.contains(&group)
         {
@@ -395,11 +429,24 @@ impl NodeActor {
     ) -> Result<Log> {
         let (name, group, state) =
             (Arc::<str>::from(&*new.name), GroupId::named(&new.name), new.kind.state);
-        let (log, thread) =
-            self.start_replica(new, Arc::clone(&slot) as _, cut.as_ref(), signer)?;
-        let (replica, status) = (log.replica().clone(), || Arc::clone(&log.status));
+        let storage = new.storage();
+        let ((log, thread), region) = match &new.region {
+            Some((hosted, id)) => {
+                let first =
+                    self.prepare_files(&new, cut.as_ref())?.unwrap_or_else(|| state.replica(group));
+                let replica = hosted.attach(*id, Arc::clone(&slot) as _, first, cut.is_some());
+                ((hosted.group.log.clone(), hosted.thread.clone()), Some(replica))
+            }
+            None => (self.start_replica(new, Arc::clone(&slot) as _, cut.as_ref(), signer)?, None),
+        };
+        let replica = region
+            .as_ref()
+            .map_or_else(|| log.replica().clone(), |it| log.replica().of_replica(it));
+        let status = || Arc::clone(&log.status);
         let channels = Channels {
             group,
+            storage,
+            region: region.clone(),
             archive: self.archive.clone(),
             links: self.links.clone(),
             replica: replica.clone(),
@@ -409,19 +456,15 @@ impl NodeActor {
             group_status: status(),
             peer_table: self.peer_table.clone(),
             membership: None,
+            region: region.clone(),
         };
         let labels = Labels { node: self.settings.id, group: Arc::clone(&name) };
-        let input = Arc::new(GroupInput {
-            slot: Arc::clone(&slot),
-            clock: self.time.clone(),
-            replica: replica.clone(),
-            group_status: status(),
-        });
+        let (input, running) = self.inputs(&name, &log, Arc::clone(&slot), region);
         let start =
             move |first| start_on(thread, move || start(first, channels, publisher, labels));
-        self.start_or_wait(&name, &log.status, Arc::clone(&input) as _, Box::new(start));
+        self.start_or_wait(&name, &log.status, input, Box::new(start));
         let snapshots = Open {
-            group,
+            group: storage,
             state,
             name: Arc::clone(&name),
             keep: usize::try_from(self.settings.group(&name).get(&SNAPSHOT_KEEP))
@@ -429,14 +472,37 @@ impl NodeActor {
             reports: Arc::clone(&slot) as _,
             listener: status(),
             cut,
-            on_restored: replica.clone().on_restored(),
+            on_restored: replica.on_restored(),
         };
-        let end_actors = Box::new(move || {
-            slot.end_actors();
-            replica.post(Mail::Stop);
-        });
-        let sink = Some(Arc::clone(&log.inbox) as _);
-        self.groups.start(group, Running { name, sink, ticks: input, end_actors }, Some(snapshots));
+        self.groups.start(group, running, Some(snapshots));
         Ok(log)
+    }
+
+    /// Returns what passes the peers' items and the ticks to a group.
+    pub(super) fn inputs<C: InputSink<Process: HostedLog>>(
+        &self,
+        name: &str,
+        log: &Log,
+        slot: Arc<C>,
+        region: Option<Arc<RegionReplica>>,
+    ) -> (Arc<dyn GroupReceiver>, Running) {
+        let group = GroupId::named(name);
+        let storage = region.as_ref().map_or(group, |it| it.id.storage(group));
+        let input = Arc::new(GroupInput {
+            slot: Arc::clone(&slot),
+            region,
+            clock: self.time.clone(),
+            replica: log.replica().clone(),
+            group_status: Arc::clone(&log.status),
+        });
+        let running = Running {
+            name: name.into(),
+            sink: Some(Arc::clone(&log.inbox) as _),
+            ticks: Arc::clone(&input) as _,
+            storage,
+            replica: Some(log.replica().clone()),
+            end_actors: Box::new(move || slot.end_actors()),
+        };
+        (input, running)
     }
 }

@@ -17,7 +17,7 @@ use crate::{
 };
 
 pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
-    let groups = node.groups.all();
+    let groups = node.groups.unsharded();
     let groups =
         groups.iter().map(|(name, group)| describe_status(node.id, name, group.as_ref())).collect();
     let mut suspected = node.identity.failure_detector.suspicion();
@@ -40,6 +40,7 @@ pub(crate) fn describe_node(node: &Shared) -> NodeStatus {
             reload_error: lock(&node.security.reload_error).as_ref().map(|it| it.message().into()),
         }),
         groups,
+        families: node.describe_regions(None).families,
         participants: node
             .transactions
             .in_doubt()
@@ -64,7 +65,7 @@ fn describe_directory(node: &Shared) -> Option<DirectoryStatus> {
     })
 }
 
-fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupState {
+pub(super) fn describe_status(node: NodeId, name: &str, group: &Group) -> GroupState {
     let (protocol, status, applied) = group.status();
     let release = group.log.status.release();
     let known = |(node, versions): (&NodeId, &Option<Versions>)| {

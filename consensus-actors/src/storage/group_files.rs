@@ -33,3 +33,12 @@ pub(crate) fn add_name(data: &Path, name: &str) -> io::Result<()> {
     }
     File::options().append(true).create(true).open(path)?.write_all(format!("{name}\n").as_bytes())
 }
+
+/// Returns the ids that have a directory for snapshots.
+pub(crate) fn with_snapshots(data: &Path) -> io::Result<Vec<GroupId>> {
+    let mut ids = Vec::new();
+    for entry in fs::read_dir(data.join("snapshots"))? {
+        ids.extend(u64::from_str_radix(&entry?.file_name().to_string_lossy(), 16).map(GroupId));
+    }
+    Ok(ids)
+}

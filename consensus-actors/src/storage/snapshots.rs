@@ -2,7 +2,7 @@
 //! gives to other threads.
 //!
 //! A snapshot may have gigabytes. Slow work (encoding a state, writing it, reading it back) is done
-//! by a [worker](Workers), with one thread for each task. Fast work (one part of a snapshot, read
+//! by a [worker](Workers). Fast work (one part of a snapshot, read
 //! for a peer or received from one) is done by this actor, on the thread of its disk. No role actor
 //! waits for either.
 
@@ -20,16 +20,13 @@ use consensus_core::{
     sorted::SortedMap,
 };
 
-use crate::base::abort::AbortOnPanic;
+use crate::base::{abort::AbortOnPanic, workers::Workers};
 
 /// The directory with a group's snapshots.
 pub(crate) type SnapshotDisk = Box<dyn Disk + Send>;
 
 /// Opens a group's snapshot directory. Each caller gets a handle of its own.
 pub(crate) type SnapshotDisks = Arc<dyn Fn(GroupId) -> io::Result<SnapshotDisk> + Send + Sync>;
-
-/// Runs slow work on a new thread. In tests it may run on the calling thread.
-pub(crate) type Workers = Arc<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 /// Receives reports about a group's snapshots.
 pub(crate) trait Reports: Send + Sync {
@@ -167,12 +164,13 @@ fn is_of_another_program(error: &RestoreError) -> bool {
 }
 
 /// Returns whether a snapshot on the disk matches its checksums.
-fn is_intact(disks: &SnapshotDisks, manifest: &Manifest) -> bool {
-    disks(manifest.group).and_then(|disk| verify(disk, manifest)).is_ok()
+fn is_intact(disks: &SnapshotDisks, group: GroupId, manifest: &Manifest) -> bool {
+    disks(group).and_then(|disk| verify(disk, manifest)).is_ok()
 }
 
 /// Registers a group and restores the snapshot that its log begins after.
 pub(crate) struct Open {
+    /// The id of the files, as in all messages to this actor. In a region it names one replica.
     pub(crate) group: GroupId,
     pub(crate) name: Arc<str>,
     pub(crate) keep: usize,
@@ -275,8 +273,9 @@ impl Handler<Open> for Archive {
         let _guard = AbortOnPanic("archive");
         let Open { group, state, name, keep, reports, listener, cut, on_restored } = open;
         let opened = (self.disks)(group).map_err(|error| error.to_string());
-        let opened =
-            opened.and_then(|disk| Store::open(disk, group).map_err(|error| error.to_string()));
+        let opened = opened.and_then(|disk| {
+            Store::open(disk, GroupId::named(&name)).map_err(|error| error.to_string())
+        });
         let (store, found) = match opened {
             Ok(opened) => opened,
             Err(error) => {
@@ -312,7 +311,9 @@ impl Handler<Open> for Archive {
                 match read {
                     // The snapshot is intact, but this program does not know its state type or
                     // version.
-                    Err(error) if is_of_another_program(&error) && is_intact(&disks, &manifest) => {
+                    Err(error)
+                        if is_of_another_program(&error) && is_intact(&disks, group, &manifest) =>
+                    {
                         unreadable = Some(error.to_string());
                         intact.push(manifest);
                     }
@@ -406,6 +407,9 @@ impl Handler<Save> for Archive {
 
     fn handle(&mut self, save: Save, ctx: &mut Self::Context) {
         let _guard = AbortOnPanic("archive");
+        if !self.groups.contains_key(&save.group) {
+            return;
+        }
         let (disks, archive) = (Arc::clone(&self.disks), actix::AsyncContext::address(ctx));
         (self.workers)(Box::new(move || {
             let Save { group, save, done } = save;
@@ -461,7 +465,7 @@ impl Handler<Restore> for Archive {
                 let manifest = manifest.ok_or_else(|| io::Error::other("it is gone"))?;
                 match restore(state, disks(group)?, &manifest) {
                     // With damaged bytes, an error about the state type or version means nothing.
-                    Err(error) if !is_intact(&disks, &manifest) => {
+                    Err(error) if !is_intact(&disks, group, &manifest) => {
                         Err(io::Error::other(format!("it is damaged: {error}")).into())
                     }
                     read => read,

@@ -92,6 +92,19 @@ pub(super) fn accept_loss(AcceptLoss { yes, target }: AcceptLoss) -> Result<Exit
     change(request, &Changing { group: None, yes, wait: Duration::ZERO, target })
 }
 
+/// Requests a change that needs no confirmation, and waits for its end.
+pub(super) fn post_and_wait(
+    path: String,
+    arguments: Vec<(String, String)>,
+    wait: Duration,
+    target: super::options::Target,
+) -> Result<ExitCode> {
+    change(
+        Request { method: "POST", path, arguments, new_node: None },
+        &Changing { group: None, yes: true, wait, target },
+    )
+}
+
 fn new_node_arguments(id: u64, address: Option<&str>) -> Vec<(String, String)> {
     let address = address.map(|address| ("address".to_owned(), address.to_owned()));
     [("id".to_owned(), id.to_string())].into_iter().chain(address).collect()
@@ -109,26 +122,32 @@ fn change(mut request: Request, options: &Changing) -> Result<ExitCode> {
     let Change { effect, done: is_done, .. } = typed(&preview)?;
     if is_done || options.yes {
         if output == Output::Table {
-            say(effect);
+            say(&effect);
         }
     } else if !is_confirmed(&effect)? {
         return Ok(ExitCode::from(USAGE));
     }
 
     let until = Instant::now() + crate::base::duration::bounded(options.wait);
-    let mut shown = String::new();
+    let mut shown = effect;
     loop {
         let (status, body) = request.send(addr, false)?;
         if status >= 300 {
             return Ok(print_error(&body, output));
         }
         let is_over = Instant::now() >= until;
-        let is_done = typed::<Change>(&body)?.done;
+        let Change { done: is_done, effect, groups } = typed(&body)?;
         if is_done || is_over {
             return Ok(finish(&body, is_done, output));
         }
         if output == Output::Table {
-            show_progress(addr, &request, &mut shown)?;
+            // Only the move of regions answers without groups.
+            let line =
+                if groups.is_none() { Some(effect) } else { catch_up_progress(addr, &request)? };
+            if let Some(line) = line.filter(|it| *it != shown) {
+                say(&line);
+                shown = line;
+            }
         }
         thread::sleep(CHECK_INTERVAL);
     }
@@ -160,19 +179,15 @@ fn is_confirmed(effect: &str) -> Result<bool> {
     Ok(["y", "yes"].contains(&answer.trim().to_lowercase().as_str()))
 }
 
-/// Prints how far the new node has caught up, as the called node knows it.
-fn show_progress(addr: &Endpoint, request: &Request, shown: &mut String) -> Result {
-    let Some(new_node) = request.new_node else { return Ok(()) };
+/// Returns how far the new node has caught up, as the called node knows it.
+fn catch_up_progress(addr: &Endpoint, request: &Request) -> Result<Option<String>> {
+    let Some(new_node) = request.new_node else { return Ok(None) };
     let line = match members::behind(&members::request_members(addr)?.0, new_node) {
         Some(0) => format!("n{new_node} has caught up"),
         Some(behind) => format!("n{new_node} is catching up: {behind} entries behind"),
         None => format!("n{new_node} is catching up"),
     };
-    if *shown != line {
-        say(&line);
-        *shown = line;
-    }
-    Ok(())
+    Ok(Some(line))
 }
 
 /// Prints the result of a change.

@@ -21,6 +21,7 @@ mod options;
 mod recover;
 #[cfg(test)]
 mod reference_tests;
+mod regions;
 mod saga;
 mod scan;
 mod serve;
@@ -93,6 +94,8 @@ fn operate(verb: OperatorVerb) -> Result<ExitCode> {
         OperatorVerb::Demote(options) => change::demote(&options),
         OperatorVerb::Remove(options) => change::remove(&options),
         OperatorVerb::Replace(options) => change::replace(&options),
+        OperatorVerb::Drain(options) => regions::drain(options),
+        OperatorVerb::Regions(verb) => regions::regions(verb),
         OperatorVerb::AcceptLoss(options) => change::accept_loss(options),
         OperatorVerb::Call(call) => call::call(&call),
         OperatorVerb::Delete(options) => call::delete(&options),

@@ -80,7 +80,17 @@ fn print_copies(survivors: &[Survivor]) {
     let mut rows = Vec::new();
     for (group, best) in recover::choose(survivors) {
         let name = names.get(&group).cloned().unwrap_or_else(|| format!("{group:?}"));
-        for (disk, copy) in survivors.iter().filter_map(|it| Some((it, it.groups.get(&group)?))) {
+        let mut copies =
+            Vec::from_iter(survivors.iter().filter_map(|it| Some((it, it.groups.get(&group)?))));
+        copies.retain(|(_, copy)| {
+            !copy.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::NotFound)
+        });
+        if copies.is_empty() {
+            rows.push(
+                [&name, "-", "-", "-", "-", "unusable: no disk has a replica"].map(String::from),
+            );
+        }
+        for (disk, copy) in copies {
             let [snapshot, last, time, note] = match copy {
                 Err(error) => ["-".into(), "-".into(), "-".into(), format!("unusable: {error}")],
                 Ok(copy) => {

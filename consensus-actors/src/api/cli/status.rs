@@ -31,7 +31,8 @@ pub(super) fn status(options: &options::Status) -> Result<ExitCode> {
         Output::Json => say(&body),
         Output::Table => print_table(&node),
     }
-    let led = node.groups.iter().all(|it| it.leader.is_some() || it.eventual.is_some());
+    let led = node.groups.iter().all(|it| it.leader.is_some() || it.eventual.is_some())
+        && node.families.iter().all(|it| it.leaderless == 0);
     Ok(if led { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -67,7 +68,12 @@ fn print_table(node: &NodeStatus) {
             Vec::from_iter(group.members.iter().map(u64::to_string)).join(","),
         ]);
     }
-    say(table);
+    if !node.groups.is_empty() || node.families.is_empty() {
+        say(table);
+    }
+    if !node.families.is_empty() {
+        super::regions::print_families(&node.families);
+    }
     for group @ GroupState { name, .. } in &node.groups {
         print_eventual(group, node);
         for Evidence { content, file } in group.pbft.iter().flat_map(|it| &it.evidence) {

@@ -28,7 +28,17 @@ pub(super) async fn transfer(request: Request) -> Result<HttpResponse> {
         return Err(Error::new(Code::InvalidArgument, message));
     }
     let deadline = deadline(&http)?;
-    let names = group_names(&node, &group);
+    let mut names = group_names(&node, &group);
+    // A node can lead only the regions of which it has replicas.
+    let can_lead = |name: &String| {
+        node.groups
+            .find(name)
+            .zip(to)
+            .is_none_or(|(it, to)| !it.is_placed() || it.log.status.membership().is_voter(to))
+    };
+    if names.iter().any(can_lead) {
+        names.retain(can_lead);
+    }
     let groups: Vec<_> = names.iter().map(|name| node.group(name)).collect::<Result<_>>()?;
     // All transfers run at once, so that one deadline holds for the request.
     let transfers = groups.iter().map(|it| it.admin(Admin::Transfer { to }, deadline));

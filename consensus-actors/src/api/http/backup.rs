@@ -17,9 +17,8 @@ use tokio::sync::mpsc;
 
 use super::{Request, read_parameters};
 use crate::{
-    base::{duration::IntoDuration, error::Result},
+    base::{duration::IntoDuration, error::Result, workers::run_on_new_thread},
     group::write_pause::PAUSE_DEFAULT,
-    node::launch::run_on_new_thread,
 };
 
 /// How many pieces of up to about 1 MiB wait for the caller.

@@ -15,7 +15,7 @@ use crate::{
     config::constants::DIRECTORY,
     group::hosted::Group,
     net::transport::{Feature, NodeInfo, PeerRejection, Standing, query_address},
-    node::{Effect, MemberRole, MembershipRequest, Shared, members},
+    node::{Effect, MemberRole, MembershipRequest, Shared, members, regions::sharding_id},
 };
 
 /// How long a request waits for a change. After that, the answer says that the change continues.
@@ -100,7 +100,7 @@ impl ChangeArguments {
 }
 
 /// Parses the id of a member in a path.
-fn parse_member_id(text: &str) -> Result<NodeId> {
+pub(super) fn parse_member_id(text: &str) -> Result<NodeId> {
     text.parse().map_err(|error| {
         Error::new(Code::InvalidArgument, format!("{text:?} is not the id of a member: {error}"))
     })
@@ -205,16 +205,68 @@ async fn carry_out(
     }
     node.await_directory(Instant::now() + FOUNDING_TIMEOUT).await;
     let affected = check_change(node, &change_request, arguments.group.as_deref()).await?;
-    let effect = describe(&change_request, &affected) + &warn_of_loss(&change_request, &affected);
+    let mut effect =
+        describe(&change_request, &affected) + &warn_of_loss(&change_request, &affected);
+    let leaving = change_request.removed_member().filter(|_| node.has_placed_family());
     if arguments.preview == Some(true) {
+        if let Some(leaving) = leaving.filter(|_| change_request.new_node().is_none())
+            && let Change { done: false, effect: drain, .. } =
+                node.drain(leaving, true, true).await?
+        {
+            effect = format!("{effect}; first, {drain}");
+        }
         let done = affected.iter().all(|it| it.effect.is_none());
         return ok(&Change { done, effect, groups: None });
     }
 
     let timeout = deadline(request)?.unwrap_or(CHANGE_TIMEOUT);
+    if let Some(leaving) = leaving {
+        // A removed node is cut off, so its successor joins and its replicas leave before that.
+        if let Some((new, address)) = change_request.new_node() {
+            let is_learner = node
+                .directory
+                .as_ref()
+                .and_then(|it| it.state())
+                .is_some_and(|it| it.members().is_learner(leaving));
+            let add = MembershipRequest::Add {
+                node: new,
+                address: address.into(),
+                role: if is_learner { MemberRole::Learner } else { MemberRole::Voter },
+            };
+            let affected = check_change(node, &add, None).await?;
+            let added = change_groups(node, &add, affected, true, timeout).await?;
+            if !added.done {
+                return Ok(progress(&Change { effect, ..added }));
+            }
+        }
+        let drained = node.drain(leaving, true, false).await?;
+        if !drained.done {
+            return Ok(progress(&drained));
+        }
+    }
+    let is_whole = arguments.group.is_none() || node.groups.all().len() == 1;
+    Ok(progress(&Change {
+        effect,
+        ..change_groups(node, &change_request, affected, is_whole, timeout).await?
+    }))
+}
+
+/// Answers with 200 if a change is done, and otherwise with 202.
+pub(super) fn progress(change: &Change) -> HttpResponse {
+    if change.done { HttpResponse::Ok() } else { HttpResponse::Accepted() }.json(to_json(change))
+}
+
+/// Makes a change in these groups, and with `is_whole` then in the directory.
+async fn change_groups(
+    node: &Shared,
+    change_request: &MembershipRequest,
+    affected: Vec<AffectedGroup>,
+    is_whole: bool,
+    timeout: Duration,
+) -> Result<Change> {
     let until = Instant::now() + crate::base::duration::bounded(timeout);
     let begin = |it: AffectedGroup| {
-        Some((it.name.clone(), actix_web::rt::spawn(it.change(&change_request, timeout)?)))
+        Some((it.name.clone(), actix_web::rt::spawn(it.change(change_request, timeout)?)))
     };
     let begun: Vec<_> = affected.into_iter().filter_map(begin).collect();
     let (mut parts, mut refused, mut all_done) = (Vec::new(), None, true);
@@ -235,15 +287,13 @@ async fn carry_out(
     if let Some(error) = refused {
         return Err(error);
     }
-    if all_done && (arguments.group.is_none() || node.groups.all().len() == 1) {
+    if all_done && is_whole {
         all_done = node.change_directory(&change_request.change(), until).await;
         // A group may have begun meanwhile, with the former members. The next request changes it.
-        let groups = affected_groups(node, &change_request, None)?;
+        let groups = affected_groups(node, change_request, None)?;
         all_done &= groups.iter().all(|(name, _)| parts.iter().any(|it| it.group == **name));
     }
-    let body = Change { done: all_done, effect, groups: Some(parts) };
-    let mut response = if all_done { HttpResponse::Ok() } else { HttpResponse::Accepted() };
-    Ok(response.json(to_json(&body)))
+    Ok(Change { done: all_done, effect: String::new(), groups: Some(parts) })
 }
 
 impl AffectedGroup {
@@ -285,6 +335,14 @@ async fn check_change(
     change_request: &MembershipRequest,
     only: Option<&str>,
 ) -> Result<Vec<AffectedGroup>> {
+    if matches!(change_request, MembershipRequest::Add { role: MemberRole::Witness, .. })
+        && !node.sharded_families().is_empty()
+    {
+        return Err(Error::new(
+            Code::BadChange,
+            "a cluster with a sharded family has no witnesses; add the node as a voter, and `drain` it",
+        ));
+    }
     let mut groups = Vec::new();
     for (name, group) in affected_groups(node, change_request, only)? {
         groups.push((name, group.status().1.membership, Some(group)));
@@ -327,7 +385,7 @@ fn affected_groups(
     change_request: &MembershipRequest,
     only: Option<&str>,
 ) -> Result<Vec<(String, Arc<Group>)>> {
-    let mut all = Vec::from_iter(node.groups.all());
+    let mut all = Vec::from_iter(node.groups.on_all_nodes());
     // A group that waits for its first members will begin with the changed ones.
     all.retain(|(name, _)| !node.is_waiting(name));
     let removed = change_request.removed_member();
@@ -345,6 +403,12 @@ fn affected_groups(
         }
         return Ok(all);
     };
+    if node.group_or_family(only)?.is_placed() || removed.is_some() && node.has_placed_family() {
+        return Err(Error::new(
+            Code::BadChange,
+            "the placement driver chooses the members of regions; leave out --group, or use `regions move`",
+        ));
+    }
     let group = node.group(only)?;
     if all.iter().any(|(name, group)| name != only && has_removed(group)) {
         let message = format!(
@@ -436,6 +500,7 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
              their release there, then call again"
         ));
     }
+    check_sharding(node, &info)?;
     let missing = node.identity.peer_table.groups().difference(&info.groups).count();
     // A program may host its groups after a decision, which only a member can read.
     if missing > 0
@@ -456,6 +521,19 @@ async fn check_new_node(node: &Shared, id: NodeId, address: &str) -> Result {
         ));
     }
     Ok(())
+}
+
+fn check_sharding(node: &Shared, info: &NodeInfo) -> Result {
+    let mut placed = node.sharded_families().into_iter().filter(|it| it.is_placed());
+    let lacks = |name: &str, layout: &str| {
+        info.protocols.get(&sharding_id(name)).map_or(!info.awaits_decision, |it| it != layout)
+    };
+    let Some(family) = placed.find(|it| lacks(&it.name, &it.report.layout)) else { return Ok(()) };
+    let message = format!(
+        "{} does not host {:?} as the members do; start the same program there with an empty data directory and {}",
+        info.node, family.name, family.report.layout
+    );
+    Err(Error::new(Code::CannotJoin, message))
 }
 
 /// Returns why `add` would refuse the nodes that wait to be added, by their ids.

@@ -1,6 +1,6 @@
 //! `GET /metrics`. Gauges are read anew for each request, so none outlives its peer or leader.
 
-use std::time::Duration;
+use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use actix_web::{HttpResponse, web};
 use consensus_core::divergence::Verdict;
@@ -19,10 +19,29 @@ use crate::{
 /// How long a request waits for the gauges that actors must answer.
 const TIME_LIMIT: Duration = Duration::from_secs(1);
 
+/// The gauges of a sharded family are sums over this node's replicas. All others are their maximum.
+const SUMMED: [&str; 10] = [
+    "is_leader",
+    "committed_index",
+    "applied_index",
+    "snapshot_bytes",
+    "transactions_in_doubt",
+    "timers",
+    "events_retained",
+    "streams",
+    "outbox_messages",
+    "dead_letters",
+];
+
+/// The help and the value of each gauge, by its name and labels.
+type Combined = RefCell<BTreeMap<(&'static str, Vec<Label>), (&'static str, f64)>>;
+
 #[derive(Clone)]
 struct Gauges<'a> {
     recorder: &'a PrometheusRecorder,
     labels: Vec<Label>,
+    /// For a region: the values of its family so far.
+    family: Option<&'a Combined>,
 }
 
 impl Gauges<'_> {
@@ -33,10 +52,15 @@ impl Gauges<'_> {
         gauges
     }
 
-    fn set(&self, name: &str, help: &'static str, value: impl Into<f64>) {
+    fn set(&self, name: &'static str, help: &'static str, value: impl Into<f64>) {
+        let value = value.into();
+        if let Some(mut family) = self.family.map(RefCell::borrow_mut) {
+            let (_, all) = family.entry((name, self.labels.clone())).or_insert((help, 0.0));
+            return *all = if SUMMED.contains(&name) { *all + value } else { all.max(value) };
+        }
         with_local_recorder(self.recorder, || {
             describe_gauge!(format!("consensus_{name}"), help);
-            gauge!(format!("consensus_{name}"), self.labels.clone()).set(value.into());
+            gauge!(format!("consensus_{name}"), self.labels.clone()).set(value);
         });
     }
 }
@@ -44,24 +68,33 @@ impl Gauges<'_> {
 pub(super) async fn metrics(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let recorder = PrometheusBuilder::new().build_recorder();
-    let gauges = Gauges { recorder: &recorder, labels: Vec::new() };
+    let gauges = Gauges { recorder: &recorder, labels: Vec::new(), family: None };
     let connections = http.app_data::<web::Data<HttpConnections>>().expect("the server has set it");
     read_node(&node, connections, &gauges);
-    let groups = node.groups.all();
-    groups.iter().for_each(|(name, group)| read_group(&node, group, &gauges.with("group", name)));
+    let (mut groups, combined) = (node.groups.all(), Combined::default());
+    groups.retain(|_, it| it.has_replica());
+    let of = |group: &Group| match &group.family {
+        Some(family) => Gauges { family: Some(&combined), ..gauges.with("group", &family.name) },
+        None => gauges.with("group", &group.name),
+    };
+    groups.values().for_each(|group| read_group(&node, group, &of(group)));
     let reports = Vec::from_iter(
-        groups.iter().map(|(name, group)| (name, group.key_report(), group.effect_report())),
+        groups.values().map(|group| (group, group.key_report(), group.effect_report())),
     );
-    for (name, report, effects) in reports {
-        effects.await.inspect(|it| read_effects(it, &gauges.with("group", name)));
-        report.await.inspect(|it| read_keys(it, &gauges.with("group", name)));
+    for (group, report, effects) in reports {
+        effects.await.inspect(|it| read_effects(it, &of(group)));
+        report.await.inspect(|it| read_keys(it, &of(group)));
     }
     let asked = async {
         for (name, group) in groups.iter().filter(|(_, it)| it.status().1.leader == Some(node.id)) {
-            read_as_leader(&node, name, group, &gauges.with("group", name)).await;
+            read_as_leader(&node, name, group, &of(group)).await;
         }
     };
     timeout(TIME_LIMIT, asked).await.ok();
+    for ((name, labels), (help, value)) in combined.take() {
+        Gauges { labels, ..gauges }.set(name, help, value);
+    }
+    read_regions(&node, &gauges);
     Ok(HttpResponse::Ok()
         .content_type("text/plain; version=0.0.4; charset=utf-8")
         .body(recorder.handle().render() + &node.metrics.render()))
@@ -126,7 +159,7 @@ fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
     gauges.set("term", "The term, ballot or view.", status.term as f64);
     gauges.set("committed_index", "The last committed index.", status.committed.0 as f64);
     gauges.set("applied_index", "The last applied index.", applied.0 as f64);
-    let bytes = group.log.status.snapshots().last().map_or(0, |it| it.length);
+    let bytes = group.log.status.snapshot_bytes();
     gauges.set("snapshot_bytes", "The size of the latest snapshot.", bytes as f64);
     gauges.set(
         "stopped",
@@ -154,6 +187,34 @@ fn read_group(node: &Shared, group: &Group, gauges: &Gauges<'_>) {
         let hints: usize = data.hints.values().sum();
         gauges.set("eventual_hints", "Keys that peers may lack.", hints as f64);
         gauges.set("eventual_pending_keys", "Keys with marks.", data.pending_keys as f64);
+    }
+}
+
+fn read_regions(node: &Shared, gauges: &Gauges<'_>) {
+    let list = node.describe_regions(None);
+    for it in &list.families {
+        let gauges = gauges.with("group", &it.name);
+        gauges.set("has_leader", "Whether a leader is known.", it.leaderless == 0);
+        gauges.set("regions", "The regions of a family.", it.regions as f64);
+        gauges.set("regions_leaderless", "Those without a leader.", it.leaderless as f64);
+        gauges.set(
+            "regions_under_replicated",
+            "Those with too few replicas that are up.",
+            it.under_replicated as f64,
+        );
+        gauges.set("regions_moving", "Those whose replicas change.", it.moving as f64);
+        gauges.set(
+            "region_replicas",
+            "Those with a replica on this node.",
+            it.replicas_here as f64,
+        );
+    }
+    if let Some(own) =
+        list.nodes.iter().find(|it| it.id == node.id.number() && !list.families.is_empty())
+    {
+        gauges.set("region_bytes", "The size of this node's replicas.", own.bytes as f64);
+        gauges.set("region_capacity_bytes", "The setting regions.capacity.", own.capacity as f64);
+        gauges.set("placement_paused", "Whether `regions pause` is in force.", list.paused);
     }
 }
 
@@ -193,7 +254,7 @@ fn read_keys(keys: &KeyReport, gauges: &Gauges<'_>) {
 
 async fn read_as_leader(node: &Shared, name: &str, group: &Group, gauges: &Gauges<'_>) {
     let status = group.status().1;
-    for (peer, matched) in group.followers().await.unwrap_or_default() {
+    for (peer, matched) in group.followers().await {
         // A follower that has not answered lacks at least the log after the snapshot.
         let matched = if matched.0 == 0 { status.snapshot } else { matched };
         let lag = status.last.0.saturating_sub(matched.0);
@@ -203,7 +264,8 @@ async fn read_as_leader(node: &Shared, name: &str, group: &Group, gauges: &Gauge
             lag as f64,
         );
     }
-    if let Ok(sagas) = node.sagas(name)
+    if group.kind.keeps_sagas
+        && let Ok(sagas) = node.sagas(name)
         && let Ok(stuck) = sagas.stuck(None).await
     {
         gauges.set("sagas_stuck", "Sagas that need an operator, up to 1024.", stuck.len() as f64);

@@ -35,6 +35,7 @@ mod openapi;
 mod origin;
 mod problem;
 mod reading;
+mod regions;
 pub(crate) mod routes;
 mod sagas;
 mod scan;

@@ -90,6 +90,23 @@ routes! {
     /// Replaces a member with a new node.
     replace_member("id", "address", "group", "preview"):
         POST "/v1/members/{id}/replace", Some(Operate) => changes::replace;
+    /// Moves all replicas of regions off a node.
+    drain_member("preview"): POST "/v1/members/{id}/drain", Some(Operate) => regions::drain;
+    /// Lets a drained node take replicas again.
+    end_drain(): DELETE "/v1/members/{id}/drain", Some(Operate) => regions::end_drain;
+    /// Lists the regions of all sharded families, with sums by family and by node.
+    list_regions(): GET "/v1/regions", Some(Read) => regions::list;
+    /// Lists the regions of a family.
+    list_regions_of_family(): GET "/v1/groups/{group}/regions", Some(Read) => regions::list;
+    /// Shows a region, or the region of a family that has a key.
+    show_region("key"): GET "/v1/regions/{name}", Some(Read) => regions::show;
+    /// Moves a replica of a region to another node.
+    move_replica("from", "to", "preview"):
+        POST "/v1/regions/{name}/move", Some(Operate) => regions::move_replica;
+    /// Stops the placement driver.
+    pause_placement(): POST "/v1/regions/pause", Some(Operate) => regions::pause;
+    /// Lets the placement driver go on.
+    resume_placement(): POST "/v1/regions/resume", Some(Operate) => regions::resume;
     /// Lists the groups.
     list_groups(): GET "/v1/groups", Some(Read) => status::groups;
     /// Lists the commands and queries of a group.

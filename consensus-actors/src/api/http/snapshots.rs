@@ -9,7 +9,8 @@ use super::{
 };
 use crate::{
     answers::{SnapshotFile, SnapshotTaken, Snapshots},
-    base::error::Result,
+    base::error::{Code, Error, Result},
+    node::Shared,
 };
 
 /// Takes a snapshot of the state that this node has applied. Answers when it is durable.
@@ -17,7 +18,7 @@ pub(super) async fn take(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [group, ..], .. } = request;
     let mut results = Vec::new();
     // One at a time, since each may need memory for a copy of its state.
-    for name in group_names(&node, &group) {
+    for name in local_names(&node, &group)? {
         let taken = async {
             let group = node.group(&name)?;
             // Under PBFT a snapshot needs a quorum. Without one, this read fails at its deadline.
@@ -40,12 +41,25 @@ pub(super) async fn take(request: Request) -> Result<HttpResponse> {
 /// Lists the snapshots on this node, oldest first.
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [group, ..], .. } = request;
-    let results = group_names(&node, &group).into_iter().map(|name| {
+    let results = local_names(&node, &group)?.into_iter().map(|name| {
         let snapshots =
             node.group(&name).map(|it| it.log.status.snapshots().iter().map(describe).collect());
         (name, snapshots.map(|all| Snapshots { snapshots: all }))
     });
     answer_for_groups(&group, results.collect())
+}
+
+/// Returns the groups of which this node has replicas.
+fn local_names(node: &Shared, name: &str) -> Result<Vec<String>> {
+    let mut names = group_names(node, name);
+    names.retain(|it| node.groups.find(it).is_none_or(|it| it.has_replica()));
+    if names.is_empty() {
+        return Err(Error::new(
+            Code::SnapshotFailed,
+            format!("this node has no replica of {name:?}; ask a node from `regions list`"),
+        ));
+    }
+    Ok(names)
 }
 
 fn describe(snapshot: &Manifest) -> SnapshotFile {

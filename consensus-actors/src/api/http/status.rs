@@ -34,7 +34,9 @@ pub(super) async fn status(request: Request) -> Result<HttpResponse> {
     if arguments.iter().any(|(name, value)| name == "diagnose" && value == "true") {
         let (nodes, unfit) =
             tokio::join!(diagnosis::of_cluster(&node), changes::unfit_to_join(&node));
-        return ok(&Diagnoses { nodes, unfit_to_join: unfit });
+        let placement =
+            crate::answers::RegionList { regions: Vec::new(), ..node.describe_regions(None) };
+        return ok(&Diagnoses { nodes, placement, unfit_to_join: unfit });
     }
     ok(&describe_node(&node))
 }

@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use actix_web::HttpResponse;
 use consensus_core::{
-    GroupId, WallTime,
-    transaction::{Decision, Participant, TransactionCommand, TransactionId, Unfinished, WaitsFor},
+    GroupId,
+    transaction::{Decision, TransactionCommand, TransactionId},
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -19,7 +19,7 @@ use crate::{
         duration::IntoDuration,
         error::{Code, Error, Result},
     },
-    group::{calls::encoding::idempotency_key, hosted::Group, named_call::NamedCall},
+    group::{calls::encoding::idempotency_key, named_call::NamedCall},
     node::Shared,
     transactions,
 };
@@ -101,67 +101,6 @@ pub(super) async fn run(request: Request) -> Result<HttpResponse> {
     ok(&Replies { replies })
 }
 
-/// A transaction that a group has not finished.
-struct Found {
-    group: String,
-    unfinished: Unfinished,
-    age: Duration,
-}
-
-async fn find(node: &Shared, only: Option<TransactionId>) -> Vec<Found> {
-    let groups: Vec<(String, Arc<Group>)> =
-        node.groups.all().iter().map(|(name, group)| (name.clone(), Arc::clone(group))).collect();
-    let mut found = Vec::new();
-    for (name, group) in groups {
-        let Ok(report) = group.transactions().await else { continue };
-        let age = |since: WallTime| report.now.since(since);
-        let unfinished = report.unfinished.into_iter();
-        let unfinished = unfinished.filter(|it| only.is_none_or(|id| it.id == id));
-        found.extend(unfinished.map(|unfinished| Found {
-            group: name.clone(),
-            age: age(unfinished.since),
-            unfinished,
-        }));
-    }
-    found
-}
-
-fn describe(node: &Shared, Found { group, unfinished, age }: &Found) -> OpenTransaction {
-    let name = |id: &GroupId| {
-        let name = node.groups.name(*id);
-        name.map_or_else(|| format!("{id:?}"), |name| name.to_string())
-    };
-    let decision = |decision: &Decision| match decision {
-        Decision::Commit => "commit".to_owned(),
-        Decision::Abort => "abort".to_owned(),
-    };
-    let with_state = |state: &str| OpenTransaction {
-        id: unfinished.id.to_string(),
-        group: group.clone(),
-        age_ms: age.as_millis() as u64,
-        state: state.into(),
-        ..OpenTransaction::default()
-    };
-    match &unfinished.waits_for {
-        WaitsFor::Decision { home, .. } => {
-            OpenTransaction { home: Some(name(home)), ..with_state("in_doubt") }
-        }
-        WaitsFor::Participants(participants) => {
-            let participants = participants.iter().map(|participant| match participant {
-                Participant::Group(id) => name(id),
-                Participant::Service(name) => name.clone(),
-            });
-            OpenTransaction { waits_for: Some(participants.collect()), ..with_state("committed") }
-        }
-        WaitsFor::Operator { decision: own, actual, home, .. } => OpenTransaction {
-            home: Some(name(home)),
-            decision: Some(decision(own)),
-            actual: Some(actual.as_ref().map(decision)),
-            ..with_state("overridden")
-        },
-    }
-}
-
 /// A transaction is usually finished within this time, and not listed before that.
 const USUAL_AGE: Duration = Duration::from_secs(1);
 
@@ -178,9 +117,8 @@ struct ListArguments {
 pub(super) async fn list(request: Request) -> Result<HttpResponse> {
     let Request { node, http, .. } = request;
     let ListArguments { all } = read_parameters(&http, "?all=true, or no parameters")?;
-    let found = find(&node, None).await;
-    let found = found.iter().filter(|it| all || it.age >= USUAL_AGE);
-    let found = found.map(|it| describe(&node, it)).collect();
+    let mut found = node.open_transactions(None).await;
+    found.retain(|it| all || Duration::from_millis(it.age_ms) >= USUAL_AGE);
     ok(&Transactions { transactions: found })
 }
 
@@ -190,9 +128,9 @@ fn read_id(text: &str) -> Result<TransactionId> {
     })
 }
 
-async fn find_one(node: &Shared, id: &str) -> Result<(TransactionId, Vec<Found>)> {
+async fn find_one(node: &Arc<Shared>, id: &str) -> Result<(TransactionId, Vec<OpenTransaction>)> {
     let id = read_id(id)?;
-    let found = find(node, Some(id)).await;
+    let found = node.open_transactions(Some(&id.to_string())).await;
     if found.is_empty() {
         let message = format!(
             "no group on this node has an unfinished transaction {id}; it is finished, or it has \
@@ -207,7 +145,7 @@ async fn find_one(node: &Shared, id: &str) -> Result<(TransactionId, Vec<Found>)
 pub(super) async fn show(request: Request) -> Result<HttpResponse> {
     let Request { node, path: [id, ..], .. } = request;
     let (_, found) = find_one(&node, &id).await?;
-    let found = found.iter().map(|it| describe(&node, it)).collect();
+
     ok(&Transactions { transactions: found })
 }
 
@@ -227,7 +165,7 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
     let OrderArguments { reason, decision } = read_parameters(&http, WANTED)?;
     let (id, found) = find_one(&node, &id).await?;
     let reason = reason.filter(|reason| !reason.trim().is_empty());
-    let (command, is_concerned): (_, fn(&WaitsFor) -> bool) = match (&*order, decision.as_deref()) {
+    let (command, state) = match (&*order, decision.as_deref()) {
         ("resolve", Some("commit" | "abort")) if reason.is_none() => {
             let message = "a reason is missing, which is written to the log; add &reason=WHY";
             return Err(Error::new(Code::InvalidArgument, message));
@@ -237,13 +175,9 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
                 "commit" => Decision::Commit,
                 _ => Decision::Abort,
             };
-            (TransactionCommand::Override { id, decision }, |it| {
-                matches!(it, WaitsFor::Decision { .. })
-            })
+            (TransactionCommand::Override { id, decision }, "in_doubt")
         }
-        ("forget", None) => (TransactionCommand::ForgetOverride { id }, |it| {
-            matches!(it, WaitsFor::Operator { .. })
-        }),
+        ("forget", None) => (TransactionCommand::ForgetOverride { id }, "overridden"),
         ("resolve" | "forget", _) => {
             let message = format!("the arguments of {order:?} are invalid; write {WANTED}");
             return Err(Error::new(Code::InvalidArgument, message));
@@ -253,8 +187,7 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
             return Err(Error::new(Code::UnknownPath, message));
         }
     };
-    let concerned: Vec<&Found> =
-        found.iter().filter(|it| is_concerned(&it.unfinished.waits_for)).collect();
+    let concerned: Vec<_> = found.iter().filter(|it| it.state == state).collect();
     if concerned.is_empty() {
         let message = format!(
             "{order:?} is not possible for the transaction {id}: {}",
@@ -267,7 +200,7 @@ pub(super) async fn order(request: Request) -> Result<HttpResponse> {
         return Err(Error::new(Code::OrderRefused, message));
     }
     let mut groups = Vec::new();
-    for Found { group, .. } in concerned {
+    for OpenTransaction { group, .. } in concerned {
         node.transactions.send_to_group(GroupId::named(group), &command, None).await?;
         tracing::warn!(transaction = %id, %group, %order, ?decision, ?reason, "an operator decided");
         groups.push(group.clone());

@@ -16,10 +16,13 @@ use consensus_core::{
 use tokio::sync::oneshot;
 
 use crate::{
-    base::clock::NodeClock,
-    group::{hosted::HostedType, registry::Groups, status::GroupStatus, write_pause::WritePause},
+    base::{clock::NodeClock, workers::Workers},
+    group::{
+        hosted::HostedType, region::ShardedFamily, registry::Groups, status::GroupStatus,
+        write_pause::WritePause,
+    },
     net::transport::{FailureDetector, Features, Links, Network, PeerTable, Reports},
-    storage::snapshots::{Archive, Workers},
+    storage::snapshots::Archive,
     telemetry::recorder::GroupMetrics,
 };
 
@@ -29,6 +32,9 @@ pub(crate) trait ProtocolHandle: Send + Sync {
     fn pass(&self, input: ProtocolInput);
     /// Returns whether inputs, such as commands, wait for the role that takes commands.
     fn has_inputs(&self) -> bool;
+
+    /// Reports whether a peer is present or silent.
+    fn set_presence(&self, peer: NodeId, present: bool);
 
     /// Requests a snapshot of the committed state.
     fn take_snapshot(&self);
@@ -41,6 +47,9 @@ pub(crate) trait ProtocolHandle: Send + Sync {
 pub(crate) struct ReplicaContext {
     pub(crate) node: NodeId,
     pub(crate) group: GroupId,
+    /// The id of the replica's files.
+    pub(crate) storage: GroupId,
+    pub(crate) family: Option<Arc<ShardedFamily>>,
     pub(crate) name: Arc<str>,
     pub(crate) protocol: Arc<dyn ProtocolHandle>,
     pub(crate) links: Links,
@@ -55,8 +64,8 @@ pub(crate) struct ReplicaContext {
     pub(crate) group_status: Arc<GroupStatus>,
     pub(crate) archive: Addr<Archive>,
     pub(crate) workers: Workers,
-    /// Whether snapshots and digests are made from a second copy of the state.
-    pub(crate) has_standby: bool,
+    /// The workers of the second copy of the state, if there is one. They may wait for `workers`.
+    pub(crate) standby_workers: Option<Workers>,
     /// Starts to finish a transaction whose coordinator has failed.
     pub(crate) recover: Box<dyn Fn(Action) + Send>,
     /// Whether the replica runs on another thread than the node's other actors.
@@ -87,6 +96,17 @@ impl NodeView for ReplicaContext {
 
     fn membership(&self) -> Membership {
         self.group_status.membership()
+    }
+
+    fn possible_members(&self) -> Membership {
+        match self.family {
+            Some(_) => self.membership().with_learners(self.peer_table.peer_ids()),
+            None => self.membership(),
+        }
+    }
+
+    fn is_region(&self) -> bool {
+        self.family.as_ref().is_some_and(|it| it.is_placed())
     }
 
     fn is_present(&self, peer: NodeId) -> bool {

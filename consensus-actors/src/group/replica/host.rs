@@ -18,6 +18,7 @@ use tokio::{sync::oneshot, time::sleep};
 use super::{
     BoxedHost, Mail, Origin, ReplicaContext, ReplicaHandle,
     byzantine::{SignedReplies, report_evidence},
+    change_notices::ChangeNotices,
     slice::{LEADER_COMMANDS_MIN, Slice},
     snapshots::Snapshots,
 };
@@ -34,6 +35,7 @@ use crate::{
             pending_call::PendingCall,
         },
         delivery,
+        region::RegionReplica,
         status::ReleaseStatus,
         streams::watches::Watches,
     },
@@ -76,6 +78,7 @@ pub(crate) struct ReplicaHost {
     has_warned: bool,
     spans: Spans,
     watches: Watches,
+    pub(super) notices: ChangeNotices,
     /// The time that the status has for the next timer or message.
     wake_at: Option<Time>,
     /// When a failed delivery may be logged again.
@@ -93,11 +96,7 @@ impl ReplicaHost {
         mut config: server::Config,
         replica: Box<AnyReplica>,
     ) -> BoxedHost {
-        let marker = context.data.as_ref().map(|data| divergence_marker(data, context.group));
-        config.divergence = marker.and_then(|path| std::fs::read_to_string(path).ok());
-        if config.divergence.is_some() {
-            context.group_status.set_comparison(Index::ZERO, Verdict::Diverged(Vec::new()));
-        }
+        config.divergence = read_divergence(&context);
         context.group_status.set_applied(replica.applied());
         let mut effects = Vec::new();
         BoxedHost(std::sync::Mutex::new(Box::new(Self {
@@ -113,6 +112,7 @@ impl ReplicaHost {
             applied: 0,
             has_warned: false,
             watches: Watches::default(),
+            notices: ChangeNotices::default(),
             wake_at: None,
             next_warning: Time::ZERO,
             signed_replies: SignedReplies::default(),
@@ -122,6 +122,79 @@ impl ReplicaHost {
     }
 
     pub(super) fn on_started(&mut self, me: ReplicaHandle) {
+        if self.context.family.is_some() {
+            self.delete_replica();
+        } else {
+            self.begin(me);
+        }
+        self.flush(self.context.clock.now());
+    }
+
+    /// Gives a region a replica on this node. `me` is the handle of its parts.
+    pub(crate) fn start_replica(
+        &mut self,
+        replica: Arc<RegionReplica>,
+        me: ReplicaHandle,
+        state: Box<AnyReplica>,
+        is_restoring: bool,
+    ) {
+        self.context.storage = replica.id.storage(self.context.group);
+        self.context.protocol = replica;
+        self.context.group_status.set_applied(state.applied());
+        let divergence = read_divergence(&self.context);
+        self.input(Input::Replace(Some(Box::new(server::NewReplica {
+            state,
+            is_restoring,
+            divergence,
+        }))));
+        self.begin(me);
+    }
+
+    /// Frees what a region needs only while it is busy.
+    pub(crate) fn on_idle(&mut self) {
+        self.input(Input::Idle);
+        self.effects.shrink_to_fit();
+        self.new_calls.shrink_to_fit();
+        self.shorten_idle_log();
+    }
+
+    /// Drops the state of a region.
+    pub(crate) fn delete_replica(&mut self) {
+        self.input(Input::Replace(None));
+        self.renew_standby();
+        (self.snapshots, self.watches) = Default::default();
+        self.resigning.clear();
+        self.context.group_status.clear_replica();
+        self.context.group_status.set_applied(Index::ZERO);
+    }
+
+    /// Takes the releases with which the peers host the region's family.
+    pub(crate) fn on_family_releases(&mut self, releases: Vec<(NodeId, Release)>) {
+        for (peer, release) in releases {
+            if self
+                .server
+                .releases()
+                .of(peer)
+                .is_none_or(|known| known.clone().stopped(false) != release)
+            {
+                self.input(Input::PeerRelease(peer, Box::new(release)));
+            }
+        }
+        // The leader reviews the versions, since a node with an earlier release may be gone.
+        self.input(Input::PeerReachable(self.context.node));
+    }
+
+    pub(crate) fn request_follower_progress(&self, answer: oneshot::Sender<Vec<(NodeId, Index)>>) {
+        self.context.protocol.request_follower_progress(answer);
+    }
+
+    /// Returns the replica, if it has its state.
+    pub(crate) fn present_replica(&self) -> Option<&AnyReplica> {
+        (self.server.has_replica() && !self.server.is_lent() && !self.server.is_restoring())
+            .then(|| self.replica())
+    }
+
+    fn begin(&mut self, me: ReplicaHandle) {
         self.me = Some(me.clone());
         let interval = self.server.config().digest_every;
         if !interval.is_zero() && runtime::is_running() {
@@ -133,7 +206,6 @@ impl ReplicaHost {
             });
         }
         self.renew_standby();
-        self.flush(self.context.clock.now());
     }
 
     pub(super) fn on_stopped(&mut self) {
@@ -155,7 +227,7 @@ impl ReplicaHost {
     pub(crate) fn key_report(&self) -> Option<KeyReport> {
         let usage = self.replica().key_usage(self.context.group_status.voter_time());
         let config = self.server.config();
-        (!self.server.is_lent() && !self.server.is_restoring()).then_some(KeyReport {
+        self.present_replica().map(|_| KeyReport {
             kept: usage.kept,
             forecast: usage.forecast,
             max: config.keys_max,
@@ -304,6 +376,9 @@ impl ReplicaHost {
         if mem::replace(&mut self.wake_at, self.server.wake_at()) != self.wake_at {
             self.context.group_status.set_wake_at(self.wake_at);
         }
+        if !self.notices.waiting.is_empty() {
+            self.send_notices();
+        }
         while let Some((to, items)) = self.items.pop_first() {
             self.context.links.send(to, items);
         }
@@ -317,13 +392,18 @@ impl ReplicaHost {
     /// Passes new events and answers to the streams. Returns whether watched queries are left to run.
     fn publish(&mut self, now: Time) -> bool {
         let ReplicaContext { node, group_status: status, clock, .. } = &self.context;
+        if self.server.is_forwarding() || !self.server.has_replica() {
+            status.feed.set_without_state(false);
+            self.ask_for_notice(now);
+            return true;
+        }
         if self.server.is_lent() || self.server.is_restoring() {
             return false;
         }
         if self.replica().effects().counter() == 0 && status.membership().is_witness(*node)
             || self.server.is_stopped()
         {
-            status.feed.set_without_state();
+            status.feed.set_without_state(true);
             return false;
         }
         if !status.feed.publish(self.server.replica()) {
@@ -369,7 +449,8 @@ impl ReplicaHost {
     }
 
     pub(crate) fn on_peer_reachable(&mut self, peer: NodeId) {
-        if self.context.features.has(peer, Feature::Releases) == Some(false)
+        if self.server.has_replica()
+            && self.context.features.has(peer, Feature::Releases) == Some(false)
             && runtime::is_running()
         {
             self.probe(peer);
@@ -435,7 +516,7 @@ impl ReplicaHost {
                 Effect::TakeSnapshot(cut) => self.take_snapshot(*cut),
                 Effect::SkipSnapshot => self.skip_snapshot(),
                 Effect::RestoreSnapshot(snapshot) => self.restore_snapshot(snapshot),
-                Effect::DiscardState => self.context.archive.do_send(Discard(self.context.group)),
+                Effect::DiscardState => self.context.archive.do_send(Discard(self.context.storage)),
                 Effect::Free(replica) => (self.context.workers)(Box::new(move || drop(replica))),
                 Effect::MarkDiverged(reason) => self.mark_diverged(&reason),
                 Effect::Deliver(delivery) => self.deliver(*delivery),
@@ -489,7 +570,7 @@ impl ReplicaHost {
 
     fn member_awaited_for_effects(&self) -> Option<NodeId> {
         let ReplicaContext { node, kind, group_status, .. } = &self.context;
-        if self.replica().knows_effects() || kind.state.effects.commands.is_empty() {
+        if self.server.rules().knows_effects() || kind.state.effects.commands.is_empty() {
             return None;
         }
         group_status
@@ -537,7 +618,7 @@ impl ReplicaHost {
         protocol.pass(input);
     }
 
-    fn post(&mut self, to: NodeId, kind: Kind, bytes: Vec<u8>) {
+    pub(super) fn post(&mut self, to: NodeId, kind: Kind, bytes: Vec<u8>) {
         let item = Item { group: self.context.group, kind, bytes: bytes.into() };
         self.items.entry(to).or_default().push(item);
     }
@@ -553,8 +634,15 @@ impl ReplicaHost {
     }
 
     fn send_release(&mut self, to: Option<NodeId>) {
+        // Reports carry the release of a sharded family. Only members must learn that a replica stops.
+        let is_placed = self.context.family.as_ref().is_some_and(|it| it.is_placed());
+        if is_placed && !self.server.has_replica() {
+            return;
+        }
+        let members = self.context.group_status.membership();
         for peer in self.context.features.peers().filter(|peer| to.is_none_or(|to| to == *peer)) {
             if peer != self.context.node
+                && (!is_placed || members.is_member(peer))
                 && self.context.features.has(peer, Feature::Releases) == Some(true)
             {
                 self.post(peer, Kind::Release, self.server.releases().own().encoded());
@@ -565,7 +653,7 @@ impl ReplicaHost {
     fn mark_diverged(&self, reason: &str) {
         if let Some(data) = &self.context.data
             && let Err(error) =
-                write_file(&divergence_marker(data, self.context.group), reason, PUBLIC)
+                write_file(&divergence_marker(data, self.context.storage), reason, PUBLIC)
         {
             tracing::error!(%error, "after a restart, the diverged replica would serve again");
         }
@@ -587,7 +675,7 @@ impl ReplicaHost {
             }
             Event::Applied { entry, reply, batched } => {
                 self.applied += usize::from(batched.unwrap_or(1));
-                self.snapshots.feed_standby(&entry, reply.as_ref());
+                self.snapshots.on_applied(&entry, reply.as_ref());
                 reply.inspect(|reply| self.report_results(&entry, reply, batched.is_some()));
             }
             Event::Answered { ticket, is_query, failure } => {
@@ -671,9 +759,12 @@ impl ReplicaHost {
     fn publish_releases(&self) {
         let ReplicaContext { node, name: group, group_status, peer_table, .. } = &self.context;
         let (versions, releases, membership) =
-            (self.replica().versions(), self.server.releases(), group_status.membership());
+            (self.server.rules().versions(), self.server.releases(), group_status.membership());
         let version = versions.program;
-        if group_status.versions().program != version {
+        if group_status.versions().program != version
+            && self.server.has_replica()
+            && !self.server.is_forwarding()
+        {
             tracing::info!(%node, %group, version, "the group uses this program version");
         }
         if versions.framework > Versions::FIRST.framework {
@@ -704,6 +795,14 @@ impl ReplicaHost {
              group with .own_thread(), or with .snapshot_standby() if copies take long"
         );
     }
+}
+
+/// Returns the reason, if an earlier process has found that the state has diverged.
+fn read_divergence(context: &ReplicaContext) -> Option<String> {
+    let reason =
+        std::fs::read_to_string(divergence_marker(context.data.as_ref()?, context.storage)).ok()?;
+    context.group_status.set_comparison(Index::ZERO, Verdict::Diverged(Vec::new()));
+    Some(reason)
 }
 
 fn refusal_error(name: &str, refusal: Refusal) -> Error {

@@ -4,6 +4,7 @@
 //! with the user's type. `host.rs` does all else, and is compiled once.
 
 mod byzantine;
+mod change_notices;
 mod context;
 mod host;
 mod inbox;
@@ -35,6 +36,7 @@ pub(crate) use self::{
     memory_limit::Memory,
     snapshots::StateCopy,
 };
+use super::region::RegionReplica;
 use crate::{
     group::calls::pending_call::PendingCall, net::transport::external_client::ExternalClient,
 };
@@ -122,9 +124,25 @@ impl<S: StateMachine> Mailbox for WeakAddr<Replica<S>> {
     }
 }
 
+/// Drops the mail of a region's replica that has ended.
+struct WhileRunning(ReplicaHandle, Arc<RegionReplica>);
+
+impl Mailbox for WhileRunning {
+    fn post(&self, mail: Mail) -> bool {
+        // Mail may post more when it is dropped, so that happens outside the lock.
+        let mut mail = Some(mail);
+        self.1.while_running(|| mail.take().is_some_and(|it| self.0.0.post(it))).unwrap_or(false)
+    }
+}
+
 impl ReplicaHandle {
     pub(crate) fn new<S: StateMachine>(address: Addr<Replica<S>>) -> Self {
         Self(Arc::new(address))
+    }
+
+    /// Returns a handle for the parts of a region's replica.
+    pub(crate) fn of_replica(&self, replica: &Arc<RegionReplica>) -> Self {
+        Self(Arc::new(WhileRunning(self.clone(), Arc::clone(replica))))
     }
 
     /// Returns the typed address.

@@ -27,19 +27,28 @@ use crate::{
 /// A state with an encoding of up to this length is copied however little memory is free.
 const SMALL_BYTES: usize = 256 << 10;
 
+/// What an entry takes in memory beyond its command.
+const ENTRY_BYTES: u64 = 128;
+
+/// An idle region keeps a log of this size, or of half the size of its snapshot.
+const IDLE_LOG_BYTES: u64 = 8 << 10;
+
 #[derive(Default)]
 pub(super) struct Snapshots {
     /// Callers that wait for a durable snapshot, each at an index or later.
     waiters: Vec<(Index, oneshot::Sender<Result<Saved>>)>,
     standby: Option<Standby>,
+    /// About how much memory the log after the last snapshot takes.
+    log_bytes: u64,
     /// The work that waits until the lent state is back.
     deferred: Vec<Job>,
 }
 
 impl Snapshots {
-    /// Passes an applied entry on to the standby copy.
+    /// Counts an applied entry, and passes it on to the standby copy.
     #[inline]
-    pub(super) fn feed_standby(&mut self, entry: &Decided, reply: Option<&Reply>) {
+    pub(super) fn on_applied(&mut self, entry: &Decided, reply: Option<&Reply>) {
+        self.log_bytes += ENTRY_BYTES + entry.command.as_ref().map_or(0, |it| it.len() as u64);
         // Only the serving state knows in advance which entries the group skips.
         let is_skipped = matches!(reply, Some(Err(Rejection::Malformed)));
         if let Some(standby) = self.standby.take_if(|it| is_skipped || !it.push(entry)) {
@@ -135,17 +144,27 @@ impl ReplicaHost {
         self.context.protocol.take_snapshot();
     }
 
+    pub(super) fn shorten_idle_log(&self) {
+        if self.snapshots.log_bytes
+            > IDLE_LOG_BYTES.max(self.context.group_status.snapshot_bytes() / 2)
+        {
+            self.context.protocol.take_snapshot();
+        }
+    }
+
     pub(super) fn take_snapshot(&mut self, cut: Cut) {
+        self.snapshots.log_bytes = 0;
         let (me, began) = (self.me(), self.context.clock.now());
         let done = Box::new(move |saved| me.run(|host| host.on_snapshot_ended(saved)));
-        let (group, archive) = (self.context.group, self.context.archive.clone());
+        let (group, storage, archive) =
+            (self.context.group, self.context.storage, self.context.archive.clone());
         if self.snapshots.standby.is_none() {
             self.renew_standby();
         }
         self.view_state(Box::new(move |view| {
             let save: SaveState =
                 Box::new(move |disk| view.save(Draft::begin(disk, group, cut, CHUNK_BYTES_MAX)?));
-            archive.do_send(Save { group, save, done });
+            archive.do_send(Save { group: storage, save, done });
         }));
         let took = self.context.clock.now().since(began);
         self.warn_if_slow("the state takes", took, "to be copied for a snapshot");
@@ -161,7 +180,7 @@ impl ReplicaHost {
     }
 
     pub(super) fn skip_snapshot(&mut self) {
-        self.context.archive.do_send(Skip(self.context.group));
+        self.context.archive.do_send(Skip(self.context.storage));
         self.answer_snapshot_waiters(None);
     }
 
@@ -200,7 +219,7 @@ impl ReplicaHost {
     }
 
     pub(super) fn restore_snapshot(&self, snapshot: SnapshotId) {
-        let (group, on_restored) = (self.context.group, self.me().on_restored());
+        let (group, on_restored) = (self.context.storage, self.me().on_restored());
         self.context.archive.do_send(Restore { group, snapshot, on_restored });
     }
 
@@ -269,8 +288,12 @@ impl ReplicaHost {
 
     /// Makes a new standby copy of the state, if the group is to have one and there is room.
     pub(super) fn renew_standby(&mut self) {
-        let new = (self.context.has_standby && self.has_room_for_copy())
-            .then(|| Standby::new(self.replica(), &self.context.workers));
+        let new = self
+            .context
+            .standby_workers
+            .as_ref()
+            .filter(|_| self.server.has_replica() && self.has_room_for_copy())
+            .map(|workers| Standby::new(self.replica(), workers));
         std::mem::replace(&mut self.snapshots.standby, new).into_iter().for_each(Standby::discard);
     }
 

@@ -60,7 +60,7 @@ struct Tables {
     topics: [BTreeMap<Vec<u8>, Arc<Mutex<Recent>>>; 3],
     /// The revision and the index that were published last; `None` if the replica may have gone on.
     published: Option<(u64, Index)>,
-    has_no_state: bool,
+    polls: bool,
     is_closed: bool,
     progress_at: Time,
     poll_at: Time,
@@ -77,6 +77,8 @@ pub(super) struct Recent {
     pub(super) upto: u64,
     /// How many notices of progress were due.
     notices: u64,
+    /// How often the followers had to ask the leader.
+    polls: u64,
     /// How often the followers were woken.
     wakes: u64,
     wakers: Vec<Waker>,
@@ -116,6 +118,16 @@ impl Recent {
 }
 
 impl Tables {
+    fn poll(&self) {
+        if self.published.is_none() {
+            self.for_each(&|_, recent| {
+                recent.complete_after = None;
+                recent.polls += 1;
+                recent.wake();
+            });
+        }
+    }
+
     fn for_each(&self, visit: &dyn Fn(usize, &mut Recent)) {
         for (table, topics) in self.topics.iter().enumerate() {
             topics.values().for_each(|recent| visit(table, &mut lock(recent)));
@@ -136,7 +148,7 @@ impl Feed {
     /// Adds the replica's new events. Returns whether queries are watched.
     pub(crate) fn publish(&self, replica: &AnyReplica) -> bool {
         let (mut tables, effects) = (lock(&self.tables), replica.effects());
-        tables.has_no_state = false;
+        tables.polls = false;
         match tables.published.replace((effects.counter(), replica.applied())) {
             Some((last, _)) if last == effects.counter() => {}
             Some((last, _)) if last >= effects.dropped() => {
@@ -163,10 +175,15 @@ impl Feed {
         Some((query.clone(), Arc::clone(recent)))
     }
 
-    /// Notes that the replica is a witness's, or has stopped.
-    pub(crate) fn set_without_state(&self) {
+    /// Notes that this node has no current state. Unless it gets notices of changes, it `polls`.
+    pub(crate) fn set_without_state(&self, polls: bool) {
         let mut tables = lock(&self.tables);
-        (tables.published, tables.has_no_state) = (None, true);
+        (tables.published, tables.polls) = (None, polls);
+    }
+
+    /// Makes the streams ask the leader, unless the replica publishes.
+    pub(crate) fn poll_now(&self) {
+        lock(&self.tables).poll();
     }
 
     /// Wakes the streams when a notice of progress is due, or when they must ask the leader.
@@ -175,12 +192,9 @@ impl Feed {
             return;
         }
         let (mut tables, now) = (lock(&self.tables), clock.now());
-        if tables.has_no_state && now >= tables.poll_at {
+        if tables.polls && now >= tables.poll_at {
             tables.poll_at = now + POLL_EVERY;
-            tables.for_each(&|_, recent| {
-                recent.complete_after = None;
-                recent.wake();
-            });
+            tables.poll();
         }
         if now >= tables.progress_at {
             tables.progress_at = now + PROGRESS_EVERY;
@@ -227,6 +241,7 @@ pub(super) struct Follower {
     name: Vec<u8>,
     recent: Arc<Mutex<Recent>>,
     notices: u64,
+    polls: u64,
     /// The waker that the topic has, with its number of wakes at that time.
     waiting: Option<(u64, Waker)>,
 }
@@ -265,8 +280,9 @@ impl Follower {
         let recent = Arc::clone(tables.topics[table].entry(name.clone()).or_insert_with(new));
         lock(&recent).followers += 1;
         let notices = lock(&recent).notices;
+        let polls = lock(&recent).polls;
         drop(tables);
-        Ok(Self { status, table, name, recent, notices, waiting: None })
+        Ok(Self { status, table, name, recent, notices, polls, waiting: None })
     }
 
     /// Appends the items after a place to `items`.
@@ -278,9 +294,10 @@ impl Follower {
     ) -> Poll<Result<News>> {
         let mut recent = lock(&self.recent);
         let was_woken = self.waiting.take_if(|(wakes, _)| *wakes != recent.wakes).is_some();
+        let is_polled = std::mem::replace(&mut self.polls, recent.polls) != recent.polls;
         let news = if recent.is_closed {
             return Poll::Ready(Err(Error::stopping(Outcome::NotApplied)));
-        } else if recent.complete_after.map_or(was_woken, |first| after < first) {
+        } else if recent.complete_after.map_or(was_woken || is_polled, |first| after < first) {
             News::Behind
         } else if recent.upto > after && recent.complete_after.is_some() {
             let new = recent.items.iter().rev().take_while(|it| it.revision() > after).count();

@@ -28,10 +28,12 @@ pub(crate) enum Feature {
     Fragments,
     /// The node runs the directory, and answers questions about the cluster.
     Directory,
+    /// The node knows regions: their reports, their items, and their part of the directory.
+    Regions,
 }
 
 impl Feature {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Reports,
         Self::Releases,
         Self::Participants,
@@ -40,6 +42,7 @@ impl Feature {
         Self::Traces,
         Self::Fragments,
         Self::Directory,
+        Self::Regions,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -52,6 +55,7 @@ impl Feature {
             Self::Traces => "traces",
             Self::Fragments => "fragments",
             Self::Directory => "directory",
+            Self::Regions => "regions",
         }
     }
 

@@ -65,9 +65,9 @@ pub(super) const PROTOCOL_VERSION: u32 = 3;
 const MAGIC: &str = "consensus-peer";
 
 /// The greatest length of a greeting or an answer. A peer's greeting takes less than a kilobyte.
-/// Its answer takes a little more for each node that it lists, and a client's greeting for each
-/// operation that it names.
-const HELLO_BYTES_MAX: usize = 32 << 10;
+/// Its answer takes a little more for each node and group that it lists, and a client's greeting for
+/// each operation that it names.
+const HELLO_BYTES_MAX: usize = 256 << 10;
 
 /// How long a peer may take to send its greeting.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);

@@ -34,7 +34,7 @@ use crate::{base::sync::lock, config::constants::FRAME_BYTES_MAX};
 /// The greatest number of connections from peers and from callers that have not greeted yet. A
 /// cluster needs one for each peer, and unknown callers must not use up the memory. A client gives
 /// its place back after its greeting.
-const CONNECTIONS_MAX: usize = 64;
+const CONNECTIONS_MAX: usize = 256;
 
 /// The latest connection from each peer.
 ///

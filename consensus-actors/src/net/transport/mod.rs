@@ -105,6 +105,12 @@ pub(crate) enum Kind {
     Trace,
     /// A part of a large message, for peers with [`Feature::Fragments`].
     Fragment,
+    /// A message between the roles of a region, after the generations of its sender and receiver.
+    ReplicaMessage,
+    /// Asks for a [`Kind::Applied`] when a region has applied another index than this one.
+    Watch,
+    /// The index that a region has applied.
+    Applied,
 }
 
 impl Kind {
@@ -119,6 +125,9 @@ impl Kind {
             Self::Digest => 6,
             Self::Trace => 7,
             Self::Fragment => 8,
+            Self::ReplicaMessage => 9,
+            Self::Watch => 10,
+            Self::Applied => 11,
         }
     }
 }
@@ -167,6 +176,9 @@ impl Item {
             6 => Kind::Digest,
             7 => Kind::Trace,
             8 => Kind::Fragment,
+            9 => Kind::ReplicaMessage,
+            10 => Kind::Watch,
+            11 => Kind::Applied,
             tag => return Err(DecodeError::UnknownTag { what: "item", tag }),
         };
         Ok(Self { group, kind, bytes: take_bytes(input)? })

@@ -20,6 +20,9 @@ use twox_hash::XxHash3_64;
 const MAGIC: [u8; 16] = *b"consensus-backup";
 const VERSION: u32 = 1;
 
+/// The version of a backup with a sharded family.
+const WITH_REGIONS: u32 = 2;
+
 /// The length of the pieces of a state.
 const CHUNK_BYTES: u64 = 1 << 20;
 
@@ -56,6 +59,9 @@ pub(crate) struct Header {
     pub(crate) index_max: u64,
     /// The number of groups of each family.
     pub(crate) families: BTreeMap<String, u64>,
+    /// The regions of each sharded family.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) sharded: BTreeMap<String, Vec<String>>,
     /// The epoch of the keys for PBFT.
     pub(crate) key_epoch: Option<u64>,
     /// What the backup lacks.
@@ -65,16 +71,20 @@ pub(crate) struct Header {
 pub(crate) struct Writer<W> {
     out: W,
     checksum: u64,
+    has_begun: bool,
 }
 
 impl<W: Write> Writer<W> {
-    pub(crate) fn new(mut out: W) -> io::Result<Self> {
-        out.write_all(&MAGIC)?;
-        out.write_all(&VERSION.to_le_bytes())?;
-        Ok(Self { out, checksum: 0 })
+    pub(crate) fn new(out: W) -> Self {
+        Self { out, checksum: 0, has_begun: false }
     }
 
     pub(crate) fn put(&mut self, part: &Part) -> io::Result<()> {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            let has_regions = matches!(part, Part::Header(header) if !header.sharded.is_empty());
+            self.out.write_all(&MAGIC)?;
+            self.out.write_all(&if has_regions { WITH_REGIONS } else { VERSION }.to_le_bytes())?;
+        }
         let body = rmp_serde::to_vec_named(part).map_err(io::Error::other)?;
         self.checksum = XxHash3_64::oneshot_with_seed(self.checksum, &body);
         self.out.write_all(&(body.len() as u32).to_le_bytes())?;
@@ -119,9 +129,10 @@ impl<R: Read> Reader<R> {
             return Err(io::Error::other("it is not a backup; name a file from `backup save`"));
         }
         match u32::from_le_bytes(reader.fill([0; 4])?) {
-            VERSION => Ok(reader),
+            VERSION | WITH_REGIONS => Ok(reader),
             other => Err(io::Error::other(format!(
-                "it has format {other}, and this build reads {VERSION}; use a later release"
+                "it has format {other}, and this build reads up to {WITH_REGIONS}; use a later \
+                 release"
             ))),
         }
     }
@@ -206,7 +217,7 @@ mod tests {
                 })
                 .collect();
             let mut file = Vec::new();
-            let mut writer = Writer::new(&mut file).unwrap();
+            let mut writer = Writer::new(&mut file);
             parts.iter().for_each(|part| writer.put(part).unwrap());
             writer.finish().unwrap();
             assert_eq!(read(&file).unwrap(), parts);

@@ -6,6 +6,7 @@
 //! * Each founder gets a copy of the seed. When it hosts a group, it builds the state from the
 //!   seed, and its log begins after the seed's first index (`node/seeding.rs`).
 
+pub(super) mod copies;
 pub(crate) mod format;
 pub(crate) mod peers;
 mod read_only_disk;

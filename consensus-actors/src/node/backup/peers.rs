@@ -51,7 +51,8 @@ pub(crate) struct Inventory {
 pub(crate) struct BackupPeers {
     identity: Identity,
     links: Links,
-    pause: Arc<WritePause>,
+    pub(crate) pause: Arc<WritePause>,
+    pub(crate) pins: super::copies::Pins,
     decisions: Arc<AcceptorSets>,
     answers: Mutex<Option<mpsc::Sender<(NodeId, Message)>>>,
     /// Held while a backup looks for its cut.
@@ -71,6 +72,7 @@ impl BackupPeers {
             pause,
             decisions,
             answers: Mutex::default(),
+            pins: Default::default(),
             turn: Default::default(),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{self, File, TryLockError},
+    fs::{File, TryLockError},
     io,
     path::{Path, PathBuf},
 };
@@ -19,6 +19,7 @@ use consensus_core::{
     journal::{self, Journal, JournalId, Recovered},
     paxos,
     pbft::ByzantineConfig,
+    regions::ReplicaId,
     replica::{Body, Envelope, Replica},
     snapshot::{self, Manifest, Store},
     sorted::SortedMap,
@@ -33,10 +34,14 @@ use crate::{
     config::{
         constants::directory_id,
         protocols::{Protocol, with_protocol},
+        sharding::group_name,
     },
     group::eventual::{data_id, seed_commands},
     net::keys::Keys,
-    node::{IdentityFile, decisions::DecisionRole, first_membership, id_in_set, read_families},
+    node::{
+        IdentityFile, decisions::DecisionRole, first_membership, id_in_set, read_families,
+        regions::RegionFile,
+    },
     storage::group_files,
 };
 
@@ -46,6 +51,7 @@ pub(crate) struct Survivor {
     pub(crate) identity: IdentityFile,
     pub(crate) groups: SortedMap<GroupId, io::Result<GroupCopy>>,
     journal: Recovered,
+    regions: RegionFile,
     seed: Option<Seed>,
     keys: Option<Keys>,
     /// Keeps the node from starting.
@@ -92,11 +98,18 @@ impl Survivor {
 
         let mut groups: BTreeSet<GroupId> = seed.iter().flat_map(|it| it.groups.clone()).collect();
         groups.extend(group_files::read_names(path).into_keys());
-        for entry in fs::read_dir(path.join("snapshots"))? {
-            groups.extend(
-                u64::from_str_radix(&entry?.file_name().to_string_lossy(), 16).map(GroupId),
-            );
-        }
+        let regions = RegionFile::read(path, seed.as_ref()).map_err(io::Error::other)?;
+        groups.extend(
+            group_files::with_snapshots(path)?
+                .into_iter()
+                .map(|it| regions.replicas.owner(it).map_or(it, |(group, _)| group)),
+        );
+        let sharded = sharded_families(path, &regions)?
+            .into_values()
+            .flatten()
+            .map(|it| GroupId::named(&it))
+            .collect::<BTreeSet<_>>();
+        groups.extend(&sharded);
         // The new cluster founds a directory of its own.
         groups.remove(&directory_id());
         let mut survivor = Self {
@@ -104,11 +117,24 @@ impl Survivor {
             identity,
             groups: SortedMap::new(),
             journal,
+            regions,
             seed,
             keys,
             _lock: lock,
         };
-        survivor.groups = groups.into_iter().map(|id| (id, survivor.read_group(id))).collect();
+        survivor.groups = groups
+            .into_iter()
+            .map(|id| {
+                (
+                    id,
+                    if sharded.contains(&id) {
+                        survivor.read_region(id)
+                    } else {
+                        survivor.read_group(id)
+                    },
+                )
+            })
+            .collect();
         Ok(survivor)
     }
 
@@ -116,40 +142,67 @@ impl Survivor {
         self.journal.records.get(&group).map_or(&[], Vec::as_slice)
     }
 
-    fn read_group(&self, group: GroupId) -> io::Result<GroupCopy> {
-        let first = self.records(group).first();
-        let protocol = Protocol::SUPPORTED.iter().find(|protocol| {
-            first.is_none_or(|(_, record)| with_protocol!(protocol, P => P::has_written(record)))
-        });
-        let protocol = protocol.ok_or_else(|| io::Error::other("its protocol is unknown"))?;
-        let seed = self.seed.as_ref().filter(|seed| seed.groups.contains(&group));
-        let log = with_protocol!(protocol, P => self.read_log::<P>(group, seed))?;
-        if log.is_witness {
-            return Err(io::Error::other("the node is a witness"));
-        }
-        let base = match seed {
-            Some(seed) if log.after.0 == seed.first_index => Base::Seed(seed.file_of(group)),
-            _ if log.after == Index::ZERO => Base::Empty,
-            _ => self.find_snapshot(group, &log)?,
+    /// The error is `NotFound` if the node has no replica with data.
+    fn read_region(&self, group: GroupId) -> io::Result<GroupCopy> {
+        let missing = || io::Error::from(io::ErrorKind::NotFound);
+        let stored = self
+            .regions
+            .replicas
+            .running(group, !self.records(group).is_empty())
+            .ok_or_else(missing)?;
+        let copy = match stored.generation {
+            0 => self.read_group(group)?,
+            generation => self.read_replica(group, generation, stored.first_members())?,
         };
-        let has_diverged = group_files::divergence_marker(&self.path, group).exists();
-        Ok(GroupCopy { log, has_diverged, base })
+        if copy.log.last() == Index::ZERO { Err(missing()) } else { Ok(copy) }
     }
 
-    fn read_log<P: LogProtocol>(
-        &self,
-        group: GroupId,
-        seed: Option<&Seed>,
-    ) -> io::Result<StoredLog> {
-        let IdentityFile { node, founders, cluster, first_members, .. } = &self.identity;
+    fn read_group(&self, group: GroupId) -> io::Result<GroupCopy> {
+        let IdentityFile { node, founders, first_members, .. } = &self.identity;
         let first = match first_members.iter().find(|(id, it)| *id == group && it.is_member(*node))
         {
             Some((_, first)) if group == directory_id() => without_witnesses(first),
             Some((_, first)) => first.clone(),
             None => first_membership(founders),
         };
-        let mut config = LogConfig::new(*node, group, first);
-        let mut records = self.records(group).to_vec();
+        self.read_replica(group, 0, first)
+    }
+
+    fn read_replica(
+        &self,
+        group: GroupId,
+        generation: u32,
+        members: consensus_core::Membership,
+    ) -> io::Result<GroupCopy> {
+        let id = ReplicaId { node: self.identity.node, generation };
+        let (storage, config) = (id.storage(group), LogConfig::new(id.member(), group, members));
+        let first = self.records(storage).first();
+        let protocol = Protocol::SUPPORTED.iter().find(|protocol| {
+            first.is_none_or(|(_, record)| with_protocol!(protocol, P => P::has_written(record)))
+        });
+        let protocol = protocol.ok_or_else(|| io::Error::other("its protocol is unknown"))?;
+        let seed =
+            self.seed.as_ref().filter(|seed| seed.groups.contains(&group) && generation <= 1);
+        let log = with_protocol!(protocol, P => self.read_log::<P>(config, storage, seed))?;
+        if log.is_witness {
+            return Err(io::Error::other("the node is a witness"));
+        }
+        let base = match seed {
+            Some(seed) if log.after.0 == seed.first_index => Base::Seed(seed.file_of(group)),
+            _ if log.after == Index::ZERO => Base::Empty,
+            _ => self.find_snapshot(group, storage, &log)?,
+        };
+        let has_diverged = group_files::divergence_marker(&self.path, storage).exists();
+        Ok(GroupCopy { log, has_diverged, base })
+    }
+
+    fn read_log<P: LogProtocol>(
+        &self,
+        mut config: LogConfig,
+        storage: GroupId,
+        seed: Option<&Seed>,
+    ) -> io::Result<StoredLog> {
+        let mut records = self.records(storage).to_vec();
         if let Some(seed) = seed {
             seed.prepend_records::<P>(config.membership.clone(), &mut records);
             config.restored_index = Index(seed.first_index);
@@ -159,14 +212,16 @@ impl Survivor {
                 .keys
                 .as_ref()
                 .ok_or_else(|| io::Error::other("it uses pbft; add --keys DIR"))?;
-            config.byzantine = Some(ByzantineConfig::accepting_all(keys.signer(cluster, group)));
+            config.byzantine = Some(ByzantineConfig::accepting_all(
+                keys.signer(&self.identity.cluster, config.group),
+            ));
         }
         P::stored_log(P::configure(&config).map_err(io::Error::other)?, decode(&records)?)
             .map_err(io::Error::other)
     }
 
-    fn find_snapshot(&self, group: GroupId, log: &StoredLog) -> io::Result<Base> {
-        let directory = group_files::snapshot_directory(&self.path, group);
+    fn find_snapshot(&self, group: GroupId, storage: GroupId, log: &StoredLog) -> io::Result<Base> {
+        let directory = group_files::snapshot_directory(&self.path, storage);
         let (store, _) =
             Store::open(ReadOnlyDisk(directory.clone()), group).map_err(io::Error::other)?;
         let intact = store.manifests().find(|it| {
@@ -179,6 +234,23 @@ impl Survivor {
             intact.ok_or_else(|| io::Error::other("its snapshot is damaged or missing"))?;
         Ok(Base::Snapshot(directory, intact.clone()))
     }
+}
+
+/// Returns the regions of each sharded family of a data directory.
+fn sharded_families(
+    path: &Path,
+    regions: &RegionFile,
+) -> io::Result<BTreeMap<String, Vec<String>>> {
+    let sharded =
+        read_families(path)?.into_iter().filter(|(name, _)| regions.families.contains(name));
+    Ok(sharded
+        .map(|(name, count)| {
+            (
+                name.clone(),
+                (0..count as usize).map(|it| group_name(&name, it, count as usize)).collect(),
+            )
+        })
+        .collect())
 }
 
 fn decode<R: Decode>(records: &[(Token, Bytes)]) -> io::Result<Vec<(Token, R)>> {
@@ -267,6 +339,7 @@ pub(crate) fn recover(survivors: &[Survivor], data: &Path) -> io::Result<()> {
     for survivor in survivors {
         header.cluster.clone_from(&survivor.identity.cluster);
         header.families.extend(read_families(&survivor.path)?);
+        header.sharded.extend(sharded_families(&survivor.path, &survivor.regions)?);
         header.key_epoch = survivor.keys.as_ref().map(|keys| keys.keyring.epoch());
     }
     Seed::create(data, &header, |seed| {

@@ -31,6 +31,9 @@ const MANIFEST: &str = "seed.json";
 const DECISIONS: &str = "decisions";
 const FORMAT: u32 = 1;
 
+/// The format with a sharded family.
+const WITH_REGIONS: u32 = 2;
+
 pub(crate) type FileWriter<'a> = Writer<BufWriter<&'a mut File>>;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,6 +46,9 @@ pub(crate) struct Seed {
     pub(crate) first_index: u64,
     pub(crate) key_epoch: Option<u64>,
     pub(crate) groups: BTreeSet<GroupId>,
+    /// See [`Header::sharded`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) sharded: BTreeMap<String, Vec<String>>,
     #[serde(skip)]
     pub(crate) decisions: BTreeMap<String, Bytes>,
     #[serde(skip)]
@@ -64,7 +70,8 @@ impl Seed {
             return Err(io::Error::other("this machine's clock is behind the data; correct it"));
         }
         let mut seed = Self {
-            format: FORMAT,
+            format: if header.sharded.is_empty() { FORMAT } else { WITH_REGIONS },
+            sharded: header.sharded.clone(),
             cluster: header.cluster.clone(),
             id: getrandom::u64()?,
             first_index: now,
@@ -103,7 +110,7 @@ impl Seed {
         let directory = data.join(DIRECTORY);
         let read = || -> io::Result<Self> {
             let mut seed: Self = serde_json::from_slice(&fs::read(directory.join(MANIFEST))?)?;
-            if seed.format != FORMAT {
+            if !(FORMAT..=WITH_REGIONS).contains(&seed.format) {
                 return Err(io::Error::other("a later release has written it"));
             }
             let mut decisions = read_parts(&directory.join(DECISIONS))?;
@@ -118,6 +125,11 @@ impl Seed {
                 format!("{} cannot be read: {error}; copy it again", directory.display()),
             )
         })
+    }
+
+    /// Returns the groups that begin on all founders.
+    pub(crate) fn unsharded_groups(&self) -> BTreeSet<GroupId> {
+        &self.groups - &self.sharded.values().flatten().map(|it| GroupId::named(it)).collect()
     }
 
     pub(crate) fn file_of(&self, group: GroupId) -> PathBuf {
@@ -200,7 +212,7 @@ pub(crate) fn write_parts<T>(
     write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<T>,
 ) -> io::Result<T> {
     write_atomically(path, SECRET, |file| {
-        let mut out = Writer::new(BufWriter::new(&mut *file))?;
+        let mut out = Writer::new(BufWriter::new(&mut *file));
         let value = write(&mut out)?;
         out.finish()?;
         file.rewind()?;

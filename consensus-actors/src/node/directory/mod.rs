@@ -15,15 +15,16 @@ use consensus_core::{
     GroupId, Membership, NodeId,
     codec::DecodeError,
     directory::{Directory, Origin},
+    journal::Recovered,
     sorted::SortedMap,
 };
 use tokio::sync::{Notify, oneshot};
 pub(super) use upkeep::run;
 
-use super::{data_directory::IdentityStore, first_membership};
+use super::{Seed, data_directory::IdentityStore, first_membership, regions::Regions};
 use crate::{
-    base::sync::lock,
-    config::constants::directory_id,
+    base::{error::Result, sync::lock},
+    config::{Settings, constants::directory_id},
     group::hosted::Log,
     net::transport::{Feature, GroupReceiver, Identity, Item, Kind},
     replicated::{Replicated, client::Client},
@@ -40,10 +41,11 @@ impl Replicated for Directory {
 pub(crate) struct LocalDirectory {
     identity: Identity,
     pub(super) store: IdentityStore,
+    pub(crate) regions: Regions,
     /// Empty on a node that has joined.
-    founders: Membership,
+    pub(super) founders: Membership,
     /// Whether the node has started without the data of any group.
-    is_new: bool,
+    pub(super) is_new: bool,
     origins: Mutex<SortedMap<GroupId, Origin>>,
     waiting: Mutex<SortedMap<GroupId, WaitingGroup>>,
     pub(super) log: OnceLock<Log>,
@@ -58,14 +60,26 @@ struct WaitingGroup {
 }
 
 impl LocalDirectory {
-    /// `with_data` are the groups of which this node has records or a seed.
-    pub(super) fn new(identity: Identity, store: IdentityStore, with_data: Vec<GroupId>) -> Self {
+    /// Returns `None` in a cluster with keys.
+    pub(super) fn open(
+        identity: &Identity,
+        store: IdentityStore,
+        settings: &Settings,
+        recovered: &Recovered,
+        seed: Option<&Seed>,
+    ) -> Result<Option<Arc<Self>>> {
+        if identity.auth.is_some() {
+            return Ok(None);
+        }
+        let seeded = seed.into_iter().flat_map(Seed::unsharded_groups);
+        let with_data = Vec::from_iter(recovered.records.keys().copied().chain(seeded));
         let (file, is_new) = (store.read(), with_data.is_empty());
         let mut origins: SortedMap<_, _> =
             with_data.into_iter().map(|group| (group, Origin::Founders)).collect();
         origins.extend(file.first_members.into_iter().map(|(id, it)| (id, Origin::Members(it))));
-        Self {
-            identity,
+        Ok(Some(Arc::new(Self {
+            identity: identity.clone(),
+            regions: Regions::open(settings, seed)?,
             store,
             founders: first_membership(&file.founders),
             is_new,
@@ -74,7 +88,7 @@ impl LocalDirectory {
             log: OnceLock::new(),
             state: Mutex::default(),
             has_work: Notify::new(),
-        }
+        })))
     }
 
     /// Returns the state, once this node's replica has caught up.
@@ -107,6 +121,11 @@ impl LocalDirectory {
         if self.is_new && self.may_use_founders() {
             lock(&self.origins).entry(group).or_insert(Origin::Founders);
         }
+        self.known_first_members(group)
+    }
+
+    /// Returns the same for a group whose origin this node knows.
+    pub(super) fn known_first_members(&self, group: GroupId) -> Option<Membership> {
         lock(&self.origins).get(&group).map(|origin| self.membership_of(origin))
     }
 
@@ -136,7 +155,7 @@ impl LocalDirectory {
     }
 
     /// Stores the origins that are new to this node, and then starts their groups.
-    fn learn(&self, mut found: SortedMap<GroupId, Origin>) -> io::Result<()> {
+    pub(super) fn learn(&self, mut found: SortedMap<GroupId, Origin>) -> io::Result<()> {
         found.retain(|group, _| !lock(&self.origins).contains_key(group));
         if found.is_empty() {
             return Ok(());

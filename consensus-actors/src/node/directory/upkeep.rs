@@ -154,7 +154,9 @@ async fn due_commands(
         commands.push(Command::Enroll { node: node.id, first, founders, groups });
     }
     // Only a leader's view is known to be recent.
-    let leads = || node.groups.all().values().any(|group| group.status().1.leader == Some(node.id));
+    let leads = || {
+        node.groups.on_all_nodes().values().any(|group| group.status().1.leader == Some(node.id))
+    };
     let view = members_of_groups(&node.identity.peer_table.memberships());
     commands.extend(view.and_then(|view| state.follow(view)).filter(|_| leads()));
     if state.acceptors().awaited().any(|acceptor| acceptor == node.id) {
@@ -175,6 +177,7 @@ async fn follow_state(directory: Arc<LocalDirectory>, log: Log) {
     while let Ok(state) = log.replica().copy_state().await {
         *lock(&directory.state) = Some(Arc::new(state));
         directory.has_work.notify_one();
+        directory.regions.wake();
         tokio::select! {
             biased;
             _ = applied.recv() => {}
@@ -195,11 +198,7 @@ impl NodeActor {
         config.election_timeout = self.settings.get(&ELECTION_TIMEOUT);
         config.heartbeat = self.settings.get(&HEARTBEAT);
         config.rests = self.settings.get(&REST);
-        let new = NewGroup {
-            name: DIRECTORY.to_owned(),
-            kind: HostedType::of::<Directory>(),
-            arbiter: None,
-        };
+        let new = NewGroup::new(DIRECTORY, HostedType::of::<Directory>());
         let log = self.start_on_one_slot::<Raft>(config, new)?;
         directory.log.set(log.clone()).ok();
         crate::base::runtime::spawn(follow_state(directory, log));
@@ -208,12 +207,20 @@ impl NodeActor {
 }
 
 impl LocalDirectory {
-    async fn send(&self, command: &Command) -> Result {
+    pub(in crate::node) async fn send(&self, command: &Command) -> Result {
         let log = self.log.get().ok_or_else(|| Error::stopping(Outcome::NotApplied))?;
         Client::<Directory>::of_inbox(Arc::clone(&log.inbox))
             .apply(command)
             .deadline(ANSWER_TIMEOUT)
             .await
+    }
+
+    /// Returns a state with all that was committed before the call.
+    pub(in crate::node) async fn current_state(&self) -> Result<Directory> {
+        let message = "the cluster has no directory yet; start all nodes with this release";
+        let log = self.log.get().ok_or_else(|| Error::new(Code::Starting, message))?;
+        Client::<Directory>::of_inbox(Arc::clone(&log.inbox)).answer(&()).await?;
+        log.replica().copy_state().await.map_err(|_| Error::stopping(Outcome::NotApplied))
     }
 
     /// Returns the status of this node's replica, if it has one.
@@ -249,9 +256,10 @@ impl Shared {
                 || !status.membership.is_member(self.id)
         };
         !directory.is_founded()
-            && !self.is_starting()
+// A program may call its sharded family before it has hosted all groups.
+&& (!self.is_starting() || directory.regions.has_families() && (directory.is_new || self.seed.is_some()))
             && self.check_membership().is_ok()
-            && self.groups.all().values().all(is_current)
+            && self.groups.on_all_nodes().values().all(is_current)
     }
 
     /// Answers a peer's question for origins.

@@ -5,7 +5,9 @@
 //! The journal removes its files from the oldest on. So a group with few requests could prevent the
 //! removal of files that no other group needs. When more than eight complete files exist, the
 //! groups that need the oldest one receive `MakeRoom`. Such a group takes a snapshot if entries
-//! were committed since the last one. Otherwise it writes the records that it needs once more.
+//! were committed since the last one. Otherwise it writes the records that it needs once more. A node
+//! with regions keeps up to half the size of their snapshots, so that it writes at most two bytes of
+//! snapshots for each byte that this frees.
 //!
 //! # Durability
 //!
@@ -28,7 +30,10 @@ mod writer;
 
 use std::{
     io::Write,
-    sync::{Arc, atomic::AtomicU64},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -36,7 +41,7 @@ use actix::{Actor, ActorContext, Arbiter, AsyncContext, Context, Handler, Messag
 use consensus_core::{
     GroupId, Token,
     journal::{Disk, Journal, JournalError},
-    sorted::SortedMap,
+    sorted::{SortedMap, SortedSet},
 };
 pub(crate) use files::{FileDisk, disk_error, list_files, sync_directory};
 pub(crate) use records::Records;
@@ -82,6 +87,9 @@ pub(crate) struct Compact {
     pub(crate) before: Token,
 }
 
+/// Releases all records of a group, and later ones when their room is needed.
+pub(crate) struct Delete(pub(crate) GroupId);
+
 /// Writes all waiting records. The answer is sent afterwards.
 pub(crate) struct Flush;
 
@@ -98,6 +106,10 @@ impl Message for Append {
 }
 
 impl Message for Compact {
+    type Result = ();
+}
+
+impl Message for Delete {
     type Result = ();
 }
 
@@ -127,6 +139,7 @@ pub(crate) type OnFatalError = Box<dyn FnMut(&JournalError) + Send>;
 pub(crate) struct JournalActor {
     shared: Arc<SharedJournal>,
     groups: SortedMap<GroupId, Arc<dyn Durability>>,
+    deleted: SortedSet<GroupId>,
     /// The newest waiting record of each group.
     waiting: SortedMap<GroupId, Token>,
     /// The number of messages whose records wait.
@@ -144,6 +157,7 @@ impl JournalActor {
         Self {
             shared: Arc::new(SharedJournal::new(journal, on_fatal_error)),
             groups: SortedMap::new(),
+            deleted: SortedSet::new(),
             waiting: SortedMap::new(),
             waiting_messages: 0,
             is_commit_scheduled: false,
@@ -199,19 +213,23 @@ impl JournalActor {
     /// If there are too many complete segments, asks the groups that need the oldest one to make
     /// room.
     fn make_room(&mut self) {
-        let Some((segment, holders)) = self.shared.writer().holders(SEGMENTS_MAX) else { return };
+        let allowed = SEGMENTS_MAX.max(self.shared.segments_allowed.load(Ordering::Relaxed));
+        let Some((segment, holders)) = self.shared.writer().holders(allowed) else { return };
         if self.segment_asked_for.is_some_and(|wanted| segment <= wanted) {
             return;
         }
         // Otherwise such a group would be asked again as soon as it has written its records.
         let kept: usize = self.groups.values().map(|group| group.segments_kept()).sum();
-        if self.shared.writer().holders(SEGMENTS_MAX + 2 * kept).is_none() {
+        if self.shared.writer().holders(allowed + 2 * kept).is_none() {
             return;
         }
         self.segment_asked_for = Some(segment);
         for group in holders {
             match self.groups.get(&group) {
                 Some(holder) => holder.make_room(),
+                None if self.deleted.contains(&group) => {
+                    _ = self.shared.writer().release(group, Token(u64::MAX))
+                }
                 None => tracing::warn!(
                     ?group,
                     "the journal keeps old files for a group that this node does not host; host \
@@ -306,6 +324,16 @@ impl Handler<Compact> for JournalActor {
             }
             Err(_) => ctx.terminate(),
         }
+    }
+}
+
+impl Handler<Delete> for JournalActor {
+    type Result = ();
+
+    fn handle(&mut self, Delete(group): Delete, ctx: &mut Self::Context) {
+        self.groups.remove(&group);
+        self.deleted.insert(group);
+        self.handle(Compact { group, before: Token(u64::MAX) }, ctx);
     }
 }
 

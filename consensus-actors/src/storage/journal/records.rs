@@ -102,6 +102,20 @@ impl Records {
         }
     }
 
+    /// Lets the journal keep so many complete segments before it asks groups to make room.
+    pub(crate) fn allow_segments(&self, count: usize) {
+        if let Self::Durable { shared, .. } = self {
+            shared.segments_allowed.store(count, std::sync::atomic::Ordering::Relaxed);
+        }
+    }
+
+    /// Releases all records of a deleted replica, also those that its roles still write.
+    pub(crate) fn delete(&self, group: GroupId) {
+        if let Self::Durable { journal, .. } = self {
+            journal.do_send(super::Delete(group));
+        }
+    }
+
     /// Releases the records of a group before `before`.
     pub(crate) fn compact(&self, group: GroupId, before: Token) {
         if let Self::Durable { journal, .. } = self {

@@ -29,6 +29,8 @@ pub(crate) struct SharedJournal {
     /// The number of durable batches since the creation of the journal.
     durable: Arc<AtomicU64>,
     is_full: AtomicBool,
+    /// How many complete segments the regions may keep.
+    pub(super) segments_allowed: AtomicUsize,
 }
 
 /// The journal, for the thread that holds the lock.
@@ -53,7 +55,13 @@ impl SharedJournal {
             durable: counted,
         };
         let writer = Mutex::new(writer);
-        Self { writer, unsettled: AtomicUsize::new(0), durable, is_full: AtomicBool::new(false) }
+        Self {
+            writer,
+            unsettled: AtomicUsize::new(0),
+            durable,
+            is_full: AtomicBool::new(false),
+            segments_allowed: AtomicUsize::new(0),
+        }
     }
 
     /// Returns the counter of durable batches.

@@ -28,6 +28,7 @@ use crate::{
         clock::{NodeClock, NodeTimeSource, TimeSource},
         duration::IntoDuration,
         error::{Code, Error, Result},
+        workers::Workers,
     },
     net::{
         keys::Keys,
@@ -38,13 +39,10 @@ use crate::{
     },
     node::{
         Node, Shared,
-        launch::{NodeDeps, assemble, run_on_new_thread, tick_period},
+        launch::{NodeDeps, assemble, tick_period},
     },
     replicated::Replicated,
-    storage::{
-        journal::Records,
-        snapshots::{Archive, Workers},
-    },
+    storage::{journal::Records, snapshots::Archive},
 };
 
 /// A cluster whose nodes run on one thread of this process and keep all data in memory.
@@ -225,7 +223,7 @@ fn node_deps(
     links: Links,
     ids: &[NodeId],
 ) -> NodeDeps {
-    let workers: Workers = Arc::new(run_on_new_thread);
+    let workers: Workers = crate::base::workers::pool();
     NodeDeps {
         security: Arc::default(),
         seed: None,

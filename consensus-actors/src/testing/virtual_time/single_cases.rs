@@ -38,6 +38,7 @@ use crate::{
         clock::{NodeClock, TimeSource},
         error::{Code, Result},
         sync::lock,
+        workers::Workers,
     },
     config::constants::COMMAND_BYTES_MAX,
     group::{
@@ -48,7 +49,7 @@ use crate::{
     },
     net::transport::{Disks, FailureDetector, Features, Links, NoNetwork, PeerTable, Reports},
     replicated::client::Client,
-    storage::snapshots::{Archive, SnapshotDisk, SnapshotDisks, Workers},
+    storage::snapshots::{Archive, SnapshotDisk, SnapshotDisks},
     testing::memory_cluster::NoStore,
 };
 

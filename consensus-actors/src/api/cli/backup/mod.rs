@@ -159,7 +159,7 @@ fn write_stream(
     mut stream: File,
     write: impl FnOnce(&mut FileWriter<'_>) -> io::Result<Contents>,
 ) -> io::Result<Contents> {
-    let mut out = Writer::new(BufWriter::new(&mut stream))?;
+    let mut out = Writer::new(BufWriter::new(&mut stream));
     let contents = write(&mut out)?;
     out.finish()?;
     if stream.metadata()?.is_file() {

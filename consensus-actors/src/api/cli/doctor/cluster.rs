@@ -23,6 +23,7 @@ const SAME_RELEASE: &str = "`serve` with the same release on all nodes";
 pub(super) struct Cluster<'a> {
     nodes: Vec<&'a NodeStatus>,
     unfit_to_join: &'a SortedMap<u64, String>,
+    placement: &'a crate::answers::RegionList,
     /// Whether the members are fixed.
     has_keys: bool,
 }
@@ -129,6 +130,7 @@ impl<'a> Cluster<'a> {
         Self {
             nodes: [called].into_iter().chain(peers).collect(),
             unfit_to_join: &answer.unfit_to_join,
+            placement: &answer.placement,
             has_keys,
         }
     }
@@ -149,12 +151,34 @@ impl<'a> Cluster<'a> {
                 check_effects(node, group, out);
             }
         }
+        super::regions::check(self.placement, out);
+        self.check_regions(out);
         self.check_clocks(out);
         self.check_releases(out);
         if out.0.is_empty() {
             self.check_readiness(out);
         }
         self.check_voters(out);
+    }
+
+    /// Reports the first findings about single regions, and counts the others.
+    fn check_regions(&self, out: &mut Findings) {
+        const SHOWN_MAX: usize = 5;
+        let mut all = Findings(Vec::new());
+        for node in self.nodes.iter().filter(|it| it.standing == "member") {
+            for region in &diagnosis(node).regions {
+                self.check_state(&node.node, &region.name, region, &mut all);
+                check_keys(node, region, &mut all);
+                check_effects(node, region, &mut all);
+            }
+        }
+        all.0.iter().take(SHOWN_MAX).for_each(|it| out.add(&it.problem, &it.fix));
+        if all.0.len() > SHOWN_MAX {
+            out.add(
+                format!("there are {} more findings about regions", all.0.len() - SHOWN_MAX),
+                "mend those above, and run `doctor` again",
+            );
+        }
     }
 
     /// Reports the reasons that no other finding explains.
@@ -400,6 +424,9 @@ impl<'a> Cluster<'a> {
             (Some(reason), result) => {
                 let fix = match result {
                     Some("diverged") if self.has_keys => "see docs/monitoring.md#divergence".into(),
+                    Some("diverged") if find_group(self.nodes[0], name).is_none() => {
+                        format!("`regions move {name} {node} OTHER_NODE`")
+                    }
                     Some("diverged") => self.replace(node),
                     _ => "`serve` with a release that can read it".to_owned(),
                 };

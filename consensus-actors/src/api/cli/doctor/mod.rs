@@ -1,6 +1,7 @@
 //! `doctor`: reads the configuration and the state of all nodes, and says what to mend.
 
 mod cluster;
+mod regions;
 
 use std::{process::ExitCode, thread, time::Duration};
 

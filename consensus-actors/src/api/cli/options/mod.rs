@@ -61,6 +61,11 @@ pub(super) enum OperatorVerb {
     Events(super::streams::Events),
     /// Prints the answer to a query whenever it changes.
     Watch(super::streams::Watch),
+    /// Shows and moves the regions of sharded families.
+    #[command(subcommand)]
+    Regions(super::regions::RegionsVerb),
+    /// Moves all replicas of regions off a node. It stays a member, and takes calls.
+    Drain(super::regions::Drain),
     /// Lists and cancels timers.
     #[command(subcommand)]
     Timers(super::effects::TimersVerb),

@@ -120,6 +120,8 @@ struct Inner {
     peers: SortedMap<NodeId, Peer>,
     store: Box<dyn Store>,
     memberships: SortedMap<GroupId, Membership>,
+    /// The regions. Their members say nothing about those of the cluster.
+    regions: BTreeSet<GroupId>,
     /// The protocols that replicate the hosted groups.
     protocols: BTreeMap<GroupId, String>,
     /// Whether the node counts as a member as long as its groups have no membership yet.
@@ -159,6 +161,7 @@ impl PeerTable {
             peers,
             store,
             memberships: SortedMap::new(),
+            regions: BTreeSet::new(),
             protocols: BTreeMap::new(),
             was_member,
             has_keys: false,
@@ -317,9 +320,24 @@ impl PeerTable {
         lock(&self.0.inner).protocols.insert(group, protocol.to_owned());
     }
 
+    /// Ignores the members of a region from now on.
+    pub(crate) fn add_region(&self, group: GroupId) {
+        let mut inner = lock(&self.0.inner);
+        inner.regions.insert(group);
+        inner.memberships.get_mut(&group).map(std::mem::take);
+    }
+
+    /// Returns the peers that were not removed.
+    pub(crate) fn peer_ids(&self) -> Vec<NodeId> {
+        lock(&self.0.inner).peers.iter().filter(|(_, it)| !it.removed).map(|(id, _)| *id).collect()
+    }
+
     /// Records the membership of a hosted group.
     pub(crate) fn update_membership(&self, group: GroupId, membership: &Membership) {
         let mut inner = lock(&self.0.inner);
+        if inner.regions.contains(&group) {
+            return;
+        }
         let standing = inner.standing(self.0.node);
         inner.memberships.insert(group, membership.clone());
         let before = inner.peers.clone();

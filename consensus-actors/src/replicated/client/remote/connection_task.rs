@@ -252,7 +252,10 @@ impl ConnectionTask {
                 | Kind::Report
                 | Kind::Digest
                 | Kind::Trace
-                | Kind::Fragment => {
+                | Kind::Fragment
+                | Kind::ReplicaMessage
+                | Kind::Watch
+                | Kind::Applied => {
                     return Err(DecodeError::Invalid("item"));
                 }
             }

@@ -35,6 +35,7 @@ use crate::{
     base::{
         clock::{NodeClock, TimeSource},
         sync::lock,
+        workers::Workers,
     },
     config::{Size, placement::Placement, protocols::Protocol, table::APPEND_BYTES_MAX},
     group::{calls::pending_call::CallSender, replica::Replica},
@@ -49,7 +50,7 @@ use crate::{
     replicated::client::{Client, remote, remote::ConnectionTask},
     storage::{
         journal::{JournalActor, NodeDisk, Records},
-        snapshots::{Archive, SnapshotDisks, Workers},
+        snapshots::{Archive, SnapshotDisks},
     },
     testing::memory_cluster::shared_disk::snapshot_disks,
 };

@@ -1,0 +1,86 @@
+//! Operators' requests about regions.
+
+use actix_web::HttpResponse;
+use consensus_core::NodeId;
+use serde::Deserialize;
+
+use super::{
+    Request,
+    changes::{parse_member_id, progress},
+    ok, read_parameters,
+};
+use crate::{
+    answers::Done,
+    base::error::{Code, Error, Result},
+    node::regions::unknown_region,
+};
+
+pub(super) async fn list(request: Request) -> Result<HttpResponse> {
+    let only = Some(&*request.path[0]).filter(|it| !it.is_empty());
+    if let Some(name) = only
+        && request.node.group_or_family(name)?.family.as_ref().is_none_or(|it| it.name != name)
+    {
+        return Err(Error::new(
+            Code::InvalidArgument,
+            format!("{name:?} is not a sharded family; see docs/sharding.md"),
+        ));
+    }
+    ok(&request.node.describe_regions(only))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ShowParameters {
+    key: Option<String>,
+}
+
+pub(super) async fn show(request: Request) -> Result<HttpResponse> {
+    let ShowParameters { key } = read_parameters(&request.http, "?key=KEY, or no parameters")?;
+    let owner = key.map(|key| request.node.group_of(&request.path[0], Some(&key))).transpose()?;
+    let (name, all) = (
+        owner.as_ref().map_or(&request.path[0], |it| &it.name),
+        request.node.describe_regions(None).regions,
+    );
+    ok(all.iter().find(|it| it.name == *name).ok_or_else(|| unknown_region(name))?)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MoveParameters {
+    from: NodeId,
+    to: NodeId,
+    #[serde(default)]
+    preview: bool,
+}
+
+pub(super) async fn move_replica(request: Request) -> Result<HttpResponse> {
+    let MoveParameters { from, to, preview } = read_parameters(&request.http, "?from=1&to=4")?;
+    Ok(progress(&request.node.move_replica(&request.path[0], from, to, preview).await?))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DrainParameters {
+    #[serde(default)]
+    preview: bool,
+}
+
+pub(super) async fn drain(request: Request) -> Result<HttpResponse> {
+    let DrainParameters { preview } =
+        read_parameters(&request.http, "?preview=true, or no parameters")?;
+    Ok(progress(&request.node.drain(parse_member_id(&request.path[0])?, false, preview).await?))
+}
+
+pub(super) async fn end_drain(request: Request) -> Result<HttpResponse> {
+    ok(&request.node.end_drain(parse_member_id(&request.path[0])?).await?)
+}
+
+pub(super) async fn pause(request: Request) -> Result<HttpResponse> {
+    request.node.pause_driver(true).await?;
+    ok(&Done { done: "paused".into(), groups: None })
+}
+
+pub(super) async fn resume(request: Request) -> Result<HttpResponse> {
+    request.node.pause_driver(false).await?;
+    ok(&Done { done: "resumed".into(), groups: None })
+}

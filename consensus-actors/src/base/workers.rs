@@ -1,0 +1,101 @@
+//! Threads for slow work, such as encoding a state.
+
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex},
+};
+
+use super::{abort::AbortOnPanic, sync::lock};
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Runs slow work on another thread. In tests it may run on the calling thread.
+pub(crate) type Workers = Arc<dyn Fn(Job) + Send + Sync>;
+
+/// The least size of a pool. Its jobs often wait for the disk.
+const THREADS_MIN: usize = 4;
+
+#[derive(Default)]
+struct Pool {
+    waiting: VecDeque<Job>,
+    threads: usize,
+}
+
+/// Returns workers with a thread for each core. A thread ends when no job waits. A job must not
+/// wait for another job of the same pool.
+pub(crate) fn pool() -> Workers {
+    pool_of(std::thread::available_parallelism().map_or(0, usize::from).max(THREADS_MIN))
+}
+
+fn pool_of(size: usize) -> Workers {
+    let shared = Arc::new(Mutex::new(Pool::default()));
+    Arc::new(move |job| {
+        let mut pool = lock(&shared);
+        pool.waiting.push_back(job);
+        if pool.threads < size {
+            pool.threads += 1;
+            let shared = Arc::clone(&shared);
+            run_on_new_thread(Box::new(move || {
+                std::iter::from_fn(|| next_job(&shared)).for_each(|job| job())
+            }));
+        }
+    })
+}
+
+fn next_job(pool: &Mutex<Pool>) -> Option<Job> {
+    let mut pool = lock(pool);
+    pool.threads -= usize::from(pool.waiting.is_empty());
+    pool.waiting.pop_front()
+}
+
+/// Runs a job that blocks on a thread of its own, and returns its result.
+pub(crate) async fn unblock<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> T {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    run_on_new_thread(Box::new(|| drop(sender.send(job()))));
+    result.await.expect("a panic of a worker ends the process")
+}
+
+/// Runs a long job on a thread of its own. Ends the process if the thread cannot be started.
+pub(crate) fn run_on_new_thread(job: Box<dyn FnOnce() + Send>) {
+    let spawn = |stack_bytes: usize| {
+        let (sender, job) = std::sync::mpsc::channel::<Box<dyn FnOnce() + Send>>();
+        let thread = std::thread::Builder::new().name("consensus-snapshot".to_owned());
+        let spawned = thread.stack_size(stack_bytes).spawn(move || {
+            let _guard = AbortOnPanic("snapshot");
+            job.recv().map(|job| job()).ok();
+        });
+        spawned.map(|_| sender)
+    };
+    let spawned =
+        crate::base::runtime::with_state_stack(spawn).map(|sender| drop(sender.send(job)));
+    if let Err(error) = spawned {
+        tracing::error!(%error, "cannot start a thread for a snapshot");
+        std::process::abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{RwLock, mpsc};
+
+    use super::*;
+
+    #[test]
+    fn a_pool_runs_all_jobs_on_few_threads() {
+        // Goal: 100 jobs wait at once. All of them run, on at most two threads.
+        let (workers, gate, (sender, threads)) =
+            (pool_of(2), Arc::new(RwLock::new(())), mpsc::channel());
+        let closed = gate.write().unwrap();
+        for _ in 0..100 {
+            let (gate, sender) = (Arc::clone(&gate), sender.clone());
+            workers(Box::new(move || {
+                drop(gate.read());
+                sender.send(format!("{:?}", std::thread::current().id())).unwrap();
+            }));
+        }
+        drop((closed, sender));
+        let threads = Vec::from_iter(threads);
+        assert_eq!(threads.len(), 100);
+        assert!(std::collections::BTreeSet::from_iter(threads).len() <= 2);
+    }
+}

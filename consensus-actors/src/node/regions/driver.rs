@@ -1,0 +1,70 @@
+//! The task that runs the placement driver while this node leads the directory.
+
+use std::sync::Arc;
+
+use consensus_core::{
+    Time,
+    client::Admin,
+    directory::Directory,
+    regions::{Action, Command, Driver, Limits},
+};
+
+use super::IDLE_PAUSE;
+use crate::{
+    base::runtime,
+    config::table::{REGIONS_COPIES_MAX, REGIONS_COPY_RATE, REGIONS_DEAD_AFTER},
+    node::{Shared, directory::LocalDirectory},
+};
+
+pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
+    let settings = node.settings();
+    let limits = Limits {
+        dead_after: settings.get(&REGIONS_DEAD_AFTER),
+        copies_max: settings.get(&REGIONS_COPIES_MAX) as usize,
+        copy_rate: settings.get(&REGIONS_COPY_RATE).0,
+    };
+    let (mut changes, mut driver) = (directory.regions.changes.subscribe(), Driver::new(limits));
+    let mut has_sent = false;
+    loop {
+        directory.regions.pause(&mut changes, IDLE_PAUSE).await;
+        node.backup_peers.pause.wait_for_end().await;
+        if directory.status().is_none_or(|it| it.leader != Some(node.id)) {
+            driver = Driver::new(limits);
+            continue;
+        }
+        let state = if has_sent {
+            directory.current_state().await.ok().map(Arc::new)
+        } else {
+            directory.state()
+        };
+        let Some(state) = state else { continue };
+        let now = Time::ZERO + node.started.elapsed();
+        let actions =
+            driver.plan(now, state.regions(), state.members(), &directory.regions.reports(&node));
+        let commands =
+            Vec::from_iter(actions.into_iter().filter_map(|it| carry_out(&node, &state, it)));
+        has_sent = !commands.is_empty();
+        // After a failure, a later round plans the same.
+        directory.change_regions(commands).await.ok();
+    }
+}
+
+/// Starts a transfer, or returns the command for the directory.
+fn carry_out(node: &Shared, state: &Directory, action: Action) -> Option<Command> {
+    let name = |group| state.regions().regions.get(group).map_or("", |it| &*it.name);
+    match action {
+        Action::Transfer(group, to) => {
+            let group = node.groups.find(&node.groups.name(group)?)?;
+            runtime::spawn(group.admin(Admin::Transfer { to: Some(to) }, None));
+            None
+        }
+        Action::Send(command) => {
+            if let Command::Move(group, _, change) = &command {
+                tracing::info!(region = name(group), ?change, "a replica moves");
+            } else if let Command::Cancel(group, _) = &command {
+                tracing::warn!(region = name(group), "a move does not end, and is cancelled");
+            }
+            Some(command)
+        }
+    }
+}

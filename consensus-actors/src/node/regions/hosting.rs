@@ -1,0 +1,288 @@
+//! Hosts the regions of a family, and starts and ends the actors of their replicas.
+
+use std::sync::{Arc, Mutex};
+
+use actix::ArbiterHandle;
+use consensus_core::{
+    GroupId, Membership, Status,
+    codec::Encode,
+    raft::Raft,
+    regions::{HostedFamily, NODE_ID_MAX, ReplicaId},
+    releases::Release,
+    replica::AnyReplica,
+};
+
+use super::{HostedRegion, routing};
+use crate::{
+    base::{
+        error::{Code, Error, Result},
+        sync::lock,
+    },
+    config::{
+        Choice, Layers,
+        protocols::Protocol,
+        sharding::Sharding,
+        table::{
+            IDEMPOTENCY_KEY_LIFETIME, PHASE1, PHASE2, PRIORITY, PROTOCOL, REGIONS_REPLICAS,
+            SHARDING,
+        },
+    },
+    group::{
+        hosted::Log,
+        region::{NO_ROLE, RegionReplica, ShardedFamily},
+        replica::{ProtocolHandle, ReplicaHost},
+        role_slot::RoleSlot,
+    },
+    node::{
+        Group, HostingPlan, NodeActor, Shared, directory::LocalDirectory, host::Started,
+        start_group::NewGroup,
+    },
+    storage::snapshots::Close,
+};
+
+/// How many entries and bytes of the log stay in memory after a snapshot. A node has many regions,
+/// and their snapshots are quickly sent.
+const TAIL: (u64, usize) = (32, 8 << 10);
+
+/// Returns the id under which a node lists the layout of a sharded family among its protocols.
+pub(crate) fn sharding_id(family: &str) -> GroupId {
+    GroupId::named(&format!("/sharding/{family}"))
+}
+
+fn refusal(family: &str, reason: &str) -> Error {
+    Error::new(
+        Code::Config,
+        format!("family {family:?} cannot be sharded: {reason}, or leave out `sharding`"),
+    )
+}
+
+impl Shared {
+    /// Returns the sharding of a family that is about to be hosted. `in_code` is the program's.
+    pub(in crate::node) fn sharding_of(
+        &self,
+        name: &str,
+        in_code: Option<Sharding>,
+        plan: &HostingPlan,
+    ) -> Result<Sharding> {
+        if let Some(sharding) = in_code {
+            let mut layers = Layers::default();
+            layers.set_for_group(name, &SHARDING, sharding)?;
+            self.configure(name, layers)?;
+        }
+        let all = plan.settings()?;
+        let settings = all.group(name);
+        let is_placed =
+            self.directory.as_ref().is_some_and(|it| it.regions.file().families.contains(name));
+        let sharding = match settings.get(&SHARDING) {
+            Sharding::Fixed if !is_placed => return Ok(Sharding::Fixed),
+            Sharding::Fixed if !settings.is_default(&SHARDING) => {
+                let message = format!(
+                    "family {name:?} is sharded, which cannot be undone; set `sharding` to hash"
+                );
+                return Err(Error::new(Code::Config, message));
+            }
+            Sharding::Fixed | Sharding::Hash => Sharding::Hash,
+        };
+        let reason = if settings.get(&PROTOCOL) == Protocol::Eventual {
+            "an eventual family has all keys on all nodes; use raft or multi_paxos"
+        } else if settings.get(&PROTOCOL).is_byzantine() || self.identity.auth.is_some() {
+            "with pbft or `keys`, members never change; use raft or multi_paxos without keys"
+        } else if !settings.is_default(&PRIORITY) {
+            "the placement driver chooses its leaders; set `priority` only for other groups"
+        } else if settings.find(&PHASE1).or_else(|| settings.find(&PHASE2)).is_some() {
+            "its number of voters changes; set `phase1` and `phase2` only for other groups"
+        } else if self.id.number() > NODE_ID_MAX {
+            "the id of this node is too high; use ids below 2^40"
+        } else {
+            return Ok(sharding);
+        };
+        Err(refusal(name, reason))
+    }
+
+    /// Returns what the regions of a family share. A cluster in memory has no regions.
+    pub(in crate::node) fn sharded_family(
+        &self,
+        name: &str,
+        sharding: Sharding,
+        groups: usize,
+        plan: &HostingPlan,
+    ) -> Result<Option<Arc<ShardedFamily>>> {
+        let Some(directory) = self.directory.as_ref().filter(|_| sharding != Sharding::Fixed)
+        else {
+            return Ok(None);
+        };
+        let (all, state) = (plan.settings()?, plan.kind.state);
+        let settings = all.group(name);
+        let release = Release::of_type(state, state.program)
+            .with_key_lifetime(settings.get(&IDEMPOTENCY_KEY_LIFETIME));
+        let report = HostedFamily {
+            layout: format!(
+                "--sharding {} --groups {groups} --protocol {}",
+                sharding.name(),
+                settings.get(&PROTOCOL).name()
+            ),
+            replicas: settings.get(&REGIONS_REPLICAS) as usize,
+            versions: release.versions(),
+            release: release.encoded().into(),
+        };
+        let is_placed = directory.regions.file().families.contains(name).into();
+        Ok(Some(Arc::new(ShardedFamily { name: name.to_owned(), report, is_placed })))
+    }
+
+    /// Takes a group that was just hosted, and starts its replica if this node has one.
+    pub(in crate::node) async fn add_region(
+        &self,
+        group: &Arc<Group>,
+        thread: Option<ArbiterHandle>,
+    ) -> Result {
+        let Some((directory, family)) = self.directory.as_ref().zip(group.family.clone()) else {
+            return Ok(());
+        };
+        let (id, changes) = (GroupId::named(&group.name), directory.regions.changes.clone());
+        self.identity.peer_table.update_membership(id, &Membership::default());
+        if family.is_placed() {
+            self.identity.peer_table.add_region(id);
+        }
+        let region = Arc::new(HostedRegion {
+            id,
+            group: Arc::clone(group),
+            family,
+            thread,
+            changes,
+            state: Mutex::default(),
+        });
+        lock(&directory.regions.hosted).insert(id, Arc::clone(&region));
+        self.on_actor(move |actor| actor.update_replica(&region)).await
+    }
+
+    /// Tells the cluster that all regions of a family are hosted.
+    pub(in crate::node) fn add_sharded_family(&self, family: Arc<ShardedFamily>) -> Result {
+        let members = self.known_members();
+        if let Some(witness) =
+            members.members().find(|it| members.is_witness(*it) && !family.is_placed())
+        {
+            return Err(refusal(
+                &family.name,
+                &format!("{witness} is a witness, which holds no replicas; remove it first"),
+            ));
+        }
+        self.identity.peer_table.record_protocol(sharding_id(&family.name), &family.report.layout);
+        if let Some(directory) = &self.directory {
+            lock(&directory.regions.families).push(family);
+            directory.regions.wake();
+        }
+        Ok(())
+    }
+}
+
+impl HostedRegion {
+    pub(super) fn replica(&self) -> Option<Arc<RegionReplica>> {
+        lock(&self.state).replica.clone()
+    }
+
+    /// Returns the generation and the first members of the replica that must run.
+    pub(super) fn wanted_replica(&self, directory: &LocalDirectory) -> Option<(u32, Membership)> {
+        let unsharded = directory.known_first_members(self.id);
+        let stored = directory.regions.file().replicas.running(self.id, unsharded.is_some())?;
+        Some((
+            stored.generation,
+            if stored.generation == 0 { unsharded? } else { stored.first_members() },
+        ))
+    }
+
+    /// Gives the region's actor a state and the roles in `protocol`, before these start.
+    pub(in crate::node) fn attach(
+        &self,
+        id: ReplicaId,
+        protocol: Arc<dyn ProtocolHandle>,
+        state: Box<AnyReplica>,
+        is_restoring: bool,
+    ) -> Arc<RegionReplica> {
+        let replica = Arc::new(RegionReplica::new(id, protocol, self.changes.clone()));
+        let (own, me) = (Arc::clone(&replica), self.group.log.replica().of_replica(&replica));
+        self.group.log.replica().run(move |host| host.start_replica(own, me, state, is_restoring));
+        lock(&self.state).replica = Some(Arc::clone(&replica));
+        replica
+    }
+}
+
+/// Returns a slot that drops all inputs.
+fn no_roles() -> Arc<RoleSlot<Raft>> {
+    let slot = RoleSlot::empty();
+    slot.set_at_rest(true);
+    Arc::new(slot)
+}
+
+impl NodeActor {
+    /// Listens to reports, and frees what an earlier process has left of deleted replicas.
+    pub(in crate::node) fn prepare_regions(&mut self) {
+        let Some(directory) = &self.directory else { return };
+        directory.regions.links.set(self.links.clone()).ok();
+        self.dispatch
+            .add(routing::address(), Arc::new(routing::ReportInput(Arc::downgrade(directory))));
+        let file = directory.regions.file();
+        self.recovered
+            .records
+            .keys()
+            .filter(|it| file.is_deleted(**it))
+            .for_each(|it| self.records.delete(*it));
+        self.recovered.records.retain(|storage, _| !file.is_deleted(*storage));
+        file.remove_deleted(&directory.regions.data);
+    }
+
+    /// Starts the actor that takes the calls of a region.
+    pub(in crate::node) fn start_region(&mut self, new: NewGroup) -> Result<Started> {
+        let name = new.name.clone();
+        let (log, thread) = self.start_replica(new, no_roles(), None, None)?;
+        self.run_without_roles(&name, &log);
+        Ok(Started {
+            protocol: self.settings.group(&name).get(&PROTOCOL),
+            log,
+            eventual: None,
+            thread,
+        })
+    }
+
+    fn run_without_roles(&self, name: &str, log: &Log) {
+        let (input, running) = self.inputs(name, log, no_roles(), None);
+        self.groups.connect(GroupId::named(name), input);
+        self.groups.start(GroupId::named(name), running, None);
+        log.status.set_status(Status {
+            role: NO_ROLE,
+            membership: log.status.membership(),
+            ..Status::default()
+        });
+    }
+
+    /// Ends and starts the replica of a region, as `regions.json` says.
+    pub(super) fn update_replica(&mut self, region: &Arc<HostedRegion>) -> Result {
+        let Some(directory) =
+            self.directory.clone().filter(|_| self.groups.name(region.id).is_some())
+        else {
+            return Ok(());
+        };
+        let (wanted, Group { name, kind, log, .. }) =
+            (region.wanted_replica(&directory), &*region.group);
+        let deleted = lock(&region.state)
+            .replica
+            .take_if(|it| wanted.as_ref().is_none_or(|wanted| wanted.0 != it.id.generation));
+        if let Some(deleted) = deleted {
+            deleted.end();
+            self.run_without_roles(name, log);
+            log.replica().run(ReplicaHost::delete_replica);
+            self.records.delete(deleted.id.storage(region.id));
+            self.archive.do_send(Close(deleted.id.storage(region.id)));
+        }
+        if let Some((generation, first)) = wanted.filter(|_| region.replica().is_none()) {
+            let id = ReplicaId { node: self.settings.id, generation };
+            let mut config = self.log_config(name, id.member(), first)?;
+            (config.tail_entries, config.tail_bytes) = TAIL;
+            self.start_log(
+                config,
+                NewGroup { region: Some((Arc::clone(region), id)), ..NewGroup::new(name, kind) },
+            )?;
+        }
+        directory.regions.wake();
+        Ok(())
+    }
+}

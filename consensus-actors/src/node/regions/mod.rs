@@ -1,0 +1,167 @@
+//! This node's part of the [regions](consensus_core::regions).
+//!
+//! Four tasks do the work, so that none waits for another. Each runs a round when something has
+//! changed, and from time to time.
+
+mod driver;
+mod file;
+mod hosting;
+mod operations;
+mod replicas;
+mod routing;
+mod sizes;
+mod summary;
+
+use std::{
+    path::PathBuf,
+    sync::{Arc, Mutex, OnceLock, atomic::AtomicBool},
+    time::Duration,
+};
+
+use actix::ArbiterHandle;
+use consensus_core::{
+    GroupId, Index,
+    regions::{Led, Size},
+    server::Route,
+    sorted::SortedMap,
+};
+pub(crate) use file::RegionFile;
+pub(crate) use hosting::sharding_id;
+pub(crate) use summary::unknown_region;
+use tokio::{
+    sync::watch,
+    task::JoinHandle,
+    time::{Instant, sleep, timeout},
+};
+
+use super::{Group, Seed, Shared, directory::LocalDirectory};
+use crate::{
+    base::{error::Result, runtime, sync::lock},
+    config::{Settings, table::REGIONS_CAPACITY},
+    group::{
+        region::{RegionReplica, ShardedFamily},
+        replica::Memory,
+    },
+    net::transport::Links,
+};
+
+/// The pause between two rounds while something is awaited that wakes no task, and otherwise.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
+
+/// The least pause, and what each hosted region adds to it. It limits the tasks' share of a core.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_FOR_REGION: Duration = Duration::from_micros(30);
+
+/// What a node knows of regions, besides the directory.
+pub(crate) struct Regions {
+    data: PathBuf,
+    capacity: u64,
+    /// What is durable.
+    file: Mutex<Arc<RegionFile>>,
+    /// The families of which all regions are hosted.
+    families: Mutex<Vec<Arc<ShardedFamily>>>,
+    hosted: Mutex<SortedMap<GroupId, Arc<HostedRegion>>>,
+    exchange: Mutex<routing::Exchange>,
+    links: OnceLock<Links>,
+    /// Whether all replicas have caught up once since the start.
+    was_ready: AtomicBool,
+    changes: watch::Sender<()>,
+}
+
+/// A region whose calls this node takes.
+pub(super) struct HostedRegion {
+    id: GroupId,
+    pub(super) group: Arc<Group>,
+    family: Arc<ShardedFamily>,
+    /// The thread for its roles.
+    pub(super) thread: Option<ArbiterHandle>,
+    changes: watch::Sender<()>,
+    state: Mutex<RegionState>,
+}
+
+#[derive(Default)]
+struct RegionState {
+    replica: Option<Arc<RegionReplica>>,
+    /// What the server has got last.
+    route: Option<Route>,
+    /// The latest report of any leader.
+    led: Option<Led>,
+    /// What this node has measured as the leader.
+    measured: Option<Measured>,
+    /// The applied index, and since when it has that value. The time is `None` once the region is idle.
+    applied: (Index, Option<Instant>),
+    /// Whether a step of a move is under way, and why the move does not go on.
+    is_stepping: bool,
+    obstacle: Option<String>,
+}
+
+struct Measured {
+    at: Index,
+    size: Size,
+    key_lifetime: Duration,
+}
+
+impl Regions {
+    pub(super) fn open(settings: &Settings, seed: Option<&Seed>) -> Result<Self> {
+        Ok(Self {
+            data: settings.data.clone(),
+            capacity: settings
+                .find(&REGIONS_CAPACITY)
+                .map_or_else(|| Memory::read().free() / 2, |it| it.0),
+            file: Mutex::new(Arc::new(RegionFile::read(&settings.data, seed)?)),
+            families: Mutex::default(),
+            hosted: Mutex::default(),
+            exchange: Mutex::default(),
+            links: OnceLock::new(),
+            was_ready: AtomicBool::new(false),
+            changes: watch::Sender::new(()),
+        })
+    }
+
+    /// Lets all tasks run a round.
+    pub(super) fn wake(&self) {
+        self.changes.send_replace(());
+    }
+
+    pub(super) fn has_families(&self) -> bool {
+        !lock(&self.families).is_empty()
+    }
+
+    fn file(&self) -> Arc<RegionFile> {
+        Arc::clone(&lock(&self.file))
+    }
+
+    fn all(&self) -> Vec<Arc<HostedRegion>> {
+        lock(&self.hosted).values().cloned().collect()
+    }
+
+    /// Waits for the next round of a task.
+    async fn pause(&self, changes: &mut watch::Receiver<()>, limit: Duration) {
+        let began = Instant::now();
+        timeout(limit, changes.changed()).await.ok();
+        let regions = lock(&self.hosted).len() as u32;
+        sleep((PAUSE_MIN + PAUSE_FOR_REGION * regions).saturating_sub(began.elapsed())).await;
+        changes.mark_unchanged();
+    }
+}
+
+impl Shared {
+    /// Returns the sharded families of which all regions are hosted.
+    pub(crate) fn sharded_families(&self) -> Vec<Arc<ShardedFamily>> {
+        self.directory.as_ref().map(|it| lock(&it.regions.families).clone()).unwrap_or_default()
+    }
+}
+
+pub(super) fn spawn_tasks(
+    node: &Arc<Shared>,
+    directory: &Arc<LocalDirectory>,
+) -> [JoinHandle<()>; 4] {
+    let (node, directory) = (|| Arc::clone(node), || Arc::clone(directory));
+    [
+        runtime::spawn(routing::run(node(), directory())),
+        runtime::spawn(replicas::run(node(), directory())),
+        runtime::spawn(driver::run(node(), directory())),
+        runtime::spawn(sizes::run(node(), directory())),
+    ]
+}

@@ -1,0 +1,68 @@
+//! The task that measures the regions that this node leads, finds idle ones, and sizes the journal.
+
+use std::{sync::Arc, time::Duration};
+
+use consensus_core::Index;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, sleep},
+};
+
+use super::{IDLE_PAUSE, Measured};
+use crate::{
+    base::sync::lock,
+    config::table::JOURNAL_SEGMENT,
+    node::{Shared, directory::LocalDirectory},
+};
+
+/// The task pauses for so many times as long as it has measured.
+const PAUSE_FACTOR: u32 = 100;
+
+/// After so long without an entry, a region is idle.
+const IDLE_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) async fn run(node: Arc<Shared>, directory: Arc<LocalDirectory>) {
+    let segment = node.settings().get(&JOURNAL_SEGMENT).0;
+    loop {
+        let mut snapshots = 0;
+        for region in directory.regions.all() {
+            let (status, at) = region.group.log.status.read();
+            snapshots += region.group.log.status.snapshot_bytes();
+            if is_newly_idle(&mut lock(&region.state).applied, at) {
+                region.group.log.replica().run(|host| host.on_idle());
+            }
+            let is_known = lock(&region.state).measured.as_ref().is_some_and(|it| it.at == at);
+            if status.leader != Some(node.id)
+                || is_known
+                || !region.group.log.status.has_caught_up()
+            {
+                continue;
+            }
+            let (answer, answered) = oneshot::channel();
+            region.group.log.replica().run(move |host| {
+                let began = Instant::now();
+                if let Some(it) = host.present_replica() {
+                    answer
+                        .send((
+                            Measured { at, size: it.size(), key_lifetime: it.key_lifetime() },
+                            began.elapsed(),
+                        ))
+                        .ok();
+                }
+            });
+            if let Ok((measured, took)) = answered.await {
+                lock(&region.state).measured = Some(measured);
+                sleep(took * PAUSE_FACTOR).await;
+            }
+        }
+        node.records.allow_segments((snapshots / 2).div_ceil(segment) as usize);
+        sleep(IDLE_PAUSE).await;
+    }
+}
+
+fn is_newly_idle((known, since): &mut (Index, Option<Instant>), applied: Index) -> bool {
+    if std::mem::replace(known, applied) != applied {
+        *since = Some(Instant::now());
+    }
+    since.take_if(|it| it.elapsed() >= IDLE_AFTER).is_some()
+}

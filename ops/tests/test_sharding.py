@@ -1,0 +1,202 @@
+"""Sharded families on clusters that grow, shrink and lose nodes."""
+
+import collections
+import itertools
+import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from cluster import Case, cli, eventually, kill, run, start
+
+ACCOUNTS, CENTS = [f"account{it}" for it in range(100)], 10**6
+
+
+class Sharded(Case):
+    def found(self, count, program="pages", seed=None, **settings):
+        self.settings = dict(program=program, **{"sharding": "hash", **settings})
+        self.nodes = [self.prepare(it) for it in self.cluster(count, seed, **self.settings)]
+        return start(list(self.nodes))
+
+    def prepare(self, node):
+        node.env["TRANSFERS"], node.settings["zone"] = "0", f"zone{node.id % 3}"
+        return node
+
+    def join(self, number, *verb):
+        node = self.prepare(self.node(number, **self.settings))
+        node.start(join=self.nodes[0].peer, listen=node.peer)
+        eventually(lambda: node.get("/v1/status").get("families"))
+        self.nodes[0].cli(*(verb or ["add"]), node.id, node.peer, "--yes")
+        self.nodes = [*self.nodes, node]
+        return node
+
+    def send(self, path, body=None, key=None, **options):
+        """Repeats a request at any node until it is answered."""
+
+        def attempt():
+            headers = {"Idempotency-Key": key} if key else {}
+            status, answer = random.choice(self.nodes).request(path, body, headers=headers, **options)
+            return status < 500 and (status, answer)
+
+        status, answer = eventually(attempt, seconds=120)
+        self.assertEqual(status, 200, answer)
+        return answer
+
+    def put(self, keys, text="text"):
+        """Writes each key once, however often it is called."""
+        with ThreadPoolExecutor(8) as pool:
+            path = "/v1/groups/pages/keys/{}/commands/put"
+            replies = pool.map(lambda key: self.send(path.format(key), {"text": text}, "once")["reply"], keys)
+            self.assertEqual(set(replies), {1})
+
+    def scan(self, path="pages/scan/edits"):
+        found, after = [], ""
+        while True:
+            page = self.send(f"/v1/groups/{path}{after}")
+            found += zip(page["keys"], page["replies"], strict=True)
+            if page["next"] is None:
+                return found
+            after = f"?after={page['next']}"
+
+    def await_rest(self, is_even=lambda nodes: True):
+        """Waits until each region has a leader, and three replicas on running nodes."""
+        ids, last = {it.id for it in self.nodes}, []
+
+        def is_at_rest():
+            last[:] = [found := self.nodes[0].get("/v1/regions")]
+            is_whole = all(
+                it["leader"] and not it["moving"] and len(it["nodes"]) == min(3, len(ids)) and {*it["nodes"]} <= ids
+                for it in found["regions"]
+            )
+            return all(it["is_placed"] for it in found["families"]) and is_whole and is_even(found["nodes"]) and found
+
+        try:
+            return eventually(is_at_rest, seconds=120)
+        except AssertionError:
+            self.fail(last)
+
+
+class Bank(Sharded):
+    def transfer(self, caller):
+        """Returns what the acknowledged transfers have added to each account."""
+        added = collections.Counter()
+        for number in itertools.takewhile(lambda _: not self.is_over.wait(0.02), itertools.count()):
+            keys, arguments = random.sample(ACCOUNTS, 2), {"cents": random.randint(1, 99)}
+            names = zip(keys, ["withdraw", "deposit"], strict=True)
+            calls = [{"group": "bank", "key": key, "call": name, "arguments": arguments} for key, name in names]
+            self.send("/v1/transactions", {"calls": calls, "timeout": "2s"}, f"{caller}-{number}")
+            added.update({keys[0]: -arguments["cents"], keys[1]: arguments["cents"]})
+        return added
+
+    def check_total(self):
+        calls = [{"group": "bank", "key": it, "call": "balance"} for it in ACCOUNTS]
+        self.assertEqual(sum(self.send("/v1/transactions", {"calls": calls})["replies"]), CENTS * len(ACCOUNTS))
+
+    def crash(self):
+        kill(victims := [random.choice(self.nodes)])
+        start(victims)
+
+    def test_the_bank_grows_to_nine_nodes_and_shrinks_again(self):
+        self.found(3, "bank", groups=64, snapshot_every=50, regions_dead_after="8s")
+        for account in ACCOUNTS:
+            self.send(f"/v1/groups/bank/keys/{account}/commands/open", {"cents": CENTS})
+        self.is_over = threading.Event()
+        pool = self.enterContext(ThreadPoolExecutor(2))
+        self.addCleanup(self.is_over.set)
+        callers = pool.map(self.transfer, range(2))
+
+        for number in range(4, 10):
+            self.join(number).await_ready()
+            self.crash()
+        found = self.await_rest(lambda nodes: all(max(it["replicas"] / 3, it["leaders"]) <= 1.25 * 64 / 9 for it in nodes))
+        self.assertEqual({len({node % 3 for node in it["nodes"]}) for it in found["regions"]}, {3})
+
+        self.nodes[0].cli("regions", "pause")
+        kill(zone := self.nodes[2::3])
+        self.check_total()
+        start(zone[:2])
+        self.nodes[0].cli("regions", "resume")
+        self.nodes = self.nodes[:8]
+        self.await_rest()
+
+        self.nodes[0].cli("remove", 9, "--yes")
+        while len(self.nodes) > 3:
+            self.nodes[-1].cli("drain", self.nodes[0].id, "--wait=1ms", code=3)
+            self.crash()
+            old, *self.nodes = self.nodes
+            self.nodes[0].cli("remove", old.id, "--yes")
+            old.kill()
+        self.await_rest()
+        self.check_total()
+        self.is_over.set()
+        added = list(callers)
+        self.assertEqual(dict(self.scan("bank/scan/balance")), {key: CENTS + sum(it[key] for it in added) for key in ACCOUNTS})
+
+
+class Pages(Sharded):
+    def test_a_family_is_converted_and_a_node_returns_to_a_region(self):
+        nodes = self.found(4, sharding="fixed", protocol="multi_paxos", placement="apart", snapshot_every=10)
+        self.put(ACCOUNTS)
+        for node in nodes:
+            node.kill()
+            node.start(sharding="hash")
+            node.await_ready()
+        self.await_rest()
+        nodes[0].cli("regions", "pause")
+        region = self.await_rest()["regions"][0]
+        old, new = region["leader"], ({1, 2, 3, 4} - {*region["nodes"]}).pop()
+        for pair in [(old, new), (new, old)] * 2:
+            nodes[0].cli("regions", "move", region["name"], *pair)
+        kill(nodes)
+        self.assertIn("cannot be undone", run(*(str(it).replace("=hash", "=fixed") for it in nodes[0].command()), code=2))
+        del nodes[0].settings["sharding"]
+        start(nodes)
+        self.put(ACCOUNTS)
+        self.assertEqual(self.scan(), sorted((it, 1) for it in ACCOUNTS))
+        # Each node also has the directory.
+        self.assertEqual(sum(len(list((it.data / "snapshots").iterdir())) for it in nodes), 4 * 3 + 4)
+
+    def test_regions_serve_without_the_directory_and_are_restored(self):
+        nodes = self.found(6, groups=16)
+        self.put(ACCOUNTS, "t" * 200_000)
+        nodes[0].cli("regions", "pause")
+        self.await_rest()
+        regions = {key: nodes[0].get(f"/v1/regions/pages?key={key}") for key in ACCOUNTS}
+        nodes[0].cli("backup", "save", "backup")
+        kill(nodes)
+        self.nodes = start(nodes[:3])
+        served = [key for key, it in regions.items() if len({*it["nodes"]} & {1, 2, 3}) > 1]
+        self.put(served, "t" * 200_000)
+        lost = next(it for it in ACCOUNTS if it not in served)
+        answer = nodes[0].request(f"/v1/groups/pages/keys/{lost}/queries/edits", headers={"Consensus-Deadline": "100ms"})
+        self.assertEqual(answer[1]["code"], "CX101")
+        self.assertIn("regions of pages have no leader", nodes[0].cli("doctor", code=1))
+        kill(nodes)
+
+        self.assertIn("no disk has a replica", cli("recover", nodes[0].data, "--into=no", "--confirm=test", code=1))
+        cli("recover", *(it.data for it in nodes[1:]), "--into=recovered", "--confirm=test")
+        cli("backup", "restore", "backup", "restored")
+        for count, seed in (1, "recovered"), (4, "restored"):
+            self.found(count, seed=seed, groups=16)
+            self.await_rest()
+            self.assertEqual(self.scan(), sorted((it, 1) for it in ACCOUNTS))
+            kill(self.nodes)
+
+    def test_what_cannot_be_sharded_is_refused(self):
+        cli("keys", "generate", "keys")
+        for program, settings, reason in [
+            ("cart", {}, "an eventual family"),
+            ("pages", {"protocol": "pbft", "keys": "keys"}, "members never change"),
+            ("pages", {"priority": 1}, "chooses its leaders"),
+        ]:
+            node = self.cluster(4, program=program, sharding="hash", **settings)[0]
+            self.assertIn(reason, run(*node.command(), code=2))
+        [first] = self.found(1)
+        self.put(ACCOUNTS)
+        other = self.node(2, "pages")
+        other.start(join=first.peer, listen=other.peer)
+        eventually(lambda: "--sharding hash" in first.cli("add", 2, other.peer, "--yes", code=None))
+        self.assertIn("no witnesses", first.cli("add", 2, other.peer, "--witness", "--yes", code=None))
+        self.assertIn("`add` a node first", first.cli("drain", 1, code=None))
+        self.nodes = [self.join(3, "replace", 1)]
+        first.kill()
+        self.assertEqual(len(self.scan()), len(ACCOUNTS))
